@@ -27,8 +27,9 @@ _LOCKED = ("go.mod", "go.sum", "tools.go")
 _KUBERNETES = "k8s.io/kubernetes"
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl")
 NODE = ("kubeadm", "kubelet", "kube-proxy")
-#: The linker leaves out what a debugger needs (-w), so the compiler need not write it.
-_NO_DEBUGGING = ("-gcflags=all=-dwarf=false",)
+#: Only Go's own library is optimized, which halves the time of a build. The linker leaves out what a debugger needs
+#: (-w), so the compiler need not write it. Source: `go help build`: the last pattern that matches a package counts.
+_COMPILER = ("-gcflags=all=-dwarf=false -N -l", "-gcflags=std=-dwarf=false")
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +81,7 @@ def coredns(version: str) -> Path:
 def volumes() -> Path:
     """Return a directory with volumes, a CSI driver, built with the modules of Kubernetes."""
     source = Path(__file__).parent / "files/volumes.go"
-    return _built(Program("kubernetes", versions.API_TIER, {"volumes": "volumes"}, (), {}, source))
+    return _built(Program("kubernetes", "1.37.2", {"volumes": "volumes"}, (), {}, source))
 
 
 def pause() -> Path:
@@ -177,7 +178,7 @@ def _build(program: Program, out: Path) -> None:
         "-buildvcs=false",
         "-ldflags",
         flags,
-        *_NO_DEBUGGING,
+        *_COMPILER,
     ]
     packages = [str(program.source)] if program.source else [*program.commands]
     run([*argv, "-o", f"{out}/", *packages], env=_environment() | _memory(), cwd=program.locked)

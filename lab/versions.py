@@ -54,8 +54,8 @@ GO = "1.26.3 h1a1113d_0"
 USUAL = ("1.33.4", "1.34.3")
 DEFAULT = "1.33.4"
 #: Of control planes without nodes: the newest release.
-API_TIER = "1.37.2"
+API_TIER = "1.34.3"
 #: Of control planes without anything to compile: the newest whose programs are ready-made.
 DEMO = "1.34.3"
 #: `make test` tries the API on each of these, and `make lab-full` on all of KUBERNETES.
-TESTED = ("1.31.4", "1.32.3", "1.33.4", "1.34.3", "1.36.3", API_TIER)
+TESTED = ("1.31.4", "1.32.3", "1.33.4", "1.34.3", "1.36.3", "1.37.2")
