@@ -12,7 +12,15 @@ from typing import IO
 
 from orchestrator.errors import BackupError, OrchestratorError, SnapshotInvalid
 from orchestrator.etcd.backup import recovery_set
-from orchestrator.etcd.backup.recovery_set import CONFIGMAPS, KUBELET, MANIFESTS, SIGNED, TOOL, Member, RecoverySetInfo
+from orchestrator.etcd.backup.recovery_set import (
+    CONFIGMAPS,
+    KUBELET,
+    MANIFESTS,
+    SIGNED,
+    TOOL,
+    NewMember,
+    RecoverySetInfo,
+)
 
 #: Most of a set are etcd's programs.
 LIMIT_BYTES = 1 << 30
@@ -137,7 +145,7 @@ def _path(name: str) -> str:
     return name if name == CONFIGMAPS or name.startswith("tools/") else f"/{name}"
 
 
-def pack_for_node(source: RecoverySet, node: Member, members: Iterable[Member], aside: str) -> bytes:
+def pack_for_node(source: RecoverySet, node: NewMember, members: Iterable[NewMember], aside: str) -> bytes:
     """Pack the files of one control plane as a tar archive. Its static pods go into the directory `aside`."""
     members, out = tuple(members), io.BytesIO()
     with tarfile.open(fileobj=out, mode="w") as tar:

@@ -64,7 +64,7 @@ _PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-schedule
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class NewMember:
     """A control plane: the name of the node and of its member, the member's peer URL, the node's address."""
 
     name: str
@@ -207,7 +207,7 @@ def _first_match(pattern: re.Pattern[str], text: str) -> str:
 # ---- adapt files to another node --------------------------------------------------------------------------------
 
 
-def file_for_node(path: str, text: str, info: RecoverySetInfo, node: Member, members: Iterable[Member]) -> str:
+def file_for_node(path: str, text: str, info: RecoverySetInfo, node: NewMember, members: Iterable[NewMember]) -> str:
     """Return a file of the set as `node` needs it. On the same node with the same members it stays as it is."""
     if node.name != info.node:
         if _TWO_ADDRESSES.search(text):
@@ -235,7 +235,7 @@ def provider_id_for(info: RecoverySetInfo, node: str) -> str:
     return provider_id if node == info.node or provider_id != info.provider else ""
 
 
-def init_configuration(info: RecoverySetInfo, node: Member) -> str:
+def init_configuration(info: RecoverySetInfo, node: NewMember) -> str:
     """Return the configuration with which kubeadm creates certificates and kubeconfigs of `node`."""
     # Source: kubeadm's API, InitConfiguration.
     registration = {"name": node.name, **({"criSocket": info.runtime} if info.runtime else {})}

@@ -20,7 +20,7 @@ from orchestrator.etcd.backup import records, recovery_archive
 from orchestrator.etcd.backup.encryption import decrypt_to_memory
 from orchestrator.etcd.backup.records import Record
 from orchestrator.etcd.backup.recovery_archive import RecoverySet
-from orchestrator.etcd.backup.recovery_set import PKI, Member, provider_id_for
+from orchestrator.etcd.backup.recovery_set import PKI, NewMember, provider_id_for
 from orchestrator.etcd.backup.repository import Repository, default_directory
 from orchestrator.etcd.backup.snapshot.snapshot import Snapshot, examine
 from orchestrator.etcd.backup.steps import STAGING
@@ -165,7 +165,7 @@ def _read_recovery_set(
         return file, recovery_archive.read(memory, stored.name)
 
 
-def _members(source: _Source, onto: Sequence[str]) -> tuple[Member, ...]:
+def _members(source: _Source, onto: Sequence[str]) -> tuple[NewMember, ...]:
     """Return the members to rebuild, with their names and addresses in the snapshot."""
     known = {m.name: m for m in source.snapshot.members if m.peer_urls}
     for name in onto:
@@ -175,7 +175,7 @@ def _members(source: _Source, onto: Sequence[str]) -> tuple[Member, ...]:
                 remedy=f"new machines need the old names: {', '.join(sorted(known))}",
             )
     return tuple(
-        Member(m.name, m.peer_urls[0], urlsplit(m.peer_urls[0]).hostname or "")
+        NewMember(m.name, m.peer_urls[0], urlsplit(m.peer_urls[0]).hostname or "")
         for m in (known[name] for name in dict.fromkeys(onto))
     )
 
@@ -193,7 +193,7 @@ def _refuse_two_clusters(recovery: RecoverySet, record: Record | None) -> None:
 
 
 def _check_machines(
-    app: Connection, recovery: RecoverySet, source: _Source, members: Sequence[Member], plan: str
+    app: Connection, recovery: RecoverySet, source: _Source, members: Sequence[NewMember], plan: str
 ) -> None:
     """Refuse if a machine is not fresh, or does not fit the recovery set."""
     data, view = recovery.info.data, app.reader
@@ -211,7 +211,7 @@ def _check_machines(
         )
 
 
-def _warnings(source: _Source, recovery: RecoverySet, members: Sequence[Member]) -> tuple[str, ...]:
+def _warnings(source: _Source, recovery: RecoverySet, members: Sequence[NewMember]) -> tuple[str, ...]:
     names = {m.name for m in members}
     warnings = [
         f"the cluster gets the state of revision {source.snapshot.revision}: everything written since is lost",

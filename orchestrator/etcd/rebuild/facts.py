@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.errors import FactUnreadable
-from orchestrator.etcd.backup.recovery_set import Member, RecoverySetInfo
+from orchestrator.etcd.backup.recovery_set import NewMember, RecoverySetInfo
 from orchestrator.kube.versions import Skew, kubelet_skew, parse
 from orchestrator.shell import script
 
@@ -71,7 +71,7 @@ def parse_machine(node: str, answer: str) -> MachineState:
     )
 
 
-def machine_problems(host: MachineState, info: RecoverySetInfo, node: Member, storage: str) -> tuple[str, ...]:
+def machine_problems(host: MachineState, info: RecoverySetInfo, node: NewMember, storage: str) -> tuple[str, ...]:
     problems = [f"it has {item}: it is not fresh" for item in host.occupied]
     problems += [f"{program} runs" for program in host.processes]
     if host.others:

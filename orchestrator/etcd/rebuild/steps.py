@@ -18,7 +18,7 @@ from orchestrator.errors import FactUnreadable
 from orchestrator.etcd.backup import recovery_archive
 from orchestrator.etcd.backup.encryption import decrypt_to_memory
 from orchestrator.etcd.backup.recovery_archive import RecoverySet
-from orchestrator.etcd.backup.recovery_set import SIGNED, Member
+from orchestrator.etcd.backup.recovery_set import SIGNED, NewMember
 from orchestrator.etcd.rebuild.facts import KUBELETS, REBUILD, parse_heartbeats, parse_machine
 from orchestrator.etcd.restore.steps import RestoredMemberParams
 from orchestrator.shell import script
@@ -89,7 +89,7 @@ class BringFiles(MachineStep):
         p, directory = step.params, f"{STATE}/{step.params.plan}"
         super().apply(hands, step, now, run)
         if not (now["set"] or now["placed"]):
-            members = [Member(*member) for member in p.members]
+            members = [NewMember(*member) for member in p.members]
             own = next(m for m in members if m.name == p.name)
             manifests = f"/etc/kubernetes/orchestrator-{p.plan}"
             packed = recovery_archive.pack_for_node(self._set(hands, step), own, members, manifests)

@@ -15,8 +15,8 @@ from orchestrator.errors import ApiError, BadUsage
 from orchestrator.output.text import count
 from orchestrator.resources.diff.compare import LEFT_OUT as VALUES_LEFT_OUT
 from orchestrator.resources.diff.compare import Difference, ObjectKey, compare, homes, key_of
-from orchestrator.resources.export.command import ExportOptions, Secrets, export
-from orchestrator.resources.export.selection import Selection
+from orchestrator.resources.export.command import ExportOptions, SecretValues, export
+from orchestrator.resources.export.selection import ExportSelection
 from orchestrator.resources.layout import ENCRYPTED, LEFT_OUT, parse_path
 from orchestrator.resources.read_export import Export, read_export
 
@@ -38,14 +38,14 @@ def diff_live(app: Connection, before: Path) -> Difference:
     if not index:
         raise BadUsage(f"{before} is no export: its selection is not known", remedy="orchestrator resources export DIR")
     chosen = index["selection"]
-    selection = Selection(
+    selection = ExportSelection(
         namespaces=tuple(chosen.get("namespaces", ())),
         kinds=tuple(chosen.get("kinds", ())),
         excluded=tuple(chosen.get("excluded", ())),
         selector=chosen.get("selector", ""),
     )
     # Values of Secrets are only read if the export has them, too. Only this user can read the directory.
-    secrets = Secrets.PLAIN if index["secrets"] == Secrets.PLAIN else Secrets.OMIT
+    secrets = SecretValues.PLAIN if index["secrets"] == SecretValues.PLAIN else SecretValues.OMIT
     with tempfile.TemporaryDirectory(prefix="orchestrator-") as directory:
         target = Path(directory, "live")
         result = export(app, ExportOptions(target, selection, raw=index["raw"], secrets=secrets))

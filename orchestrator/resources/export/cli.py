@@ -19,7 +19,7 @@ from orchestrator.etcd.backup.keys import check_recipients
 from orchestrator.resources import repository
 from orchestrator.resources.export import command as exports
 from orchestrator.resources.export import output as texts
-from orchestrator.resources.export.selection import Selection
+from orchestrator.resources.export.selection import ExportSelection
 from orchestrator.resources.export.store import export_to
 
 
@@ -42,7 +42,7 @@ def export(
     selector: Annotated[str, typer.Option("--selector", "-l", help="Only objects with these labels.")] = "",
     raw: Annotated[bool, typer.Option("--raw", help="Write every object exactly as the server has it.")] = False,
     secrets: Annotated[
-        exports.Secrets | None,
+        exports.SecretValues | None,
         typer.Option(
             "--secrets", help="What becomes of the values of Secrets.",
             show_default="omit; encrypted with --recipient and without DIR",
@@ -73,15 +73,15 @@ def export(
     check_selector("--selector", selector)
     if target and (typed := [option for option in ("--to", "--keep") if _is_typed(option)]):
         raise BadUsage(f"{typed[0]} is for exports without DIR", remedy=f"leave out {typed[0]}, or {target}")
-    encrypted = secrets is exports.Secrets.ENCRYPTED
+    encrypted = secrets is exports.SecretValues.ENCRYPTED
     recipients = check_recipients(recipient or ()) if encrypted or not target else ()
     if encrypted and not recipients:
         raise BadUsage("--secrets=encrypted needs to know for whom", remedy="add --recipient KEY; see --help")
     options = exports.ExportOptions(
         target=target or Path(),
-        selection=Selection(split(namespace), split(kind), split(exclude), selector),
+        selection=ExportSelection(split(namespace), split(kind), split(exclude), selector),
         raw=raw,
-        secrets=secrets or (exports.Secrets.OMIT if target or not recipients else exports.Secrets.ENCRYPTED),
+        secrets=secrets or (exports.SecretValues.OMIT if target or not recipients else exports.SecretValues.ENCRYPTED),
         recipients=recipients,
         encrypt=encryptor(recipients) if recipients else bytes,
     )

@@ -20,7 +20,7 @@ from orchestrator.errors import ApiError, ApiForbidden, BadUsage
 from orchestrator.kube.discovery import ResourceType, discover
 from orchestrator.kube.manifests import applicable, created_again
 from orchestrator.kube.objects import ApiObjects, is_refusal
-from orchestrator.resources.export.selection import Selection, choose_types, relevant_failures
+from orchestrator.resources.export.selection import ExportSelection, choose_types, relevant_failures
 from orchestrator.resources.files import ExportWriter, as_file
 from orchestrator.resources.layout import ENCRYPTED, LEFT_OUT, ObjectPath, path_of
 
@@ -30,7 +30,7 @@ AT_ONCE = 4
 _FLAGS = {"namespaces": "--namespace", "kinds": "--kind", "excluded": "--exclude", "selector": "--selector"}
 
 
-class Secrets(StrEnum):
+class SecretValues(StrEnum):
     """What becomes of the values of Secrets."""
 
     OMIT = "omit"
@@ -43,9 +43,9 @@ class ExportOptions:
     """How to export, and what."""
 
     target: Path
-    selection: Selection
+    selection: ExportSelection
     raw: bool = False  # write the objects as the server has them
-    secrets: Secrets = Secrets.OMIT
+    secrets: SecretValues = SecretValues.OMIT
     recipients: tuple[str, ...] = ()
     encrypt: Callable[[bytes], bytes] = bytes  # for the recipients
 
@@ -55,7 +55,7 @@ class Exported:
     """What an export wrote, and what it left out."""
 
     target: Path
-    secrets: Secrets
+    secrets: SecretValues
     counts: Mapping[str, int]  # `deployments.apps` -> objects with a file
     secrets_left_out: int  # Secrets without their values
     created_again: int  # objects without a file, because Kubernetes makes them again
@@ -78,7 +78,7 @@ class _Tally:
 def export(app: Connection, options: ExportOptions) -> Exported:
     """Write the selected objects to files. Nothing is written if the selection or the target cannot be used."""
     reader = ApiObjects(app.session, app.clock, app.sink, patience_s=app.settings.patience_s)
-    with ExportWriter(options.target, private=options.secrets is not Secrets.OMIT) as writer:
+    with ExportWriter(options.target, private=options.secrets is not SecretValues.OMIT) as writer:
         _check_same_selection(writer, options)
         _check_keeps_secrets(writer, options)
         discovery = discover(reader)
@@ -133,8 +133,8 @@ def _check_same_selection(writer: ExportWriter, options: ExportOptions) -> None:
 
 def _check_keeps_secrets(writer: ExportWriter, options: ExportOptions) -> None:
     """Refuse to leave out Secrets whose values the directory has: it may be their only copy."""
-    former = writer.former.get("secrets", Secrets.OMIT)
-    if options.secrets is Secrets.OMIT and former != Secrets.OMIT:
+    former = writer.former.get("secrets", SecretValues.OMIT)
+    if options.secrets is SecretValues.OMIT and former != SecretValues.OMIT:
         raise BadUsage(
             f"{options.target} has the values of Secrets, and this export would delete them",
             remedy=f"add --secrets {former}, or name a new directory",
@@ -239,10 +239,10 @@ class _Export:
             return
         ref = ObjectPath(metadata.get("namespace", ""), known.name, known.group, metadata["name"])
         tally.written += 1
-        if known.full_name == "secrets" and options.secrets is Secrets.OMIT:
+        if known.full_name == "secrets" and options.secrets is SecretValues.OMIT:
             tally.left_out += 1
             self._writer.add(path_of(ref, LEFT_OUT), _describe_secret(stored))
-        elif known.full_name == "secrets" and options.secrets is Secrets.ENCRYPTED:
+        elif known.full_name == "secrets" and options.secrets is SecretValues.ENCRYPTED:
             path, source = path_of(ref, ENCRYPTED), self._fingerprint(metadata)
             tally.encrypted[path] = source
             former = self._writer.former.get("encrypted", {}).get(path) == source and self._writer.former_content(path)

@@ -14,7 +14,7 @@ _MEASUREMENTS = {"metrics.k8s.io", "custom.metrics.k8s.io", "external.metrics.k8
 
 
 @dataclass(frozen=True, slots=True)
-class Selection:
+class ExportSelection:
     """What to export. Empty fields select everything."""
 
     namespaces: tuple[str, ...] = ()
@@ -23,7 +23,7 @@ class Selection:
     selector: str = ""  # of labels
 
 
-def choose_types(discovery: Discovery, selection: Selection) -> tuple[ResourceType, ...]:
+def choose_types(discovery: Discovery, selection: ExportSelection) -> tuple[ResourceType, ...]:
     """Return the kinds to read.
 
     Events, measurements and what nobody can create are only read if `kinds` names them.
@@ -34,7 +34,7 @@ def choose_types(discovery: Discovery, selection: Selection) -> tuple[ResourceTy
     return tuple(known for known in discovery.types if known in chosen - excluded and _is_within(known, selection))
 
 
-def relevant_failures(failed: Mapping[str, str], selection: Selection) -> dict[str, str]:
+def relevant_failures(failed: Mapping[str, str], selection: ExportSelection) -> dict[str, str]:
     """Return the APIs that could not be asked for their kinds, and would have been exported."""
 
     def concerns(version: str) -> bool:
@@ -48,7 +48,7 @@ def _is_stored(known: ResourceType) -> bool:
     return "create" in known.verbs and known.name != "events" and known.group not in _MEASUREMENTS
 
 
-def _is_within(known: ResourceType, selection: Selection) -> bool:
+def _is_within(known: ResourceType, selection: ExportSelection) -> bool:
     """Whether the kind has objects in the selected namespaces. The namespaces themselves have no labels to select."""
     itself = known.full_name == "namespaces" and not selection.selector
     return not selection.namespaces or known.namespaced or itself

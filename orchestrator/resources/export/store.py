@@ -16,7 +16,7 @@ from orchestrator.etcd.backup import encryption, retention
 from orchestrator.etcd.backup.destinations.url import parse_destination
 from orchestrator.etcd.backup.records import RECORD, backup_name, encode
 from orchestrator.etcd.backup.repository import DESTINATION_ERRORS, Repository, temp_directory
-from orchestrator.resources.export.command import Exported, ExportOptions, Secrets, export, selection_of
+from orchestrator.resources.export.command import Exported, ExportOptions, SecretValues, export, selection_of
 from orchestrator.resources.files import ARCHIVE
 from orchestrator.resources.repository import ExportRecord, cluster_id, open_store, prune
 
@@ -30,8 +30,8 @@ def export_to(
     archive, for `recipients`. `keep` is the retention policy; "" to delete nothing.
     """
     shown = options.secrets
-    if recipients and shown is not Secrets.OMIT:
-        shown, options = Secrets.ENCRYPTED, replace(options, secrets=Secrets.PLAIN)
+    if recipients and shown is not SecretValues.OMIT:
+        shown, options = SecretValues.ENCRYPTED, replace(options, secrets=SecretValues.PLAIN)
     policy = retention.parse(keep) if keep else None
     for url in destinations:
         if parse_destination(url).file:

@@ -19,7 +19,7 @@ from orchestrator.resources.repository import open_export
 from orchestrator.resources.restore import command as restores
 from orchestrator.resources.restore import output as texts
 from orchestrator.resources.restore.records import Records, Result
-from orchestrator.resources.restore.selection import Selection
+from orchestrator.resources.restore.selection import RestoreSelection
 from orchestrator.resources.restore.steps import FinishParams
 
 
@@ -61,10 +61,11 @@ def restore(
 
     Exits with 13 if some objects could not be restored.
     """
-    selection, names = Selection(split(namespace), split(kind), split(exclude), everything), _names(split(rename))
+    selection = RestoreSelection(split(namespace), split(kind), split(exclude), everything)
+    names = _names(split(rename))
     app = application(common)
     with open_export(app, source, origin or (), identity or ()) as path:
-        options = restores.RestoreOptions(
+        options = restores.ResourceRestoreOptions(
             source=path,
             selection=selection,
             names=names,

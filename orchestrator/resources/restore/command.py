@@ -34,7 +34,13 @@ from orchestrator.resources.restore.order import wave_of
 from orchestrator.resources.restore.records import Entry, Owner, Records, Result
 from orchestrator.resources.restore.rename import rename, without_address
 from orchestrator.resources.restore.safety import CLAIMS, REMADE, why_kept, why_left_out
-from orchestrator.resources.restore.selection import Selection, check_names, has_to_be_named, is_named, is_selected
+from orchestrator.resources.restore.selection import (
+    RestoreSelection,
+    check_names,
+    has_to_be_named,
+    is_named,
+    is_selected,
+)
 from orchestrator.resources.restore.steps import AT_ONCE, FinishParams
 from orchestrator.text import names
 
@@ -55,11 +61,11 @@ class Existing(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class RestoreOptions:
+class ResourceRestoreOptions:
     """What to restore, and how."""
 
     source: Path
-    selection: Selection = field(default_factory=Selection)
+    selection: RestoreSelection = field(default_factory=RestoreSelection)
     names: Mapping[str, str] = field(default_factory=dict)  # old namespace -> new namespace
     existing: Existing = Existing.SKIP
     decrypt: Callable[[bytes], bytes] | None = None  # for encrypted Secrets
@@ -75,7 +81,7 @@ class Prepared:
     results: tuple[Result, ...]  # of the objects that the run does not touch
 
 
-def prepare(app: Connection, options: RestoreOptions) -> Prepared:
+def prepare(app: Connection, options: ResourceRestoreOptions) -> Prepared:
     """Check every object, and plan the restore. Nothing is changed in the cluster."""
     for old, new in options.names.items():
         if not _NAMESPACE.fullmatch(new):
@@ -101,7 +107,7 @@ class _Preparation:
     """One reading of an export."""
 
     api: ApiObjects
-    options: RestoreOptions
+    options: ResourceRestoreOptions
     records: Records
     export: Export
     cluster: TargetCluster

@@ -20,7 +20,7 @@ _ADMISSION = "admissionregistration.k8s.io"
 
 
 @dataclass(frozen=True, slots=True)
-class Selection:
+class RestoreSelection:
     """What to restore. Empty fields select everything but what has to be named."""
 
     namespaces: tuple[str, ...] = ()
@@ -34,7 +34,7 @@ def is_named(known: ResourceType, names: tuple[str, ...]) -> bool:
     return any(map(known.is_selected_by, names))
 
 
-def is_selected(selection: Selection, known: ResourceType, namespace: str) -> bool:
+def is_selected(selection: RestoreSelection, known: ResourceType, namespace: str) -> bool:
     """Whether the options select an object.
 
     `namespace` is that of the object, the name of a Namespace, or "" for other cluster-wide objects.
@@ -47,7 +47,7 @@ def is_selected(selection: Selection, known: ResourceType, namespace: str) -> bo
     return named or not (selection.kinds or selection.namespaces)
 
 
-def has_to_be_named(selection: Selection, known: ResourceType, namespace: str) -> str:
+def has_to_be_named(selection: RestoreSelection, known: ResourceType, namespace: str) -> str:
     """Return what a selected object is part of, if that is only restored by name; otherwise ""."""
     if selection.everything:
         return ""
@@ -59,7 +59,7 @@ def has_to_be_named(selection: Selection, known: ResourceType, namespace: str) -
 
 
 def check_names(
-    selection: Selection,
+    selection: RestoreSelection,
     renamed: Iterable[str],
     namespaces: Collection[str],
     kinds: Collection[ResourceType],

@@ -16,7 +16,7 @@ from orchestrator.compression import import_zstd
 from orchestrator.engine.events import NullSink
 from orchestrator.errors import ApiUnreachable
 from orchestrator.resources.export import command as exports
-from orchestrator.resources.export.selection import Selection
+from orchestrator.resources.export.selection import ExportSelection
 from tests.fakes.resources import CONFIG_MAPS, DEPLOYMENTS, EVENTS, NAMESPACES, SECRETS, ResourceApi, item, resource
 from tests.fakes.server import HangUp, ok, said
 
@@ -261,7 +261,7 @@ def test_an_api_server_that_goes_away_ends_the_export_and_the_old_one_stays(expo
     app = Connection(ConnectionSettings(patience_s=2.0), NullSink())
 
     with pytest.raises(ApiUnreachable):
-        exports.export(app, exports.ExportOptions(target, Selection()))
+        exports.export(app, exports.ExportOptions(target, ExportSelection()))
 
     assert {path for path, content in files(target).items() if content != before[path]} == {"orchestrator.yaml"}
     assert not index(target)["complete"]

@@ -4,7 +4,7 @@ import pytest
 
 from orchestrator.errors import BadUsage
 from orchestrator.kube.discovery import ResourceType
-from orchestrator.resources.restore.selection import Selection, check_names, has_to_be_named, is_selected
+from orchestrator.resources.restore.selection import RestoreSelection, check_names, has_to_be_named, is_selected
 
 
 def known(name, group="", *, namespaced=True):
@@ -20,15 +20,15 @@ APIS = known("apiservices", "apiregistration.k8s.io", namespaced=False)
 @pytest.mark.parametrize(
     ("selection", "kind", "namespace", "selected"),
     [
-        (Selection(), DEPLOYMENTS, "shop", True),
-        (Selection(), ROLES, "", True),
-        (Selection(namespaces=("shop",)), DEPLOYMENTS, "shop", True),
-        (Selection(namespaces=("shop",)), DEPLOYMENTS, "other", False),
-        (Selection(namespaces=("shop",)), ROLES, "", False),
-        (Selection(namespaces=("shop",), kinds=("clusterroles",)), ROLES, "", True),
-        (Selection(kinds=("apps",)), DEPLOYMENTS, "shop", True),
-        (Selection(kinds=("clusterroles",)), DEPLOYMENTS, "shop", False),
-        (Selection(excluded=("deployments",)), DEPLOYMENTS, "shop", False),
+        (RestoreSelection(), DEPLOYMENTS, "shop", True),
+        (RestoreSelection(), ROLES, "", True),
+        (RestoreSelection(namespaces=("shop",)), DEPLOYMENTS, "shop", True),
+        (RestoreSelection(namespaces=("shop",)), DEPLOYMENTS, "other", False),
+        (RestoreSelection(namespaces=("shop",)), ROLES, "", False),
+        (RestoreSelection(namespaces=("shop",), kinds=("clusterroles",)), ROLES, "", True),
+        (RestoreSelection(kinds=("apps",)), DEPLOYMENTS, "shop", True),
+        (RestoreSelection(kinds=("clusterroles",)), DEPLOYMENTS, "shop", False),
+        (RestoreSelection(excluded=("deployments",)), DEPLOYMENTS, "shop", False),
     ],
 )
 def test_options_select_objects(selection, kind, namespace, selected):
@@ -38,15 +38,15 @@ def test_options_select_objects(selection, kind, namespace, selected):
 @pytest.mark.parametrize(
     ("selection", "kind", "namespace", "what"),
     [
-        (Selection(), DEPLOYMENTS, "shop", ""),
-        (Selection(), DEPLOYMENTS, "kube-system", "kube-system"),
-        (Selection(kinds=("deployments",)), DEPLOYMENTS, "kube-system", "kube-system"),
-        (Selection(namespaces=("kube-system",)), DEPLOYMENTS, "kube-system", ""),
-        (Selection(everything=True), DEPLOYMENTS, "kube-system", ""),
-        (Selection(), ROLES, "", "cluster-wide roles"),
-        (Selection(kinds=("clusterroles",)), ROLES, "", ""),
-        (Selection(), WEBHOOKS, "", "webhooks and admission policies"),
-        (Selection(), APIS, "", "aggregated APIs"),
+        (RestoreSelection(), DEPLOYMENTS, "shop", ""),
+        (RestoreSelection(), DEPLOYMENTS, "kube-system", "kube-system"),
+        (RestoreSelection(kinds=("deployments",)), DEPLOYMENTS, "kube-system", "kube-system"),
+        (RestoreSelection(namespaces=("kube-system",)), DEPLOYMENTS, "kube-system", ""),
+        (RestoreSelection(everything=True), DEPLOYMENTS, "kube-system", ""),
+        (RestoreSelection(), ROLES, "", "cluster-wide roles"),
+        (RestoreSelection(kinds=("clusterroles",)), ROLES, "", ""),
+        (RestoreSelection(), WEBHOOKS, "", "webhooks and admission policies"),
+        (RestoreSelection(), APIS, "", "aggregated APIs"),
     ],
 )
 def test_what_can_take_over_a_cluster_has_to_be_named(selection, kind, namespace, what):
@@ -56,11 +56,16 @@ def test_what_can_take_over_a_cluster_has_to_be_named(selection, kind, namespace
 @pytest.mark.parametrize(
     ("selection", "renamed", "error", "remedy"),
     [
-        (Selection(namespaces=("shop", "shpo")), (), "--namespace=shpo", "did you mean shop?"),
-        (Selection(), ("other",), "--rename=other", "it has kube-system, shop"),
-        (Selection(namespaces=("shop",)), ("kube-system",), "--rename=kube-system", "add --namespace kube-system"),
-        (Selection(kinds=("deploymnt",)), (), "--kind=deploymnt", "did you mean deployments.apps?"),
-        (Selection(excluded=("deploymnt",)), (), "--exclude=deploymnt", "did you mean deployments.apps?"),
+        (RestoreSelection(namespaces=("shop", "shpo")), (), "--namespace=shpo", "did you mean shop?"),
+        (RestoreSelection(), ("other",), "--rename=other", "it has kube-system, shop"),
+        (
+            RestoreSelection(namespaces=("shop",)),
+            ("kube-system",),
+            "--rename=kube-system",
+            "add --namespace kube-system",
+        ),
+        (RestoreSelection(kinds=("deploymnt",)), (), "--kind=deploymnt", "did you mean deployments.apps?"),
+        (RestoreSelection(excluded=("deploymnt",)), (), "--exclude=deploymnt", "did you mean deployments.apps?"),
     ],
 )
 def test_a_name_that_means_nothing_is_refused_with_those_that_the_export_has(selection, renamed, error, remedy):
@@ -71,4 +76,4 @@ def test_a_name_that_means_nothing_is_refused_with_those_that_the_export_has(sel
 
 
 def test_a_kind_of_the_cluster_that_the_export_does_not_have_can_be_excluded():
-    check_names(Selection(("shop",), ("apps",), ("clusterroles",)), ("shop",), {"shop"}, [DEPLOYMENTS], [ROLES])
+    check_names(RestoreSelection(("shop",), ("apps",), ("clusterroles",)), ("shop",), {"shop"}, [DEPLOYMENTS], [ROLES])

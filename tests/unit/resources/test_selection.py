@@ -4,7 +4,7 @@ import pytest
 
 from orchestrator.errors import BadUsage
 from orchestrator.kube.discovery import Discovery, ResourceType
-from orchestrator.resources.export.selection import Selection, choose_types, relevant_failures
+from orchestrator.resources.export.selection import ExportSelection, choose_types, relevant_failures
 
 ALL = frozenset({"create", "get", "list"})
 READ = frozenset({"get", "list"})
@@ -28,14 +28,14 @@ CLUSTER = Discovery(
 @pytest.mark.parametrize(
     ("selection", "names"),
     [
-        (Selection(), ["namespaces", "nodes", "pods", "deployments.apps"]),
-        (Selection(kinds=("pods",)), ["pods"]),
-        (Selection(kinds=("events", "pods.metrics.k8s.io")), ["events", "pods.metrics.k8s.io"]),
-        (Selection(kinds=("apps",)), ["deployments.apps"]),
-        (Selection(kinds=("example.com",)), []),
-        (Selection(excluded=("pod", "apps", "example.com")), ["namespaces", "nodes"]),
-        (Selection(namespaces=("shop",)), ["namespaces", "pods", "deployments.apps"]),
-        (Selection(namespaces=("shop",), selector="a=b"), ["pods", "deployments.apps"]),
+        (ExportSelection(), ["namespaces", "nodes", "pods", "deployments.apps"]),
+        (ExportSelection(kinds=("pods",)), ["pods"]),
+        (ExportSelection(kinds=("events", "pods.metrics.k8s.io")), ["events", "pods.metrics.k8s.io"]),
+        (ExportSelection(kinds=("apps",)), ["deployments.apps"]),
+        (ExportSelection(kinds=("example.com",)), []),
+        (ExportSelection(excluded=("pod", "apps", "example.com")), ["namespaces", "nodes"]),
+        (ExportSelection(namespaces=("shop",)), ["namespaces", "pods", "deployments.apps"]),
+        (ExportSelection(namespaces=("shop",), selector="a=b"), ["pods", "deployments.apps"]),
     ],
 )
 def test_kinds_are_chosen_by_name_by_group_and_by_namespace(selection, names):
@@ -44,7 +44,7 @@ def test_kinds_are_chosen_by_name_by_group_and_by_namespace(selection, names):
 
 def test_an_unknown_kind_is_refused_with_similar_ones():
     with pytest.raises(BadUsage, match="--kind=deploymentz: the cluster has no such kind") as caught:
-        choose_types(CLUSTER, Selection(kinds=("deploymentz",)))
+        choose_types(CLUSTER, ExportSelection(kinds=("deploymentz",)))
 
     assert caught.value.remedy == "did you mean deployments.apps?"
 
@@ -52,10 +52,10 @@ def test_an_unknown_kind_is_refused_with_similar_ones():
 @pytest.mark.parametrize(
     ("selection", "failed"),
     [
-        (Selection(), {"example.com/v1": "down"}),
-        (Selection(excluded=("example.com",)), {}),
-        (Selection(kinds=("pods",)), {}),
-        (Selection(kinds=("custom.metrics.k8s.io",)), {"custom.metrics.k8s.io/v1": "down"}),
+        (ExportSelection(), {"example.com/v1": "down"}),
+        (ExportSelection(excluded=("example.com",)), {}),
+        (ExportSelection(kinds=("pods",)), {}),
+        (ExportSelection(kinds=("custom.metrics.k8s.io",)), {"custom.metrics.k8s.io/v1": "down"}),
     ],
 )
 def test_an_api_that_is_down_matters_if_it_would_be_exported(selection, failed):

@@ -17,7 +17,7 @@ from orchestrator.etcd.backup.recovery_set import (
     SHARED,
     SIGNED,
     TOOL,
-    Member,
+    NewMember,
     encryption_config_path,
     file_for_node,
     init_configuration,
@@ -29,7 +29,7 @@ from orchestrator.etcd.backup.recovery_set import (
 from orchestrator.etcd.rebuild.facts import KubeletHeartbeat, machine_problems, parse_heartbeats, parse_machine
 from tests.fakes.recoverysets import CONFIGURATION, ETCD, FLAGS, RUNTIME, SERVER, answer, archive, texts
 
-ONE, TWO = (Member(f"cp-{n}", f"https://198.18.0.1{n}:2380", f"198.18.0.1{n}") for n in (1, 2))
+ONE, TWO = (NewMember(f"cp-{n}", f"https://198.18.0.1{n}:2380", f"198.18.0.1{n}") for n in (1, 2))
 NODE = {"name": "cp-1", "address": "198.18.0.11"}
 
 
@@ -308,7 +308,7 @@ def test_what_only_looks_like_its_address_or_name_stays(text):
 def test_addresses_of_ipv6_are_taken_as_a_whole():
     found = texts(address="fd00::1")
     here = parse_set(found, found.keys())
-    two = Member("cp-2", "https://[fd00::2]:2380", "fd00::2")
+    two = NewMember("cp-2", "https://[fd00::2]:2380", "fd00::2")
 
     assert (
         file_for_node("/x", "[fd00::1]:6443 fd00::1 fd00::1:5", here, two, [two]) == "[fd00::2]:6443 fd00::2 fd00::1:5"
