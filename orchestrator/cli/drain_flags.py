@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import os
+import re
 from dataclasses import dataclass
 from typing import Annotated
 
 import typer
 
-from orchestrator.cli.context import duration
+from orchestrator.cli.context import duration, split
 from orchestrator.drain.moves.survey import MoveFirst, parse_exceptions
 from orchestrator.drain.steps import DrainParams
+from orchestrator.errors import BadUsage
 
 Force = Annotated[bool, typer.Option("--force", help="Drains also evict pods without a controller.")]
 EmptyDir = Annotated[bool, typer.Option("--delete-emptydir-data", help="Drains also evict pods with emptyDir data.")]
@@ -44,6 +46,16 @@ MoveFirstOf = Annotated[
         help="The same for a single Deployment. Can be repeated.",
     ),
 ]
+Despite = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--despite",
+        metavar="NAMESPACE/NAME",
+        envvar="ORCHESTRATOR_DESPITE",
+        help="Go on although the forecast for this application is never or lost. `never` or `lost` stands for all such "
+        "applications. Can be repeated.",
+    ),
+]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,6 +69,7 @@ class DrainFlags:
     replacement_timeout: ReplacementTimeout = "5m"
     move_first: MoveFirstOption = MoveFirst.AUTO
     move_first_of: MoveFirstOf = None
+    despite: Despite = None
 
 
 def drain_params(drains: DrainFlags) -> DrainParams:
@@ -74,6 +87,7 @@ def drain_params(drains: DrainFlags) -> DrainParams:
         node_conditions=node_conditions(),
         move_first=drains.move_first.value,
         move_first_of=exceptions(drains.move_first_of),
+        despite=accepted(drains.despite),
     )
 
 
@@ -81,6 +95,15 @@ def exceptions(texts: list[str] | None) -> tuple[str, ...]:
     """Return the values of `--move-first-of`, once they are checked."""
     parse_exceptions(texts or ())
     return tuple(texts or ())
+
+
+def accepted(texts: list[str] | None) -> tuple[str, ...]:
+    """Return the values of `--despite`, once they are checked."""
+    for text in split(texts):
+        if not re.fullmatch(r"never|lost|[^/\s]+/[^/\s]+", text):
+            remedy = "name an application as in shop/db, or use never or lost"
+            raise BadUsage(f'invalid --despite "{text}"', remedy=remedy)
+    return split(texts)
 
 
 def node_conditions() -> bool:

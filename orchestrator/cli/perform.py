@@ -19,15 +19,11 @@ from orchestrator.engine.runner import Preview
 from orchestrator.errors import ApiNotFound, BadUsage, OrchestratorError, Refused
 from orchestrator.features import load, run_kind
 from orchestrator.kube.protocols import Denied, EvictionAnswer
+from orchestrator.kube.selectors import parse_selector
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output import previews as plans
 from orchestrator.output.text import count
 
-_NAME = r"([A-Za-z0-9][-A-Za-z0-9_./]*)"
-_VALUE = r"[-A-Za-z0-9_.]*"
-_SELECTOR = re.compile(
-    rf"^\s*(?:!?{_NAME}|{_NAME}\s*(?:=|==|!=)\s*{_VALUE}|{_NAME}\s+(?:in|notin)\s+\({_VALUE}(?:\s*,\s*{_VALUE})*\))\s*$"
-)
 #: Results that read well after "would be", such as `drained`.
 _PARTICIPLE = re.compile(r"\w+(ed|built)\b")
 
@@ -38,18 +34,7 @@ def check_arguments(nodes: Sequence[str] | None, selector: str) -> None:
         raise BadUsage("name nodes or give a --selector, not both", remedy="leave one of them out")
     if not nodes and not selector:
         raise BadUsage("no node is named", remedy="name one or more nodes, or select them with -l LABEL=VALUE")
-    check_selector("--selector", selector)
-
-
-def check_selector(flag: str, selector: str) -> None:
-    """Check a label selector as the API server would."""
-    # Source: API concepts, "Labels and selectors": requirements joined by commas.
-    parts = [p for p in re.split(r",(?![^(]*\))", selector) if selector]
-    if not all(_SELECTOR.match(p) for p in parts):
-        raise BadUsage(
-            f"{flag}={selector} is not a label selector",
-            remedy=f"for example {flag}=role=web or {flag}='zone in (a,b)'",
-        )
+    parse_selector("--selector", selector)
 
 
 def resolve_nodes(app: App, nodes: Sequence[str] | None, selector: str, *, allow_empty: bool) -> tuple[str, ...]:

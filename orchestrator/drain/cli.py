@@ -9,7 +9,15 @@ import typer
 from orchestrator.cli import perform, run_metrics
 from orchestrator.cli.context import application, duration
 from orchestrator.cli.declare import command
-from orchestrator.cli.drain_flags import MoveFirstOf, MoveFirstOption, ReplacementTimeout, exceptions, node_conditions
+from orchestrator.cli.drain_flags import (
+    Despite,
+    MoveFirstOf,
+    MoveFirstOption,
+    ReplacementTimeout,
+    accepted,
+    exceptions,
+    node_conditions,
+)
 from orchestrator.cli.metrics_file import MetricsFile
 from orchestrator.cli.options import AllowEmpty, Common, Nodes, Quiet, Selector
 from orchestrator.drain import plan as planners
@@ -17,6 +25,7 @@ from orchestrator.drain.moves.give_back import moving_pods
 from orchestrator.drain.moves.survey import MoveFirst
 from orchestrator.drain.steps import DrainParams
 from orchestrator.errors import ApiForbidden, BadUsage
+from orchestrator.kube.selectors import parse_selector
 from orchestrator.operations import App
 
 Force = Annotated[bool, typer.Option("--force", help="Also evict pods that no controller would recreate.")]
@@ -109,6 +118,7 @@ def drain(
     replacement_timeout: ReplacementTimeout = "5m",
     move_first: MoveFirstOption = MoveFirst.AUTO,
     move_first_of: MoveFirstOf = None,
+    despite: Despite = None,
     chunk_size: ChunkSize = 500,
     parallel: Parallel = 16,
     reason: Reason = "",
@@ -124,7 +134,7 @@ def drain(
     stays cordoned. The last lines then name the commands that continue and undo the run.
     """
     perform.check_arguments(nodes, selector)
-    perform.check_selector("--pod-selector", pod_selector)
+    parse_selector("--pod-selector", pod_selector)
     if pod_selector and move_first is MoveFirst.ALWAYS:
         raise BadUsage("--move-first always cannot be used with --pod-selector", remedy="leave one of them out")
     timeout_s = duration(timeout, "--timeout")
@@ -144,6 +154,7 @@ def drain(
         node_conditions=node_conditions(),
         move_first=move_first.value,
         move_first_of=exceptions(move_first_of),
+        despite=accepted(despite),
     )
     names = perform.resolve_nodes(app, nodes, selector, allow_empty=allow_empty)
     plan = planners.drain(names, owner=app.owner, reason=reason, flags=flags, timeout_s=timeout_s or None)

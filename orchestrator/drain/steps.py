@@ -69,6 +69,9 @@ class DrainParams(Params, frozen=True):
     #: which is `never`.
     move_first: str = ""
     move_first_of: tuple[str, ...] = ()  # the same for single Deployments, such as `shop/db=never`
+    #: What the forecast may say without stopping the command: `never`, `lost`, or applications as `NAMESPACE/NAME`.
+    despite: tuple[str, ...] = ()
+    wait_for_jobs_s: float = 0.0  # how long running Jobs may take to end before any pod is evicted; 0 evicts them
 
     def rules(self) -> Rules:
         """Return the flags that decide on pods. Both types have the same names."""

@@ -7,8 +7,9 @@ from dataclasses import dataclass
 from itertools import islice
 
 from orchestrator.errors import ApiError
-from orchestrator.kube.model import Budget, Pod, Selector, Workload
+from orchestrator.kube.model import Budget, Pod, Workload
 from orchestrator.kube.protocols import KubeReader
+from orchestrator.kube.selectors import Selector
 
 #: How many pods or controllers are looked into. Those of one application mostly have the same cause.
 MOST = 3

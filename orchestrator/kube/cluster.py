@@ -14,8 +14,9 @@ from orchestrator.decoding import decoder
 from orchestrator.engine import retry
 from orchestrator.engine.events import Sink, report_retries
 from orchestrator.errors import ApiConflict, ApiError, ApiNotFound
-from orchestrator.kube import evictions, watch, wire
+from orchestrator.kube import evictions, watch, wire, wirescheduling
 from orchestrator.kube.model import (
+    AUTOSCALER_STATUS,
     CORDON_ANNOTATION,
     MOVE_ANNOTATION,
     REPLACES_ANNOTATION,
@@ -25,15 +26,17 @@ from orchestrator.kube.model import (
     MoveRecord,
     Node,
     NodeCondition,
+    PersistentVolume,
     Pod,
     PodChange,
     PodList,
-    Selector,
     Service,
     Taint,
+    Webhook,
     Workload,
 )
 from orchestrator.kube.protocols import Denied, EvictionAnswer, TryLater
+from orchestrator.kube.selectors import Selector
 from orchestrator.kube.startup import StartupDetector
 from orchestrator.kube.wirepods import PodObject
 
@@ -42,6 +45,7 @@ if TYPE_CHECKING:
     from orchestrator.kube.session import Response, Session
 
 T = TypeVar("T")
+F = TypeVar("F")
 
 #: The timeout of one request. Evictions were seen to take 11 s where many pods share a budget.
 REQUEST_TIMEOUT_S = 30.0
@@ -101,8 +105,9 @@ class ApiReader:
         return self._remember(f"node/{name}", self._parse(_NODE, answer, what).fact())
 
     def nodes(self, selector: str = "") -> tuple[Node, ...]:
-        items, _ = self._list("/api/v1/nodes", wire.NodeObject, _selecting(selector), "list nodes")
-        return tuple(sorted((n.fact() for n in items), key=lambda n: n.name))
+        kind = wire.NodeObject
+        found, _ = self._list_as(kind.fact, "/api/v1/nodes", kind, _selecting(selector), "list nodes")
+        return tuple(sorted(found, key=lambda n: n.name))
 
     def schedulable(self, most: int) -> tuple[Node, ...]:
         # Source: `pkg/registry/core/node/strategy.go`: the field selector `spec.unschedulable`.
@@ -121,7 +126,7 @@ class ApiReader:
         return self._remember(key, PodList(tuple(p.fact() for p in items), version))
 
     def pods(self) -> tuple[Pod, ...]:
-        return tuple(p.fact() for p in self._list("/api/v1/pods", PodObject, {}, "list pods")[0])
+        return tuple(self._list_as(PodObject.fact, "/api/v1/pods", PodObject, {}, "list pods")[0])
 
     def budgets(self) -> tuple[Budget, ...]:
         at, known = self._budgets
@@ -166,11 +171,29 @@ class ApiReader:
         claims = self._in(namespace, "/api/v1", "persistentvolumeclaims", wire.ClaimObject)
         return frozenset(claim.metadata.name for claim in claims if claim.shared)
 
+    def volumes(self) -> tuple[PersistentVolume, ...]:
+        return tuple(v.fact() for v in self._in("", "/api/v1", "persistentvolumes", wirescheduling.VolumeObject))
+
+    def webhooks(self) -> tuple[Webhook, ...]:
+        api, kind = "/apis/admissionregistration.k8s.io/v1", wirescheduling.WebhooksObject
+        lists = (self._in("", api, f"{which}webhookconfigurations", kind) for which in ("mutating", "validating"))
+        return tuple(hook for found in lists for configuration in found for hook in configuration.facts())
+
+    def namespaces(self) -> Mapping[str, Mapping[str, str]]:
+        found = self._in("", "/api/v1", "namespaces", wirescheduling.NamedObject)
+        return {each.metadata.name: each.metadata.labels or {} for each in found}
+
+    def autoscaled(self) -> bool:
+        path = f"/api/v1/namespaces/kube-system/configmaps/{AUTOSCALER_STATUS}"
+        return self._get(path, {}, f"read the ConfigMap {AUTOSCALER_STATUS}", accepted=404).status != 404
+
     def _in(self, namespace: str, api: str, resource: str, kind: type[T]) -> list[T]:
-        path = f"{api}/namespaces/{quote(namespace)}/{resource}"
+        """List the objects of a namespace; "" for all."""
+        path = f"{api}/namespaces/{quote(namespace)}/{resource}" if namespace else f"{api}/{resource}"
         if (fresh := self._fresh(path, list)) is not None:
             return fresh
-        return self._remember(path, self._list(path, kind, {}, f"list {resource} in {namespace}")[0])
+        what = f"list {resource} in {namespace}" if namespace else f"list {resource}"
+        return self._remember(path, self._list(path, kind, {}, what)[0])
 
     def warning(self, namespace: str, uid: str) -> str:
         # Source: `pkg/registry/core/event/strategy.go`: the field selector `involvedObject.uid`.
@@ -224,10 +247,16 @@ class ApiReader:
 
     def _list(self, path: str, kind: type[T], query: dict[str, str], what: str, **request: Any) -> tuple[list[T], str]:
         """Return all items, read page by page, and the resource version of the list."""
+        return self._list_as(lambda item: item, path, kind, query, what, **request)
+
+    def _list_as(
+        self, convert: Callable[[T], F], path: str, kind: type[T], query: dict[str, str], what: str, **request: Any
+    ) -> tuple[list[F], str]:
+        """Do the same, and convert each page before the next is read: facts need less memory."""
         # Source: API concepts, "Retrieving large results sets in chunks": 410 on a later page means that the list has
         # expired; it then starts again, without pages.
         pages = decoder(wire.ListObject[kind])  # type: ignore[valid-type]
-        items: list[T] = []
+        items: list[F] = []
         paging = {"limit": str(self._chunk_size)} if self._chunk_size else {}
         while True:
             try:
@@ -237,7 +266,7 @@ class ApiReader:
                     raise
                 items, paging = [], {}
                 continue
-            items += page.items or ()
+            items += map(convert, page.items or ())
             if not page.metadata.continue_:
                 return items, page.metadata.resource_version
             paging["continue"] = page.metadata.continue_

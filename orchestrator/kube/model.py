@@ -9,6 +9,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Self
 
+from orchestrator.kube.scheduling import NO_RULES, Scheduling
+from orchestrator.kube.selectors import Requirement, Selector
+
 #: The annotation with the owner of a cordon, as the JSON of a CordonRecord.
 CORDON_ANNOTATION = "kube-orchestrator.io/cordon"
 #: The annotation of a pod that left its ReplicaSet to move, as the JSON of a MoveRecord.
@@ -17,6 +20,8 @@ MOVE_ANNOTATION = "kube-orchestrator.io/move"
 REPLACES_ANNOTATION = "kube-orchestrator.io/replaces"
 #: The annotation of kured's DaemonSet with the nodes that it drains and reboots. Source: kured, `cmd/kured/main.go`.
 KURED_LOCK = "weave.works/kured-node-lock"
+#: The ConfigMap in kube-system that the Cluster Autoscaler keeps. Source: its FAQ, `--status-config-map-name`.
+AUTOSCALER_STATUS = "cluster-autoscaler-status"
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +42,7 @@ class Toleration:
     operator: str
     value: str
     effect: str  # "" matches all effects
+    seconds: int | None = None  # how long the pod stays on a node with a taint `NoExecute`; None for ever
 
     def covers(self, taint: Taint) -> bool:
         """Return whether the toleration matches `taint`."""
@@ -90,7 +96,7 @@ class Pod:
     #: Where it takes TCP connections: its addresses, with the ports of its readiness probes and those that it declares.
     #: Empty for a pod in the network of its host.
     endpoints: tuple[tuple[str, int], ...] = ()
-    host_ports: bool = False  # the pod takes ports of its node
+    scheduling: Scheduling = NO_RULES
     claims: tuple[str, ...] = ()  # the names of its PersistentVolumeClaims
     move: MoveRecord | None = None  # how the pod left its ReplicaSet; None unless a run moves it
 
@@ -244,57 +250,6 @@ class Node:
 
 
 @dataclass(frozen=True, slots=True)
-class Requirement:
-    """An expression of a label selector."""
-
-    key: str
-    operator: str
-    values: tuple[str, ...] = ()
-
-    def holds(self, labels: Mapping[str, str]) -> bool:
-        """Return whether the labels match."""
-        # Source: k8s.io/apimachinery labels.Requirement.Matches: NotIn holds for a missing key.
-        match self.operator:
-            case "In":
-                return labels.get(self.key) in self.values
-            case "NotIn":
-                return labels.get(self.key) not in self.values
-            case "Exists":
-                return self.key in labels
-            case "DoesNotExist":
-                return self.key not in labels
-            case _:
-                return False
-
-    def __str__(self) -> str:
-        match self.operator:
-            case "Exists":
-                return self.key
-            case "DoesNotExist":
-                return f"!{self.key}"
-            case operator:
-                return f"{self.key} {operator.lower()} ({','.join(self.values)})"
-
-
-@dataclass(frozen=True, slots=True)
-class Selector:
-    """A LabelSelector. All its parts have to match. An empty selector matches everything."""
-
-    labels: Mapping[str, str] = field(default_factory=dict)
-    expressions: tuple[Requirement, ...] = ()
-
-    def holds(self, labels: Mapping[str, str]) -> bool:
-        """Return whether the labels match."""
-        return all(labels.get(k) == v for k, v in self.labels.items()) and all(
-            e.holds(labels) for e in self.expressions
-        )
-
-    def __str__(self) -> str:
-        """Return the selector in the format of `labelSelector`."""
-        return ",".join([*(f"{k}={v}" for k, v in self.labels.items()), *(str(e) for e in self.expressions)])
-
-
-@dataclass(frozen=True, slots=True)
 class Budget:
     """A PodDisruptionBudget."""
 
@@ -312,6 +267,7 @@ class Budget:
     disrupted: frozenset[str] = frozenset()
     failed: str = ""  # why the controller cannot compute the numbers, or "". They are not valid then
     created: float = 0.0  # the creation time
+    owner: OwnerRef | None = None  # who manages the budget, such as the object of an operator; None for people
 
     @property
     def key(self) -> str:
@@ -356,6 +312,16 @@ class Answer:
 
 
 @dataclass(frozen=True, slots=True)
+class JobRules:
+    """What becomes of a Job whose pods are taken away."""
+
+    retries: int  # how many more of its pods may fail
+    limit: str  # the rule that sets this number, for people, such as `backoffLimit: 0`
+    on_disruption: str = "Count"  # the action of its `podFailurePolicy` for an evicted pod
+    replaces_early: bool = True  # a new pod starts while the old one is still terminating
+
+
+@dataclass(frozen=True, slots=True)
 class Workload:
     """A controller that runs pods: Deployment, StatefulSet, DaemonSet, ReplicaSet, Job or another kind."""
 
@@ -370,6 +336,8 @@ class Workload:
     failure: str = ""  # why the controller cannot create or delete its pods, in the API server's words, or ""
     created: float = 0.0  # the creation time
     pods: int = 0  # the number of pods that the controller counts
+    node: str = ""  # the node that its template names. Its pods go there without the scheduler
+    job: JobRules | None = None  # None for other kinds
 
 
 @dataclass(frozen=True, slots=True)
@@ -379,6 +347,8 @@ class Service:
     selector: Mapping[str, str]
     local: bool = False  # a node sends connections to its own pods only
     headless: bool = False  # clients find the pods by DNS
+    namespace: str = ""
+    name: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -392,3 +362,29 @@ class Deployment:
     strategy: str = "RollingUpdate"  # RollingUpdate or Recreate
     max_surge: int = 1  # how many pods it may have beyond `replicas` for a moment
     min_ready_s: float = 0.0  # how long a new pod has to be ready before it counts
+
+
+@dataclass(frozen=True, slots=True)
+class PersistentVolume:
+    """A PersistentVolume, and the nodes that can mount it."""
+
+    name: str
+    claim: str  # `namespace/name` of the claim that has it; "" if none does
+    node_terms: tuple[Selector, ...] | None = None  # a node has to match one of them; None for any node
+    places: tuple[
+        Requirement, ...
+    ] = ()  # its zone and region by its labels. They bind only nodes that have such labels
+    shared: bool = False  # several nodes can mount it at once
+    directory: bool = False  # it is a directory or a disk of a node: `local` or `hostPath`
+
+
+@dataclass(frozen=True, slots=True)
+class Webhook:
+    """An admission webhook that runs in the cluster, and has to answer before a pod is created."""
+
+    name: str
+    namespace: str  # of its Service
+    service: str
+    namespaces: Selector = field(default_factory=Selector)  # whose pods it admits
+    pods: Selector = field(default_factory=Selector)
+    conditional: bool = False  # `matchConditions` leave out further pods. Only the API server evaluates them

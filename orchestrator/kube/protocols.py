@@ -19,14 +19,16 @@ from orchestrator.kube.model import (
     MoveRecord,
     Node,
     NodeCondition,
+    PersistentVolume,
     Pod,
     PodChange,
     PodList,
-    Selector,
     Service,
     Taint,
+    Webhook,
     Workload,
 )
+from orchestrator.kube.selectors import Selector
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,10 +96,10 @@ class KubeReader(Protocol):
         """List all Deployments, StatefulSets, DaemonSets, ReplicaSets, Jobs and ReplicationControllers."""
 
     def deployments(self, namespace: str) -> tuple[Deployment, ...]:
-        """List the Deployments of a namespace."""
+        """List the Deployments of a namespace; "" for all."""
 
     def services(self, namespace: str) -> tuple[Service, ...]:
-        """List the Services of a namespace that select pods."""
+        """List the Services of a namespace that select pods; "" for all."""
 
     def policies(self, namespace: str) -> tuple[Selector, ...]:
         """List by which labels the NetworkPolicies of a namespace select pods, in all their parts."""
@@ -107,6 +109,18 @@ class KubeReader(Protocol):
 
     def shared_claims(self, namespace: str) -> frozenset[str]:
         """Return the names of the PersistentVolumeClaims that several nodes can mount at once."""
+
+    def volumes(self) -> tuple[PersistentVolume, ...]:
+        """List all PersistentVolumes."""
+
+    def webhooks(self) -> tuple[Webhook, ...]:
+        """List the admission webhooks that run in the cluster, and without which no pod is created."""
+
+    def namespaces(self) -> Mapping[str, Mapping[str, str]]:
+        """Return the labels of each namespace."""
+
+    def autoscaled(self) -> bool:
+        """Return whether the Cluster Autoscaler reports its status."""
 
     def warning(self, namespace: str, uid: str) -> str:
         """Return the newest event about an object if the event is a warning, else "".

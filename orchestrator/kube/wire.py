@@ -23,17 +23,17 @@ from orchestrator.kube.model import (
     CordonRecord,
     Deployment,
     FieldManager,
+    JobRules,
     MoveRecord,
     Node,
     NodeAddress,
     NodeCondition,
     OwnerRef,
-    Requirement,
-    Selector,
     Service,
     Taint,
     Workload,
 )
+from orchestrator.kube.selectors import Requirement, Selector
 
 T = TypeVar("T")
 
@@ -241,12 +241,52 @@ class BudgetObject(Wire):
             disrupted=frozenset(status.disrupted_pods or ()),
             failed=status.failed,
             created=epoch(self.metadata.creation_timestamp) or 0.0,
+            owner=next((OwnerRef(o.kind, o.name, o.api_version) for o in self.metadata.owner_references or ()), None),
         )
+
+
+class TemplateSpec(Wire):
+    node_name: str = ""
+
+
+class Template(Wire):
+    spec: TemplateSpec = msgspec.field(default_factory=TemplateSpec)
+
+
+class ConditionPattern(Wire):
+    type: str = ""
+    status: str = "True"
+
+
+class FailureRule(Wire):
+    action: str = ""
+    on_pod_conditions: list[ConditionPattern] | None = None
+
+
+class FailurePolicy(Wire):
+    rules: list[FailureRule] | None = None
 
 
 class WorkloadSpec(Wire):
     replicas: int | None = None
+    template: Template | None = None
     parallelism: int | None = None
+    backoff_limit: int = 6
+    backoff_limit_per_index: int | None = None
+    pod_failure_policy: FailurePolicy | None = None
+    pod_replacement_policy: str = ""
+
+    def job_rules(self, failed: int) -> JobRules:
+        """Return the rules of a Job of which so many pods have failed."""
+        # Source: `pkg/controller/job/job_controller.go`: a deleted pod counts as failed, and the Job fails when more
+        # pods have failed than `backoffLimit`. `pod_failure_policy.go`: the first rule that matches decides.
+        rules = self.pod_failure_policy.rules if self.pod_failure_policy else None
+        evicted = ConditionPattern("DisruptionTarget")
+        action = next((rule.action for rule in rules or () if evicted in (rule.on_pod_conditions or ())), "Count")
+        early = self.pod_replacement_policy != "Failed" and self.pod_failure_policy is None
+        if self.backoff_limit_per_index == 0:
+            return JobRules(0, "backoffLimitPerIndex: 0", action, early)
+        return JobRules(self.backoff_limit - failed, f"backoffLimit: {self.backoff_limit}", action, early)
 
 
 class WorkloadStatus(Wire):
@@ -258,6 +298,7 @@ class WorkloadStatus(Wire):
     number_ready: int = 0
     desired_number_scheduled: int | None = None
     ready: int = 0
+    failed: int = 0
     conditions: list[Condition] | None = None
 
     @property
@@ -290,7 +331,8 @@ class WorkloadObject(Wire):
         pods = status.replicas or status.current_number_scheduled
         return Workload(
             kind, meta.namespace, meta.name, meta.uid, meta.controller(), wanted, ready, lock, status.failure, created,
-            pods,
+            pods, spec.template.spec.node_name if spec.template else "",
+            spec.job_rules(status.failed) if kind == "Job" else None,
         )  # fmt: skip
 
 
@@ -344,13 +386,14 @@ class ServiceSpec(Wire):
 
 
 class ServiceObject(Wire):
+    metadata: ObjectMeta = msgspec.field(default_factory=ObjectMeta)
     spec: ServiceSpec = msgspec.field(default_factory=ServiceSpec)
 
     def fact(self) -> Service:
         """Return the fact."""
-        spec = self.spec
+        meta, spec = self.metadata, self.spec
         local = "Local" in (spec.external_traffic_policy, spec.internal_traffic_policy)
-        return Service(spec.selector or {}, local, headless=spec.cluster_ip == "None")
+        return Service(spec.selector or {}, local, spec.cluster_ip == "None", meta.namespace, meta.name)
 
 
 class PolicyPeer(Wire):

@@ -9,7 +9,11 @@ from typing import Any
 import msgspec
 
 from orchestrator.kube.model import MOVE_ANNOTATION, MoveRecord, Pod, Toleration
+from orchestrator.kube.scheduling import HostPort, Scheduling
 from orchestrator.kube.wire import Condition, ObjectMeta, Wire, epoch, quantity, read_move
+from orchestrator.kube.wirescheduling import read_scheduling
+
+_NULL = msgspec.Raw(b"null")
 
 
 class ClaimSource(Wire):
@@ -28,6 +32,7 @@ class TolerationObject(Wire):
     operator: str = ""
     value: str = ""
     effect: str = ""
+    toleration_seconds: int | None = None
 
 
 class Resources(Wire):
@@ -39,6 +44,7 @@ class Resources(Wire):
 class ContainerPort(Wire):
     container_port: int = 0
     host_port: int = 0
+    host_ip: str = msgspec.field(name="hostIP", default="")
     protocol: str = ""
 
 
@@ -87,6 +93,27 @@ class PodSpec(Wire):
     tolerations: list[TolerationObject] | None = None
     termination_grace_period_seconds: int | None = None
     host_network: bool = False
+    affinity: msgspec.Raw = _NULL
+    topology_spread_constraints: msgspec.Raw = _NULL
+    scheduler_name: str = ""
+    priority: int | None = None
+    preemption_policy: str | None = None
+    resource_claims: list[dict[str, Any]] | None = None
+
+    def scheduling(self) -> Scheduling:
+        """Return what the pod asks of the scheduler."""
+        # Source: kube-scheduler, `util/utils.go`, GetHostPorts: those of containers and sidecars.
+        sidecars = (c for c in self.init_containers or () if c.restart_policy == "Always")
+        ports = tuple(
+            HostPort(port.host_port, port.protocol or "TCP", "" if port.host_ip == "0.0.0.0" else port.host_ip)  # noqa: S104
+            for container in (*(self.containers or ()), *sidecars)
+            for port in container.ports or ()
+            if port.host_port
+        )
+        return read_scheduling(
+            bytes(self.affinity), bytes(self.topology_spread_constraints), ports, self.scheduler_name,
+            self.priority or 0, preempts=self.preemption_policy != "Never", devices=bool(self.resource_claims),
+        )  # fmt: skip
 
 
 class WaitingState(Wire):
@@ -163,7 +190,7 @@ class PodObject(Wire):
             waiting_reason=reason,
             waiting_message=message,
             created=epoch(meta.creation_timestamp) or 0.0,
-            tolerations=tuple(_toleration(t.key, t.operator, t.value, t.effect) for t in self.spec.tolerations or ()),
+            tolerations=tuple(_toleration(*msgspec.structs.astuple(t)) for t in self.spec.tolerations or ()),
             requests=_requests(self.spec),
             node_selector=self.spec.node_selector or {},
             finalizers=tuple(meta.finalizers or ()),
@@ -171,7 +198,7 @@ class PodObject(Wire):
                 c.container_id for c in status.container_statuses or () if c.state and c.state.running is not None
             ),
             endpoints=self._endpoints(),
-            host_ports=any(port.host_port for c in self.spec.containers or () for port in c.ports or ()),
+            scheduling=self.spec.scheduling(),
             claims=tuple(
                 v.persistent_volume_claim.claim_name for v in self.spec.volumes or () if v.persistent_volume_claim
             ),
@@ -248,6 +275,6 @@ def _add(to: dict[str, float], amounts: Mapping[str, float]) -> None:
 
 
 @lru_cache(maxsize=4096)
-def _toleration(key: str, operator: str, value: str, effect: str) -> Toleration:
+def _toleration(key: str, operator: str, value: str, effect: str, seconds: int | None) -> Toleration:
     """Return a toleration. Cached, since most pods have the same few."""
-    return Toleration(key, operator, value, effect)
+    return Toleration(key, operator, value, effect, seconds)

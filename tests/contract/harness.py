@@ -184,7 +184,7 @@ class FakeHarness:
         self.cluster.remove_deployment(self.namespace, name)
 
     def service(self, name, **selector):
-        self.cluster.add_service(self.namespace, **selector)
+        self.cluster.add_service(self.namespace, name=name, **selector)
 
     def policy(self, name, labels, *allowed):
         self.cluster.add_policy(self.namespace, labels, *allowed)

@@ -5,8 +5,9 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.errors import ApiConflict, ApiNotFound
-from orchestrator.kube.model import CordonRecord, Deployment, MoveRecord, NodeCondition, Selector, Service, Taint
+from orchestrator.kube.model import CordonRecord, Deployment, MoveRecord, NodeCondition, Service, Taint
 from orchestrator.kube.protocols import BudgetExhausted, Evicted, Gone, TryLater
+from orchestrator.kube.selectors import Selector
 from tests.contract.harness import first
 
 RECORD = CordonRecord("ann@laptop", "a new kernel", "run-1", 1_795_000_000.25)
@@ -603,7 +604,9 @@ def test_what_moves_depend_on_is_read_for_one_namespace(harness):
 
     expected = Deployment(harness.namespace, "web", 2, 2, "RollingUpdate", 3, 1.0)
     assert harness.until("its pods", counted) == expected
-    assert harness.view.services(harness.namespace) == (Service({"app": "web"}),)
+    [found] = harness.view.services(harness.namespace)
+    assert found == Service({"app": "web"}, namespace=harness.namespace, name="web")
+    assert found in harness.view.services("")
     assert harness.view.policies(harness.namespace) == (Selector({"app": "web"}), Selector({"app": "shop"}))
     assert harness.view.shared_claims(harness.namespace) == {"photos"}
     assert harness.view.deployments("elsewhere") == ()

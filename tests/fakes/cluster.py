@@ -18,12 +18,12 @@ from orchestrator.kube.model import (
     Pod,
     PodChange,
     PodList,
-    Selector,
     Service,
     Taint,
     Workload,
 )
 from orchestrator.kube.protocols import BudgetExhausted, Evicted, Gone, TryLater
+from orchestrator.kube.selectors import Selector
 from tests.fakes.crash import Life
 
 #: The taint of cordoned nodes.
@@ -99,6 +99,10 @@ class FakeCluster:
         self.services = []
         self.policies = []
         self.shared_claims = set()
+        self.volumes = []
+        self.webhooks = []
+        self.namespaces = {}
+        self.autoscaled = False
         self._endpoints = None
         self._uncounted = set()  # budgets whose pods have changed without their controller's notice
         self._controllers = {}
@@ -217,8 +221,8 @@ class FakeCluster:
         for pod in (*self.controlled(controller), *left):
             self.remove_pod(pod.key)
 
-    def add_service(self, namespace, *, local=False, headless=False, **selector):
-        self.services.append((namespace, Service(selector, local, headless)))
+    def add_service(self, namespace, *, local=False, headless=False, name="", **selector):
+        self.services.append((namespace, Service(selector, local, headless, namespace, name)))
 
     def add_policy(self, namespace, labels, *allowed):
         """A NetworkPolicy for the pods with these labels, to which pods with the others may connect."""
@@ -597,11 +601,11 @@ class FakeView:
 
     def deployments(self, namespace):
         with self._asked("deployments", namespace):
-            return tuple(d for (space, _), d in self._cluster.deployments.items() if space == namespace)
+            return tuple(d for (space, _), d in self._cluster.deployments.items() if namespace in ("", space))
 
     def services(self, namespace):
         with self._asked("services", namespace):
-            return tuple(service for space, service in self._cluster.services if space == namespace)
+            return tuple(service for space, service in self._cluster.services if namespace in ("", space))
 
     def policies(self, namespace):
         with self._asked("policies", namespace):
@@ -614,6 +618,22 @@ class FakeView:
     def shared_claims(self, namespace):
         with self._asked("shared_claims", namespace):
             return frozenset(name for space, name in self._cluster.shared_claims if space == namespace)
+
+    def volumes(self):
+        with self._asked("volumes"):
+            return tuple(self._cluster.volumes)
+
+    def webhooks(self):
+        with self._asked("webhooks"):
+            return tuple(self._cluster.webhooks)
+
+    def namespaces(self):
+        with self._asked("namespaces"):
+            return dict(self._cluster.namespaces)
+
+    def autoscaled(self):
+        with self._asked("autoscaled"):
+            return self._cluster.autoscaled
 
     def warning(self, namespace, uid):
         with self._asked("warning", uid):

@@ -9,7 +9,8 @@ from msgspec import structs
 from orchestrator.cluster.facts import host as hostfacts
 from orchestrator.cluster.facts.packages import AvailablePackages
 from orchestrator.etcd.members import EtcdFacts, Member, MemberStatus
-from orchestrator.kube.model import Budget, Node, OwnerRef, Pod, Selector, Taint
+from orchestrator.kube.model import Budget, Node, OwnerRef, Pod, Taint
+from orchestrator.kube.selectors import Selector
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.upgrade.preflight import all_checks
 from orchestrator.upgrade.preflight.facts import Severity, Situation

@@ -1,6 +1,7 @@
 """What `status` reads, made of a few objects."""
 
-from orchestrator.kube.model import Budget, Node, OwnerRef, Pod, Selector
+from orchestrator.kube.model import Budget, Node, OwnerRef, Pod
+from orchestrator.kube.selectors import Selector
 from orchestrator.kube.server_info import Credentials
 from orchestrator.status.overview import StatusReport, overview
 

@@ -12,7 +12,8 @@ from orchestrator.cli.settings_file import settings
 from orchestrator.drain.unmanaged import UnmanagedResult, unmanaged
 from orchestrator.etcd.backup import metrics, retention
 from orchestrator.etcd.backup.destinations import object_store
-from orchestrator.kube.model import Budget, CordonRecord, Node, OwnerRef, Pod, Selector, Taint, Toleration, Workload
+from orchestrator.kube.model import Budget, CordonRecord, Node, OwnerRef, Pod, Taint, Toleration, Workload
+from orchestrator.kube.selectors import Selector
 from orchestrator.kube.server_info import Credentials
 from orchestrator.status import attention
 from orchestrator.status import checks as checkup

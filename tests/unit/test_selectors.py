@@ -4,7 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestrator.kube.model import Budget, Pod, Requirement, Selector
+from orchestrator.kube.model import Budget, Pod
+from orchestrator.kube.selectors import Requirement, Selector
 
 IN = Requirement("app", "In", ("web", "api"))
 NOT_IN = Requirement("app", "NotIn", ("web", "api"))

@@ -21,7 +21,8 @@ from orchestrator.drain.placement import may_return
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from orchestrator.kube.model import Deployment, Pod, Selector, Service
+    from orchestrator.kube.model import Deployment, Pod, Service
+    from orchestrator.kube.selectors import Selector
 
 #: The label that ties a pod to the ReplicaSet of a Deployment. Those of other owners, such as Argo Rollouts, have other
 #: names. Source: apps/v1 `DefaultDeploymentUniqueLabelKey`.
@@ -72,7 +73,7 @@ def obstacle(pod: Pod, namespace: Namespace) -> str:
         "its maxSurge is 0": deployment.max_surge < 1,
         "a rollout uses its maxSurge": deployment.pods - deployment.replicas >= deployment.max_surge,
         f"only one node can mount its volume {''.join(alone[:1])}": bool(alone),
-        "it has a port of its node": pod.host_ports,
+        "it has a port of its node": bool(pod.scheduling.ports),
         "it tolerates the cordon": may_return(pod),
         f"a Service selects it by {HASH_LABEL}": by_hash,
     }

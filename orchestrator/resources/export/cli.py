@@ -12,10 +12,10 @@ from orchestrator.cli.context import application, split
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import PARTIAL, Common, ExcludedKinds, Keep, Kinds, Namespaces, Recipient
 from orchestrator.cli.output import show
-from orchestrator.cli.perform import check_selector
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.etcd.backup.encryption import encryptor
 from orchestrator.etcd.backup.keys import check_recipients
+from orchestrator.kube.selectors import parse_selector
 from orchestrator.resources import repository
 from orchestrator.resources.export import command as exports
 from orchestrator.resources.export import output as texts
@@ -70,7 +70,7 @@ def export(
 
     Exits with 13 if some kinds could not be read.
     """
-    check_selector("--selector", selector)
+    parse_selector("--selector", selector)
     if target and (typed := [option for option in ("--to", "--keep") if _is_typed(option)]):
         raise BadUsage(f"{typed[0]} is for exports without DIR", remedy=f"leave out {typed[0]}, or {target}")
     encrypted = secrets is exports.SecretValues.ENCRYPTED

@@ -4,7 +4,8 @@ import pytest
 
 from orchestrator.errors import ApiError, ApiForbidden, FactUnreadable
 from orchestrator.kube.cluster import ApiReader
-from orchestrator.kube.model import Budget, Selector
+from orchestrator.kube.model import Budget
+from orchestrator.kube.selectors import Selector
 from tests.fakes import wire
 from tests.fakes.server import ok, page, said
 from tests.fakes.sink import Recorder

@@ -12,6 +12,7 @@ from orchestrator.cli.main import explain
 from orchestrator.cli.options import LogFormat
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.errors import ApiUnreachable, BadUsage, Paused, Refused
+from orchestrator.kube.selectors import parse_selector
 from orchestrator.output.console import Lines
 from orchestrator.output.logs import JsonLines
 from orchestrator.resources.restore.plan import restore
@@ -61,13 +62,13 @@ def test_what_is_no_duration_is_refused_with_an_example(text):
     ],
 )
 def test_label_selectors_are_let_through(selector):
-    perform.check_selector("--selector", selector)
+    parse_selector("--selector", selector)
 
 
 @pytest.mark.parametrize("selector", ["=b", "a=b=c", "a b", "a in b", "a in (b", "a,", ",", "a>b", "é=x", "a=b;c"])
 def test_what_is_no_label_selector_is_refused(selector):
     with pytest.raises(BadUsage, match="is not a label selector"):
-        perform.check_selector("--selector", selector)
+        parse_selector("--selector", selector)
 
 
 @pytest.mark.parametrize("names", [["n1"], ["n1", "n2"]])

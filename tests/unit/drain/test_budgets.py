@@ -3,7 +3,8 @@
 import pytest
 
 from orchestrator.drain.budgets import OVERLAP_S, closed, explained, hopeless
-from orchestrator.kube.model import Budget, Pod, Selector
+from orchestrator.kube.model import Budget, Pod
+from orchestrator.kube.selectors import Selector
 
 POD = Pod("shop", "web-1", "u", "n1", "Running", ready=True)
 FAILED = "jobs.batch does not implement the scale subresource"

@@ -8,8 +8,9 @@ import pytest
 from orchestrator.drain.budgets import LET_GO, ONE_BUDGET, OVERLAP_S
 from orchestrator.drain.eviction_queue import PROBE_S, RETRY_MOST_S, EvictionQueue
 from orchestrator.drain.filters import KEPT_S
-from orchestrator.kube.model import Budget, Pod, PodChange, Selector
+from orchestrator.kube.model import Budget, Pod, PodChange
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, Gone, TryLater
+from orchestrator.kube.selectors import Selector
 
 NEVER = "it can never allow an eviction"
 

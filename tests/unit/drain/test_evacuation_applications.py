@@ -6,8 +6,9 @@ import pytest
 
 from orchestrator.drain.accounts import Replacing
 from orchestrator.drain.eviction_queue import RETRY_MOST_S, EvictionQueue
-from orchestrator.kube.model import Budget, OwnerRef, Pod, PodChange, Selector
+from orchestrator.kube.model import Budget, OwnerRef, Pod, PodChange
 from orchestrator.kube.protocols import Evicted, Gone, TryLater
+from orchestrator.kube.selectors import Selector
 from orchestrator.kube.workloads import ApplicationKey, replicated
 
 WEB = OwnerRef("ReplicaSet", "web-5d4f", "apps/v1", "u")

@@ -7,8 +7,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from orchestrator.drain.eviction_queue import PROBE_S, EvictionQueue
-from orchestrator.kube.model import Budget, Pod, PodChange, Selector
+from orchestrator.kube.model import Budget, Pod, PodChange
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, TryLater
+from orchestrator.kube.selectors import Selector
 from tests.fakes.matrix import examples
 
 APPS = ("web", "db", "free")

@@ -19,7 +19,8 @@ from orchestrator.drain.filters import (
     daemon_sets,
     judge,
 )
-from orchestrator.kube.model import Budget, OwnerRef, Pod, Selector
+from orchestrator.kube.model import Budget, OwnerRef, Pod
+from orchestrator.kube.selectors import Selector
 from tests.fakes.world import FLAGS
 
 REPLICA_SET = OwnerRef("ReplicaSet", "web", "apps/v1")

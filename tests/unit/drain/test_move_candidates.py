@@ -5,7 +5,9 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.drain.moves.candidates import Namespace, deployment_of, obstacle, service_labels, way_back
-from orchestrator.kube.model import Deployment, MoveRecord, OwnerRef, Pod, Selector, Service, Toleration
+from orchestrator.kube.model import Deployment, MoveRecord, OwnerRef, Pod, Service, Toleration
+from orchestrator.kube.scheduling import HostPort, Scheduling
+from orchestrator.kube.selectors import Selector
 
 OWNER = OwnerRef("ReplicaSet", "web-5d9c", "apps/v1", "u1")
 LABELS = {"app": "web", "tier": "front", "pod-template-hash": "5d9c"}
@@ -38,7 +40,7 @@ def test_the_deployment_has_to_allow_more_pods_for_a_moment(deployment, why):
     ("facts", "why"),
     [
         ({"claims": ("photos", "data")}, "only one node can mount its volume data"),
-        ({"host_ports": True}, "it has a port of its node"),
+        ({"scheduling": Scheduling(ports=(HostPort(80),))}, "it has a port of its node"),
         ({"tolerations": (Toleration("", "Exists", "", ""),)}, "it tolerates the cordon"),
     ],
 )

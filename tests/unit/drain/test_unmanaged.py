@@ -3,7 +3,8 @@
 import pytest
 
 from orchestrator.drain.unmanaged import PodOutcome, UnmanagedKind, unmanaged
-from orchestrator.kube.model import Budget, MoveRecord, OwnerRef, Pod, Selector, Workload
+from orchestrator.kube.model import Budget, MoveRecord, OwnerRef, Pod, Workload
+from orchestrator.kube.selectors import Selector
 
 NOW = 1_000_000.0
 SETS = (

@@ -12,11 +12,11 @@ from orchestrator.kube.model import (
     CordonRecord,
     MoveRecord,
     OwnerRef,
-    Requirement,
     Service,
     Taint,
     Toleration,
 )
+from orchestrator.kube.selectors import Requirement
 from orchestrator.kube.wire import (
     BudgetObject,
     DeploymentObject,
@@ -493,7 +493,7 @@ def test_what_ties_a_pod_to_its_node_is_read():
 
     found = pod(spec={"volumes": volumes, "containers": containers})
 
-    assert (found.claims, found.host_ports, pod().claims, pod().host_ports) == (("data",), True, (), False)
+    assert (found.claims, len(found.scheduling.ports), pod().claims, pod().scheduling.ports) == (("data",), 1, (), ())
 
 
 def test_a_pod_that_has_its_labels_again_moves_no_more():

@@ -4,19 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.kube.model import (
-    Budget,
-    CordonRecord,
-    FieldManager,
-    Node,
-    OwnerRef,
-    Pod,
-    Requirement,
-    Selector,
-    Taint,
-    Toleration,
-    Workload,
-)
+from orchestrator.kube.model import Budget, CordonRecord, FieldManager, Node, OwnerRef, Pod, Taint, Toleration, Workload
+from orchestrator.kube.selectors import Requirement, Selector
 from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.status.overview import EtcdHealth, Overlap, Why, overview

@@ -7,7 +7,8 @@ import pytest
 
 from orchestrator.cluster.facts.reboot import RebootNeed
 from orchestrator.drain.unmanaged import UnmanagedResult, unmanaged
-from orchestrator.kube.model import Budget, CordonRecord, FieldManager, Node, OwnerRef, Pod, Selector, Taint, Workload
+from orchestrator.kube.model import Budget, CordonRecord, FieldManager, Node, OwnerRef, Pod, Taint, Workload
+from orchestrator.kube.selectors import Selector
 from orchestrator.kube.server_info import Credentials
 from orchestrator.output import bodies
 from orchestrator.output.text import WIDTH, ago, columns, count, limited

@@ -7,7 +7,8 @@ import pytest
 from orchestrator.cluster.facts.packages import Package
 from orchestrator.drain.filters import DAEMON_SET, EMPTY_DIR, NO_CONTROLLER
 from orchestrator.etcd.members import EtcdFacts, Member
-from orchestrator.kube.model import OwnerRef, Selector, Toleration, Workload
+from orchestrator.kube.model import OwnerRef, Toleration, Workload
+from orchestrator.kube.selectors import Selector
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.upgrade.preflight import all_checks
 from orchestrator.upgrade.preflight.facts import Finding, Severity

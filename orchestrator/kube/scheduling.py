@@ -1,0 +1,68 @@
+"""What a pod asks of the scheduler besides its requests, tolerations and node selector. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from orchestrator.kube.selectors import Selector
+
+DEFAULT_SCHEDULER = "default-scheduler"
+#: The key by which terms of node affinity ask for the name of a node. No label of a node is called so.
+NODE_NAME = "metadata.name"
+
+
+@dataclass(frozen=True, slots=True)
+class PodTerm:
+    """A required term of pod affinity or anti-affinity."""
+
+    topology_key: str
+    selector: Selector | None  # None selects no pod
+    namespaces: tuple[str, ...] = ()  # with neither these nor their selector, the namespace of the pod itself
+    namespace_selector: Selector | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Spread:
+    """A topology spread constraint with `DoNotSchedule`."""
+
+    topology_key: str
+    max_skew: int
+    selector: Selector | None  # None selects no pod
+    label_keys: tuple[str, ...] = ()  # `matchLabelKeys`
+    min_domains: int = 1
+    honors_affinity: bool = True  # only nodes count that the pod selects
+    honors_taints: bool = False  # only nodes count whose taints the pod tolerates
+
+
+@dataclass(frozen=True, slots=True)
+class HostPort:
+    """A port of its node that a pod takes."""
+
+    port: int
+    protocol: str = "TCP"
+    address: str = ""  # "" for all addresses
+
+    def conflicts(self, other: HostPort) -> bool:
+        """Return whether two pods with these ports exclude each other."""
+        # Source: kube-scheduler, `framework/types.go`, HostPortInfo.CheckConflict.
+        overlap = self.address == other.address or "" in (self.address, other.address)
+        return (self.port, self.protocol) == (other.port, other.protocol) and overlap
+
+
+@dataclass(frozen=True, slots=True)
+class Scheduling:
+    """The hard rules of a pod. Preferences never keep a pod from a node, so they are left out."""
+
+    node_terms: tuple[Selector, ...] | None = None  # a node has to match one of them; None for any node
+    affinity: tuple[PodTerm, ...] = ()
+    anti_affinity: tuple[PodTerm, ...] = ()
+    spread: tuple[Spread, ...] = ()
+    ports: tuple[HostPort, ...] = ()
+    scheduler: str = DEFAULT_SCHEDULER
+    priority: int = 0
+    preempts: bool = True  # the scheduler may delete pods of a lower priority for it
+    devices: bool = False  # it claims devices by dynamic resource allocation
+
+
+#: Of most pods.
+NO_RULES = Scheduling()

@@ -1,0 +1,88 @@
+"""Label selectors: read them as people type them, and match them against labels. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from orchestrator.errors import BadUsage
+
+_KEY = r"[A-Za-z0-9][-A-Za-z0-9_./]*"
+_VALUE = r"[-A-Za-z0-9_.]*"
+# Source: API concepts, "Labels and selectors": requirements joined by commas.
+_REQUIREMENT = re.compile(
+    rf"\s*(?:!(?P<absent>{_KEY})|(?P<key>{_KEY})(?:\s*(?P<sign>==?|!=)\s*(?P<value>{_VALUE})"
+    rf"|\s+(?P<word>in|notin)\s+\((?P<values>{_VALUE}(?:\s*,\s*{_VALUE})*)\))?)\s*"
+)
+_OPERATORS = {"=": "In", "==": "In", "in": "In", "!=": "NotIn", "notin": "NotIn", None: "Exists"}
+_NUMBER = re.compile(r"[+-]?[0-9]+")
+
+
+@dataclass(frozen=True, slots=True)
+class Requirement:
+    """An expression of a label selector, or of a node selector."""
+
+    key: str
+    operator: str
+    values: tuple[str, ...] = ()
+
+    def holds(self, labels: Mapping[str, str]) -> bool:
+        """Return whether the labels match."""
+        # Source: k8s.io/apimachinery labels.Requirement.Matches: NotIn holds for a missing key, Gt and Lt for integers.
+        match self.operator:
+            case "In":
+                return labels.get(self.key) in self.values
+            case "NotIn":
+                return labels.get(self.key) not in self.values
+            case "Exists":
+                return self.key in labels
+            case "DoesNotExist":
+                return self.key not in labels
+            case "Gt" | "Lt" if all(_NUMBER.fullmatch(text) for text in (labels.get(self.key, ""), *self.values)):
+                sign = 1 if self.operator == "Gt" else -1
+                return all(sign * int(labels[self.key]) > sign * int(value) for value in self.values)
+            case _:
+                return False
+
+    def __str__(self) -> str:
+        match self.operator:
+            case "Exists":
+                return self.key
+            case "DoesNotExist":
+                return f"!{self.key}"
+            case operator:
+                return f"{self.key} {operator.lower()} ({','.join(self.values)})"
+
+
+@dataclass(frozen=True, slots=True)
+class Selector:
+    """A LabelSelector. All its parts have to match. An empty selector matches everything."""
+
+    labels: Mapping[str, str] = field(default_factory=dict)
+    expressions: tuple[Requirement, ...] = ()
+
+    def holds(self, labels: Mapping[str, str]) -> bool:
+        """Return whether the labels match."""
+        return self.labels.items() <= labels.items() and all(e.holds(labels) for e in self.expressions)
+
+    def __str__(self) -> str:
+        """Return the selector in the format of `labelSelector`."""
+        return ",".join([*(f"{k}={v}" for k, v in self.labels.items()), *(str(e) for e in self.expressions)])
+
+
+def parse_selector(flag: str, text: str) -> Selector:
+    """Read the value of a flag as the API server would. Raise BadUsage if it is no label selector."""
+    requirements = []
+    for part in re.split(r",(?![^(]*\))", text) if text else ():
+        found = _REQUIREMENT.fullmatch(part)
+        if found is None:
+            raise BadUsage(
+                f"{flag}={text} is not a label selector",
+                remedy=f"for example {flag}=role=web or {flag}='zone in (a,b)'",
+            )
+        listed = found["value"] if found["sign"] else found["values"]
+        values = () if listed is None else tuple(value.strip() for value in listed.split(","))
+        operator = "DoesNotExist" if found["absent"] else _OPERATORS[found["sign"] or found["word"]]
+        requirements.append(Requirement(found["absent"] or found["key"], operator, values))
+    return Selector(expressions=tuple(requirements))

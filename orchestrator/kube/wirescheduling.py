@@ -1,0 +1,230 @@
+"""Decode what decides where pods can run: their rules, their volumes, and the webhooks that admit them."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+import msgspec
+
+from orchestrator.kube.model import PersistentVolume, Webhook
+from orchestrator.kube.scheduling import NO_RULES, NODE_NAME, HostPort, PodTerm, Scheduling, Spread
+from orchestrator.kube.selectors import Requirement, Selector
+from orchestrator.kube.wire import ObjectMeta, SelectorObject, Wire
+
+_REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
+#: Source: kube-scheduler, `plugins/volumezone`: labels of a volume that its nodes need, with `__` between values.
+_PLACES = {
+    f"{domain}/{place}": f"topology.kubernetes.io/{place}"
+    for domain in ("topology.kubernetes.io", "failure-domain.beta.kubernetes.io")
+    for place in ("zone", "region")
+}
+
+
+class NodeRequirement(Wire):
+    key: str
+    operator: str
+    values: list[str] | None = None
+
+
+class NodeTerm(Wire):
+    match_expressions: list[NodeRequirement] | None = None
+    match_fields: list[NodeRequirement] | None = None
+
+
+class NodeSelectorObject(Wire):
+    node_selector_terms: list[NodeTerm] | None = None
+
+    def fact(self) -> tuple[Selector, ...]:
+        """Convert to the model."""
+        # Source: k8s.io/component-helpers, `nodeaffinity`: an empty term matches no node; the only field is the name.
+        terms = (
+            (
+                *(Requirement(r.key, r.operator, tuple(r.values or ())) for r in term.match_expressions or ()),
+                *(Requirement(NODE_NAME, r.operator, tuple(r.values or ())) for r in term.match_fields or ()),
+            )
+            for term in self.node_selector_terms or ()
+        )
+        return tuple(Selector(expressions=term) for term in terms if term)
+
+
+class NodeAffinity(Wire):
+    required: NodeSelectorObject | None = msgspec.field(name=_REQUIRED, default=None)
+
+
+class PodTermObject(Wire):
+    """A term. Source: `pkg/registry/core/pod/strategy.go`: the API server adds `matchLabelKeys` to the selector."""
+
+    topology_key: str
+    label_selector: SelectorObject | None = None
+    namespaces: list[str] | None = None
+    namespace_selector: SelectorObject | None = None
+
+
+class PodAffinity(Wire):
+    required: list[PodTermObject] | None = msgspec.field(name=_REQUIRED, default=None)
+
+    def fact(self) -> tuple[PodTerm, ...]:
+        """Convert to the model."""
+        return tuple(
+            PodTerm(t.topology_key, _fact(t.label_selector), tuple(t.namespaces or ()), _fact(t.namespace_selector))
+            for t in self.required or ()
+        )
+
+
+class Affinity(Wire):
+    node_affinity: NodeAffinity | None = None
+    pod_affinity: PodAffinity | None = None
+    pod_anti_affinity: PodAffinity | None = None
+
+
+class SpreadObject(Wire):
+    topology_key: str
+    max_skew: int = 1
+    when_unsatisfiable: str = ""
+    label_selector: SelectorObject | None = None
+    match_label_keys: list[str] | None = None
+    min_domains: int | None = None
+    node_affinity_policy: str | None = None
+    node_taints_policy: str | None = None
+
+    def fact(self) -> Spread:
+        """Convert to the model."""
+        return Spread(
+            self.topology_key,
+            self.max_skew,
+            _fact(self.label_selector),
+            tuple(self.match_label_keys or ()),
+            self.min_domains or 1,
+            honors_affinity=self.node_affinity_policy != "Ignore",
+            honors_taints=self.node_taints_policy == "Honor",
+        )
+
+
+@lru_cache(maxsize=4096)
+def read_scheduling(
+    affinity: bytes, spread: bytes, ports: tuple[HostPort, ...], scheduler: str, priority: int, *, preempts: bool,
+    devices: bool,
+) -> Scheduling:  # fmt: skip
+    """Return the rules of a pod, of which two are still JSON. Cached, since the pods of an application share them."""
+    rules = msgspec.json.decode(affinity, type=Affinity | None) or Affinity()
+    constraints = msgspec.json.decode(spread, type=list[SpreadObject] | None) or ()
+    nodes = rules.node_affinity.required if rules.node_affinity else None
+    return Scheduling(
+        nodes.fact() if nodes else None,
+        rules.pod_affinity.fact() if rules.pod_affinity else (),
+        rules.pod_anti_affinity.fact() if rules.pod_anti_affinity else (),
+        tuple(each.fact() for each in constraints if each.when_unsatisfiable == "DoNotSchedule"),
+        ports,
+        scheduler or NO_RULES.scheduler,
+        priority,
+        preempts,
+        devices,
+    )
+
+
+class Reference(Wire):
+    namespace: str = ""
+    name: str = ""
+
+
+class VolumeAffinity(Wire):
+    required: NodeSelectorObject | None = None
+
+
+class VolumePath(Wire):
+    path: str = ""
+
+
+class VolumeSpec(Wire):
+    access_modes: list[str] | None = None
+    claim_ref: Reference | None = None
+    node_affinity: VolumeAffinity | None = None
+    local: VolumePath | None = None
+    host_path: VolumePath | None = None
+
+
+class VolumeStatus(Wire):
+    phase: str = ""
+
+
+class VolumeObject(Wire):
+    metadata: ObjectMeta
+    spec: VolumeSpec = msgspec.field(default_factory=VolumeSpec)
+    status: VolumeStatus = msgspec.field(default_factory=VolumeStatus)
+
+    def fact(self) -> PersistentVolume:
+        """Convert to the model."""
+        spec, labels = self.spec, self.metadata.labels or {}
+        nodes = spec.node_affinity.required if spec.node_affinity else None
+        claim = spec.claim_ref if self.status.phase != "Released" else None
+        places = (Requirement(_PLACES[key], "In", tuple(labels[key].split("__"))) for key in labels if key in _PLACES)
+        return PersistentVolume(
+            self.metadata.name,
+            f"{claim.namespace}/{claim.name}" if claim else "",
+            nodes.fact() if nodes else None,
+            tuple(places),
+            shared=any(mode in ("ReadWriteMany", "ReadOnlyMany") for mode in spec.access_modes or ()),
+            directory=bool(spec.local or spec.host_path),
+        )
+
+
+class AdmissionRule(Wire):
+    operations: list[str] | None = None
+    api_groups: list[str] | None = None
+    resources: list[str] | None = None
+    scope: str = "*"
+
+    @property
+    def admits_pods(self) -> bool:
+        """Whether the rule matches the creation of pods."""
+        # Source: k8s.io/apiserver, `admission/plugin/webhook/predicates/rules`.
+        wanted = (
+            (self.operations, ("CREATE", "*")),
+            (self.api_groups, ("", "*")),
+            (self.resources, ("pods", "pods/*", "*", "*/*")),
+        )
+        return self.scope != "Cluster" and all({*have}.intersection(one or ()) for one, have in wanted)
+
+
+class WebhookClient(Wire):
+    service: Reference | None = None
+
+
+class WebhookObject(Wire):
+    name: str = ""
+    client_config: WebhookClient = msgspec.field(default_factory=WebhookClient)
+    failure_policy: str = "Fail"
+    rules: list[AdmissionRule] | None = None
+    namespace_selector: SelectorObject | None = None
+    object_selector: SelectorObject | None = None
+    match_conditions: list[Reference] | None = None
+
+
+class WebhooksObject(Wire):
+    """A MutatingWebhookConfiguration or ValidatingWebhookConfiguration."""
+
+    webhooks: list[WebhookObject] | None = None
+
+    def facts(self) -> list[Webhook]:
+        """Return those webhooks in the cluster without which no pod is created."""
+        return [
+            Webhook(
+                hook.name,
+                service.namespace,
+                service.name,
+                _fact(hook.namespace_selector) or Selector(),
+                _fact(hook.object_selector) or Selector(),
+                conditional=bool(hook.match_conditions),
+            )
+            for hook in self.webhooks or ()
+            if (service := hook.client_config.service) and hook.failure_policy == "Fail"
+            if any(rule.admits_pods for rule in hook.rules or ())
+        ]
+
+
+class NamedObject(Wire):
+    metadata: ObjectMeta
+
+
+def _fact(selector: SelectorObject | None) -> Selector | None:
+    return selector.fact() if selector else None
