@@ -169,6 +169,7 @@ class CommandLine:
     root: Any  # the tree of commands
     words: tuple[str, ...] = ()  # the words after the name of the program
     app: App | None = None  # the application of the command, as soon as there is one
+    make_app: Callable[..., App] | None = None  # creates the application; None for `App`
     #: The values of the settings file, by the environment variables that set the same.
     settings: dict[str, Any] = field(default_factory=dict)
     metrics: dict[str, Any] | None = None  # where `run_metrics` writes how the command ended, or None

@@ -44,7 +44,8 @@ def application(common: Common, *, quiet: bool = False, live: bool = True, **set
     known = ConnectionSettings(kubeconfig, common.context, **(values | settings))
     asks, line = attended(), command_line.process.line
     progress = NullSink() if quiet else sink(common.log_format, live=live)
-    app = App(
+    make_app = line.make_app if line and line.make_app is not None else App
+    app = make_app(
         known,
         command_line.CompletingSink(progress, line) if line else progress,
         confirm if asks else None,

@@ -5,8 +5,8 @@ from __future__ import annotations
 import functools
 import os
 import sys
-from collections.abc import Sequence
-from typing import Annotated, Any
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 from typer.main import get_command
@@ -16,6 +16,9 @@ from orchestrator.cli import command_line
 from orchestrator.cli.commands import Group
 from orchestrator.cli.output import OutputClosed, OutputFailed, prepare, settle, tell
 from orchestrator.errors import BadUsage, Interrupted, OrchestratorError, Paused, describe_error
+
+if TYPE_CHECKING:
+    from orchestrator.operations import App
 
 app = typer.Typer(
     name="orchestrator",
@@ -48,11 +51,11 @@ def root(
     """Take Kubernetes clusters through maintenance without surprises."""
 
 
-def main(argv: Sequence[str] | None = None) -> None:
-    """Run the command line and exit with its code; see `docs/exit-codes.md`."""
+def main(argv: Sequence[str] | None = None, *, make_app: Callable[..., App] | None = None) -> None:
+    """Run the command line and exit with its code; see `docs/exit-codes.md`. `make_app` is called instead of `App`."""
     prepare()
     try:
-        code, error = _run(list(sys.argv[1:] if argv is None else argv))
+        code, error = _run(list(sys.argv[1:] if argv is None else argv), make_app)
     except Exception as err:
         _tell_of_end(1, describe_error(err))
         raise
@@ -79,12 +82,12 @@ def _tell_of_end(code: int, error: str) -> None:
         on_end.tell_of_end(line.app, run, line.settings, code, error)
 
 
-def _run(arguments: list[str]) -> tuple[int, str]:
+def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int, str]:
     """Run a command line. Return the exit code and the error, "" without one."""
     name = "kubectl orchestrator" if os.path.basename(sys.argv[0]) == "kubectl-orchestrator" else "orchestrator"  # noqa: PTH119
     words = [_bare_dry_run(a) for a in arguments]
     command = _command()
-    command_line.process.line = command_line.CommandLine(name, command, tuple(arguments))
+    command_line.process.line = command_line.CommandLine(name, command, tuple(arguments), make_app=make_app)
     try:
         code: int = command(args=words, prog_name=name, standalone_mode=False) or 0
     except typer.TyperException as err:

@@ -29,7 +29,7 @@ from orchestrator.system.plan import RebootPolicy
 from orchestrator.upgrade import command as upgrades
 from orchestrator.upgrade import output as report
 from orchestrator.upgrade import plan as planner
-from orchestrator.upgrade.command import HookCommand, PreparedUpgrade
+from orchestrator.upgrade.command import HookCommand, PreparedUpgrade, UpgradeOptions
 from orchestrator.upgrade.rollback import command as rollbacks
 
 To = Annotated[
@@ -200,6 +200,11 @@ def rollback(
 def _prepared(
     app: App, flags: UpgradeFlags, machine_flags: MachineFlags, drains: DrainFlags, log: Callable[[str], None] = say
 ) -> PreparedUpgrade:
+    return upgrades.prepare(app, read_options(app, flags, machine_flags, drains), log)
+
+
+def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, drains: DrainFlags) -> UpgradeOptions:
+    """Check the flags, and return the options that they stand for. The cluster is not asked."""
     named = (name.strip() for text in flags.accept or () for name in text.split(","))
     accept = tuple(dict.fromkeys(name for name in named if name))
     if "all" in (name.lower() for name in accept):
@@ -215,7 +220,7 @@ def _prepared(
         text = f'--kubeadm-timeout "{flags.kubeadm_timeout}" is too short: kubeadm needs several minutes'
         raise BadUsage(text, remedy="use 5m or more, or the default of 30m")
     names = [n.strip().removeprefix("node/") for n in flags.nodes.split(",")]
-    upgrade_options = upgrades.UpgradeOptions(
+    return UpgradeOptions(
         name=runs.plan_name("upgrade", app.clock.wall()),
         owner=app.owner,
         to=flags.to,
@@ -236,7 +241,6 @@ def _prepared(
         after=_hook("--after-node", flags.after_node, flags),
         machines=machines,
     )
-    return upgrades.prepare(app, upgrade_options, log)
 
 
 def _hosts(flags: UpgradeFlags) -> HostOptions | None:

@@ -7,7 +7,7 @@ from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.kubeadm import BACKUPS, STATIC
 from orchestrator.cluster.facts.packages import KUBERNETES
 from orchestrator.cluster.facts.queries import OFFERS
-from orchestrator.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HASH, ETCD_HOST
+from orchestrator.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HASH, ETCD_HOST, ETCD_KEYS
 from orchestrator.steps.package_holds import HOLDS
 from orchestrator.system.facts import INSTALLED, UPDATES
 from orchestrator.system.readiness import OTHERS, READINESS
@@ -27,6 +27,7 @@ def answer(machine, query, words, since):
         ETCD: lambda: _etcd(machine),
         ETCD_ELSEWHERE: lambda: _etcd_elsewhere(machine),
         ETCD_HOST: lambda: _etcd_host(machine),
+        ETCD_KEYS: lambda: _section("keys", text=machine.listed_keys) + _section("end", text=""),
         ETCD_HASH: lambda: _etcd_hash(machine, int(words[0])),
         queries.API: lambda: _api(machine, float(words[0]), since),
         queries.ENDPOINT: lambda: _endpoint(machine),

@@ -163,6 +163,7 @@ class FakeMachine:
         self.left = set()
         self.started = Counter()
         self.looks = Counter()
+        self.listed_keys = ""  # what `etcdctl get --keys-only` answers
         self.on, self.cut, self.boots = True, False, 1
         self.needs_reboot, self.down_s = False, 40.0
         self.readiness = ("", float("inf"))

@@ -14,7 +14,6 @@ import pytest
 
 from lab import sshd
 from orchestrator.errors import HostUnreachable, StoreError
-from orchestrator.etcd.backup.destinations import sftp
 from orchestrator.etcd.backup.destinations.host import HostStore
 from orchestrator.etcd.backup.destinations.sftp import SftpStore
 from orchestrator.etcd.backup.destinations.url import open_store
@@ -318,9 +317,8 @@ def test_an_account_that_is_locked_into_a_directory_has_paths_of_its_own(opened,
             server.stop()
 
 
-def test_a_server_that_falls_silent_in_the_middle_is_given_up(opened, vault, place, large, monkeypatch):
-    monkeypatch.setattr(sftp, "SILENT_S", 0.5)
-    store = opened(vault)
+def test_a_server_that_falls_silent_in_the_middle_is_given_up(reach, vault, place, large):
+    store = SftpStore(reach(vault), str(place), f"sftp://vault{place}", silence_s=0.5)
     store.names()
 
     def silence():

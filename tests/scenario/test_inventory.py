@@ -12,6 +12,9 @@ from orchestrator.cluster.client import ReadClient
 from orchestrator.errors import ApiUnreachable
 from orchestrator.etcd import offline
 from orchestrator.upgrade.rollback.command import BY_HAND
+from tests.fakes import wire
+from tests.fakes.api import Api
+from tests.fakes.sink import Recorder
 from tests.fakes.site_world import Desk
 
 SERVER = "https://api.example.org:6443"
@@ -105,15 +108,17 @@ def test_without_a_kubeconfig_no_cluster_is_meant(session):
     assert inventory.saved_nodes(SimpleNamespace(server="", authority="")) == ()
 
 
-def test_each_reading_of_the_whole_node_list_saves_it(session, monkeypatch):
-    monkeypatch.setattr("orchestrator.kube.cluster.ApiReader.nodes", lambda self, selector="": (PLANE,))
-    view = ReadClient(session, None, None, machines=None)
+def test_each_reading_of_the_whole_node_list_saves_it(tmp_path, monkeypatch, clock):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    with Api(nodes=[wire.node("n1", labels={"role": "x"})]) as api:
+        session = api.session(tmp_path)
+        view = ReadClient(session, clock, Recorder(), machines=None)
 
-    assert view.nodes("role=x") == (PLANE,)
-    assert inventory.saved_nodes(session) == ()
+        assert [node.name for node in view.nodes("role=x")] == ["n1"]
+        assert inventory.saved_nodes(session) == ()
 
-    assert view.nodes() == (PLANE,)
-    assert inventory.saved_nodes(session) == (PLANE,)
+        assert [node.name for node in view.nodes()] == ["n1"]
+        assert inventory.saved_nodes(session) == (inventory.node_at("n1", "", control_plane=False),)
 
 
 # ---- etcd, while the API server is down ------------------------------------------------------------------------------

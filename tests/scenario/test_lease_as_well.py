@@ -1,21 +1,19 @@
 """The cluster's lease beside the lock on a disk: others see a restore by it, and it never holds one up."""
 
-from contextlib import nullcontext
 from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 
-from orchestrator import operations as root
-from orchestrator import registry
 from orchestrator.cluster import node_lock
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.drain import plan as nodes
-from orchestrator.engine.clock import SystemClock
+from orchestrator.engine import runs
 from orchestrator.engine.events import Event
+from orchestrator.engine.journal import Journal
 from orchestrator.engine.lease import Lease
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import ApiForbidden, Locked
+from orchestrator.errors import ApiForbidden, Locked, Refused
 from orchestrator.etcd.backup import plan as backup
 from orchestrator.etcd.rebuild import plan as rebuild
 from orchestrator.etcd.rebuild.steps import BringParams, MemberDataParams
@@ -23,6 +21,7 @@ from orchestrator.etcd.restore import plan as restore
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.operations import App
 from orchestrator.steps.static_pod_steps import ControlPlane
+from tests.fakes.api import Api
 from tests.fakes.lease import FakeLeases, unkept
 from tests.fakes.restores import restore_plan
 from tests.fakes.sink import Recorder
@@ -77,13 +76,13 @@ def test_where_another_run_holds_it_nothing_is_begun(store, clock, sink):
     assert began == []
 
 
-def test_a_way_back_is_not_barred_by_what_the_failed_run_left(application, store, clock):
+def test_a_way_back_is_not_barred_by_what_the_failed_run_left(application):
     """It could not give its lease back, and API servers may be stopped."""
     back = restore.undo("restore-1", RESTORE, {s.id: {} for s in RESTORE.steps()})
-    with lease(store, clock, "restore-1"):
-        application._execute(SimpleNamespace(plan=back, run="release-1", past={}), resumed=False)
+    with lease(application.leases, application.clock, "restore-1"), pytest.raises(Refused, match="as far as this goes"):
+        application.start("release-1", back)
 
-    assert application.held == [(node_lock.NodeLock, "restore-1")]
+    assert application.held == [("cp-1", "restore-1")]
 
 
 def test_an_api_that_is_away_is_asked_once_and_not_waited_for(store, clock, sink):
@@ -160,52 +159,64 @@ def test_that_it_could_not_be_renewed_is_not_told_while_the_api_is_stopped_on_pu
         ),  # the API may come back
     ],
 )
-def test_restores_have_it_as_well(monkeypatch, store, plan, held):
-    taken = []
-    monkeypatch.setattr(KubeLeases, "read", lambda leases: store.read())
-    monkeypatch.setattr(Lease, "__enter__", taken.append)
-    monkeypatch.setattr(Lease, "__exit__", lambda *_: None)
-    app = App(ConnectionSettings(), SimpleNamespace(emit=lambda event: None))
-    app.__dict__ |= {"session": None}
+def test_restores_have_it_as_well(application, api, plan, held):
+    with application._hold_api_lock_too(plan, "run-1"):
+        assert (api.lease is not None) == held
 
-    with app._hold_api_lock_too(plan, "run-1"):
-        assert len(taken) == held
+
+class Watching(App):
+    """Notes which host is asked for its lock, and which run has the Lease by then. The run ends there."""
+
+    def __init__(self, session):
+        super().__init__(ConnectionSettings(owner="ann@laptop"), Recorder())
+        self.session, self.held = session, []
+        self.leases = KubeLeases(session, self.clock)
+
+    def host(self, node):
+        def run(argv, **how):
+            self.held.append((node, self.leases.read().run))
+            raise Refused("as far as this goes", remedy="look")
+
+        return SimpleNamespace(name=node, run=run)
+
+    def start(self, run, plan):
+        with Journal.create(runs.directory(run), run, plan, meta={}) as journal:
+            self._execute(journal, resumed=False)
 
 
 @pytest.fixture
-def application(monkeypatch, tmp_path, store, clock):
-    """One that notes who holds the cluster while it works."""
+def api():
+    with Api() as running:
+        yield running
+
+
+@pytest.fixture
+def application(monkeypatch, tmp_path, api):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    monkeypatch.setattr("orchestrator.operations.KubeLeases", lambda session, clock: store)
-    app = App(ConnectionSettings(owner="ann@laptop"), Recorder())
-    app.clock, app.held = clock, []
-    hands = SimpleNamespace(recording=lambda *_: nullcontext())
-    machines = SimpleNamespace(machine=lambda hands, node: node)
-    app.__dict__ |= {"hands": hands, "session": None, "machines": machines, "actions": registry.actions(SystemClock())}
-    monkeypatch.setattr(root, "execute", lambda *_, leases, **how: app.held.append((type(leases), store.record.run)))
-    return app
+    return Watching(api.session(tmp_path))
 
 
-def test_a_run_holds_both(application, store):
-    application._execute(SimpleNamespace(plan=RESTORE, run="restore-1", past={}), resumed=False)
+def test_a_run_holds_both(application, api):
+    with pytest.raises(Refused, match="as far as this goes"):
+        application.start("restore-1", RESTORE)
 
-    assert application.held == [(node_lock.NodeLock, "restore-1")]
-    assert store.record is None
+    assert application.held == [("cp-1", "restore-1")]
+    assert api.lease is None
 
 
-def test_a_run_does_not_start_in_the_middle_of_another(application, store, clock):
-    with lease(store, clock, "upgrade-1"), pytest.raises(Locked) as caught:
-        application._execute(SimpleNamespace(plan=RESTORE, run="restore-1", past={}), resumed=False)
+def test_a_run_does_not_start_in_the_middle_of_another(application):
+    with lease(application.leases, application.clock, "upgrade-1"), pytest.raises(Locked) as caught:
+        application.start("restore-1", RESTORE)
 
     assert application.held == []
     assert caught.value.run == ""
 
 
 @pytest.mark.parametrize(("lock", "host"), [("", None), ("cp-1", "cp-1")])
-def test_a_backup_without_the_api_has_its_lock_where_restores_have_theirs(application, store, lock, host):
+def test_a_backup_without_the_api_has_its_lock_where_restores_have_theirs(application, lock, host):
     plan = backup.backup(backup.BackupRequest("backup-1", "cp-2", ("/srv",), lock=lock))
 
     leases = application._lock(plan)
 
-    assert leases is store if host is None else leases._host == host
-    assert application._lock(RESTORE)._host == "cp-1"
+    assert isinstance(leases, KubeLeases) if host is None else leases._host.name == host
+    assert application._lock(RESTORE)._host.name == "cp-1"

@@ -14,3 +14,14 @@ def test_a_class_name_is_used_once_in_the_program():
 
     assert names
     assert [name for name, count in names.items() if count > 1] == []
+
+
+def test_no_test_patches_the_program():
+    # ruff's banned-api does not see the methods of a fixture.
+    patching = re.compile(r"(monkeypatch|MonkeyPatch\(\))\.(set|del)attr|\bmock\.patch|\bmock import .*\bpatch\b")
+    sources = {path.relative_to(ROOT): path.read_text() for path in (ROOT / "tests").rglob("*.py")}
+
+    found = [str(path) for path, source in sources.items() if patching.search(source)]
+
+    assert sources
+    assert found == [], "use the fakes in tests/fakes"

@@ -1,6 +1,9 @@
 """etcd's members looked at while the API does not answer: where control planes are is known otherwise."""
 
+import os
+from contextlib import chdir
 from dataclasses import replace
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -8,12 +11,11 @@ import pytest
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Lane, Plan, Step, Wave
-from orchestrator.errors import ApiNotFound, ApiUnreachable, BackupError, HostError, Refused, StoreError
+from orchestrator.errors import ApiNotFound, ApiUnreachable, BackupError, HostError, Refused
 from orchestrator.etcd import offline
 from orchestrator.etcd import output as report
 from orchestrator.etcd import status as etcds
 from orchestrator.etcd.backup.records import Peer
-from orchestrator.etcd.backup.repository import Repository
 from orchestrator.etcd.drill.temporary_server import ServerLocation, resolve_location
 from orchestrator.kube.model import Node
 from orchestrator.status import command as surveys
@@ -411,9 +413,12 @@ def test_a_directory_without_one_of_the_cluster_has_none(three):
     assert surveys.last_backup(three.app) == NewestBackup()
 
 
-def test_a_directory_that_cannot_be_read_is_told(three, monkeypatch):
-    runs.snapshots().mkdir()
-    failed = (("/x", StoreError("/x cannot be read", remedy="look")),)
-    monkeypatch.setattr(Repository, "catalogues", lambda self: ((), failed))
+def test_a_directory_that_cannot_be_read_is_told(three, tmp_path, monkeypatch):
+    # Permissions do not stop root. A file whose path is longer than PATH_MAX stops everybody.
+    levels = (os.pathconf(tmp_path, "PC_PATH_MAX") - 100 - len(str(tmp_path))) // 100
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path.joinpath(*["d" * 99] * levels)))
+    runs.snapshots().mkdir(parents=True)
+    with chdir(runs.snapshots()):
+        Path("f" * 255).touch()
 
-    assert surveys.last_backup(three.app).unread == "/x cannot be read"
+    assert surveys.last_backup(three.app).unread == f"{runs.snapshots()}: it cannot be listed: File name too long"

@@ -1,11 +1,16 @@
 """`upgrade` on the command line: what is not valid is refused before anything is asked."""
 
 import json
+import re
+from functools import partial
 from types import SimpleNamespace
 
 import msgspec
 import pytest
 
+from orchestrator.cli import declare
+from orchestrator.cli.drain_flags import DrainFlags
+from orchestrator.cli.machine_flags import MachineFlags
 from orchestrator.cli.main import main
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.engine import runs
@@ -13,23 +18,32 @@ from orchestrator.engine.journal import Journal
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.operations import App
 from orchestrator.steps.hooks import hook_command
-from orchestrator.upgrade import command as upgrades
+from orchestrator.upgrade.cli import UpgradeFlags, read_options
 from orchestrator.upgrade.command import UpgradeOptions
 from orchestrator.upgrade.plan import UpgradeNode, upgrade
-from orchestrator.upgrade.preflight.facts import Finding, Severity
-from orchestrator.upgrade.rollback import command as rollbacks
+from tests.fakes.application import SERVER, SiteApps
+from tests.fakes.site import FakeSite
+from tests.fakes.time import FakeClock
 from tests.fakes.world import FLAGS
+from tests.scenario.upgrade.test_upgrade_cases import upgraded
 
-NOW, NEXT = parse("1.36.3"), parse("1.37.2")
+NEXT = parse("1.37.2")
 REQUEST = UpgradeOptions("u", "ann", FLAGS, None)
-BAD = Finding("SystemVerification", Severity.ERROR, "cp-1", "cgroups v1", "accept it")
+#: The check that a second manifest of a static pod fails.
+STRAY = "StrayManifest"
+
+
+@pytest.fixture
+def apps(tmp_path):
+    """The applications of the commands, on a cluster of two nodes."""
+    return SiteApps(FakeSite(FakeClock(), tmp_path / "site", planes=1, workers=1))
 
 
 @pytest.fixture
 def run(kubeconfig, capsys):
-    def called(*words):
+    def called(*words, make_app=None):
         with pytest.raises(SystemExit) as end:
-            main(["upgrade", *words])
+            main(["upgrade", *words], make_app=make_app)
         said = capsys.readouterr()
         return SimpleNamespace(code=end.value.code, out=said.out, err=said.err)
 
@@ -37,22 +51,22 @@ def run(kubeconfig, capsys):
 
 
 @pytest.fixture
-def wishes(monkeypatch):
-    """What the command asks for; it gets an upgrade of two nodes that one finding prevents."""
-    asked = []
+def prevented(run, apps):
+    """As `run`, on a cluster whose upgrade one finding prevents."""
+    apps.site.machines["cp-1"].files["/etc/kubernetes/manifests/etcd.yaml.backup"] = b""
+    return partial(run, make_app=apps)
 
-    def prepare(app, wish, say):
-        asked.append((app, wish))
-        say("reading the cluster")
-        targets = [UpgradeNode("cp-1", control_plane=True), UpgradeNode("node-1", control_plane=False)]
-        plan = upgrade(targets, (Stage(NEXT, workers=True),), UpgradeOptions("u", "ann", FLAGS, None))
-        left = () if BAD.check in wish.accept else (BAD,)
-        return upgrades.PreparedUpgrade(
-            NOW, (Stage(NEXT, workers=True),), (BAD,), left, wish.accept, wish.strategy, "", plan
-        )  # fmt: skip
 
-    monkeypatch.setattr(upgrades, "prepare", prepare)
-    return asked
+def options_of(*words):
+    """The options that the flags of an upgrade stand for."""
+    found = []
+
+    @declare.command()
+    def read(*, flags: UpgradeFlags, machines: MachineFlags, drains: DrainFlags) -> None:
+        found.append(read_options(App(ConnectionSettings(), None), flags, machines, drains))
+
+    read(args=list(words), standalone_mode=False)
+    return found[0]
 
 
 @pytest.mark.parametrize("command", ["plan", "apply"])
@@ -91,33 +105,33 @@ def test_a_hook_or_a_limit_that_cannot_be_meant_is_refused(run, words):
     assert (run("apply", *words).code, run("plan", *words).code) == (2, 2)
 
 
-def test_the_plan_exits_with_20_until_its_findings_are_accepted(run, wishes):
-    refused, accepted = run("plan"), run("plan", "--accept", BAD.check)
+def test_the_plan_exits_with_20_until_its_findings_are_accepted(prevented):
+    refused, accepted = prevented("plan"), prevented("plan", "--accept", STRAY)
 
     assert (refused.code, accepted.code) == (20, 0)
     assert "v1.36.3 → v1.37.2" in refused.out
-    assert json.loads(run("plan", "-o", "json").out)["findings"][0]["check"] == BAD.check
+    assert json.loads(prevented("plan", "-o", "json").out)["findings"][0]["check"] == STRAY
 
 
-def test_the_drains_of_an_upgrade_keep_applications_up(run, wishes):
-    run("apply")
+def test_the_drains_of_an_upgrade_keep_applications_up(prevented, apps):
+    prevented("apply", "--accept", STRAY)
 
-    [(_, wish)] = wishes
-    assert wish.flags.replacement_timeout_s == 300.0
+    assert {drain.replacement_timeout_s for drain in apps[0].params("node.drain")} == {300.0}
 
 
-def test_apply_does_not_start_with_a_finding_that_nobody_accepted(run, wishes):
-    found = run("apply")
+def test_apply_does_not_start_with_a_finding_that_nobody_accepted(prevented, apps):
+    found = prevented("apply")
 
     assert (found.code, found.out) == (20, "")
-    assert "--accept SystemVerification" in found.err
+    assert f"--accept {STRAY}" in found.err
+    assert apps[0].plan is None
 
 
 @pytest.fixture
 def stopped(kubeconfig):
     """Makes an upgrade that stopped in the middle, on the cluster of the kubeconfig or on another one."""
 
-    def make(name, server="https://127.0.0.1:1", *marks):
+    def make(name, server=SERVER, *marks):
         plan = upgrade([UpgradeNode("cp-1", control_plane=True)], (Stage(NEXT, workers=True),), REQUEST)
         with Journal.create(runs.directory(name), name, plan, meta={"server": server}, wall=lambda: 1.0) as journal:
             journal.started(plan.waves[0].lanes[0].steps[0].id, {})
@@ -128,42 +142,42 @@ def stopped(kubeconfig):
 
 
 @pytest.mark.parametrize("command", ["plan", "apply"])
-def test_a_refused_upgrade_after_one_that_stopped_is_told_to_continue_that(run, wishes, stopped, command):
+def test_a_refused_upgrade_after_one_that_stopped_is_told_to_continue_that(prevented, stopped, command):
     stopped("upgrade-1")
 
-    found = run(command)
+    found = prevented(command)
 
     assert found.code == 20
     assert "`orchestrator resume upgrade-1` continues the upgrade that stopped" in " ".join(found.err.split())
 
 
-@pytest.mark.parametrize("other", [("https://elsewhere:6443",), ("https://127.0.0.1:1", "ended")])
-def test_an_upgrade_of_another_cluster_or_that_has_ended_is_not_continued(run, wishes, stopped, other):
+@pytest.mark.parametrize("other", [("https://elsewhere:6443",), (SERVER, "ended")])
+def test_an_upgrade_of_another_cluster_or_that_has_ended_is_not_continued(prevented, stopped, other):
     stopped("upgrade-1", *other)
 
-    found = run("apply")
+    found = prevented("apply")
 
     assert found.code == 20
     assert "resume" not in found.err
 
 
-def test_a_quiet_upgrade_says_nothing_but_the_error(run, wishes):
-    found = run("apply", "--quiet")
+def test_a_quiet_upgrade_says_nothing_but_the_error(prevented):
+    found = prevented("apply", "--quiet")
 
     assert (found.code, found.out) == (20, "")
     assert found.err.startswith("error: ")
-    assert "reading the cluster" in run("apply").err
+    assert "reading the cluster" in prevented("apply").err
 
 
-def test_an_upgrade_that_was_refused_is_in_its_metrics_file(run, wishes, tmp_path):
-    run("apply", "--metrics-file", str(tmp_path / "runs.prom"))
+def test_an_upgrade_that_was_refused_is_in_its_metrics_file(prevented, tmp_path):
+    prevented("apply", "--metrics-file", str(tmp_path / "runs.prom"))
 
     text = (tmp_path / "runs.prom").read_text()
     assert 'orchestrator_run_exit_code{command="upgrade apply",context="c"} 20\n' in text
     assert 'orchestrator_run_success{command="upgrade apply",context="c"} 0\n' in text
 
 
-def test_the_words_of_the_command_line_arrive(run, wishes):
+def test_the_words_of_the_command_line_arrive(prevented, apps):
     words = ["--to", "1.37", "--nodes", "cp-1, node/node-1,", "--accept", "A,B", "--accept", "A", "--workers", "last"]
     words += ["--max-unavailable", "3", "--pause-after", "first-worker", "--force", "--delete-emptydir-data"]
     words += [
@@ -179,9 +193,12 @@ def test_the_words_of_the_command_line_arrive(run, wishes):
         "/etc/p",
     ]
     words += ["--kubeadm-timeout", "7m"]
-    run("apply", *words, "--before-node", "notify 'a b'", "--hook-timeout", "1m", "--hooks-on-node", "--ssh")
+    words += ["--before-node", "notify 'a b'", "--hook-timeout", "1m", "--hooks-on-node"]
 
-    [(app, wish)] = wishes
+    wish = options_of(*words)
+    prevented("apply", *words, "--accept", STRAY, "--ssh")
+
+    [app] = apps
     assert (wish.to, wish.nodes, wish.accept, wish.workers) == ("1.37", ("cp-1", "node-1"), ("A", "B"), "last")
     assert (wish.max_unavailable, wish.pause_after, wish.drain_timeout_s) == (3, "first-worker", 120.0)
     assert wish.options == ("--certificate-renewal=false", "--patches=/etc/p")
@@ -194,6 +211,7 @@ def test_the_words_of_the_command_line_arrive(run, wishes):
     assert (wish.before.argv, wish.before.timeout_s, wish.before.on_node) == (("notify", "a b"), 60.0, True)
     assert wish.after is None
     assert app.settings.ssh
+    assert {kubeadm.options for kubeadm in app.params("kubeadm.upgrade")} == {wish.options}
 
 
 @pytest.mark.parametrize(
@@ -220,16 +238,10 @@ def test_an_upgrade_that_takes_workloads_down_is_asked_about_though_it_is_of_one
     assert shown == ([plan] if asked else [])
 
 
-def test_what_will_be_lost_is_said_before_it_is_asked(run, monkeypatch):
-    def prepare(app, node, **how):
-        del app, how
-        return SimpleNamespace(to=NOW, losses=("what was written since",), plan=plan_of(node))
+def test_what_will_be_lost_is_said_before_it_is_asked(run, apps):
+    upgraded(apps.site, "cp-1")
 
-    def plan_of(node):
-        return upgrade([UpgradeNode(node, control_plane=True)], (), UpgradeOptions("r", "ann", FLAGS, None))
+    found = run("rollback", "cp-1", make_app=apps)
 
-    monkeypatch.setattr(rollbacks, "prepare", prepare)
-    found = run("rollback", "cp-1", "--dry-run")
-
-    assert "this will be lost: what was written since" in found.err
-    assert found.code in (0, 12)
+    assert re.search(r"this will be lost: .*2026-11-24-10-00-00", found.err)
+    assert apps[0].params("kubeadm.rollback")

@@ -61,8 +61,9 @@ class SftpStore(StoreBase):
     # SFTP can neither sync a file to the disk nor tell the free space, and paramiko has none of OpenSSH's extensions
     # for both.
 
-    def __init__(self, host: Host, directory: str, url: str) -> None:
+    def __init__(self, host: Host, directory: str, url: str, *, silence_s: float = SILENT_S) -> None:
         super().__init__(url)
+        self._silence_s = silence_s
         self._host = host
         self._directory = directory.rstrip("/") or "/"
 
@@ -168,7 +169,7 @@ class SftpStore(StoreBase):
                 raise StoreError(f"{self.url}: {problem}: {err}", remedy=f"try `{by_hand}`, then repeat") from err
 
         try:
-            return self._host.with_sftp(talk, silence_s=SILENT_S)
+            return self._host.with_sftp(talk, silence_s=self._silence_s)
         except ProtocolError as err:
             raise StoreError(
                 f"{self.url}: {self._host.name} does not speak SFTP to this account: {err}",

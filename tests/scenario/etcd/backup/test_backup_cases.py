@@ -39,6 +39,7 @@ from orchestrator.etcd.output import table
 from orchestrator.kube.model import Node
 from tests.fakes.lease import FakeLeases
 from tests.fakes.metrics_file import read_backups
+from tests.fakes.site import FakeSiteView
 from tests.fakes.site_machines import snapshot_of
 from tests.fakes.site_world import SERVER, At, Desk, good
 from tests.fakes.steps import KINDS
@@ -331,13 +332,15 @@ def away(three):
     return three
 
 
-def answers_with(monkeypatch, err):
-    """The API has an answer for who asks it for members of etcd: an error."""
+def answers_with(desk, err):
+    """The API answers each request with an error. Hosts answer as before."""
 
-    def survey(app):
-        raise err
+    class Failing(FakeSiteView):
+        def _asked(self, what, of=""):
+            raise err
 
-    monkeypatch.setattr(etcds, "survey", survey)
+    desk.app.reader = Failing(desk.site)
+    desk.app.machines = desk.app.reader.machines
 
 
 def test_while_the_api_is_away_a_snapshot_is_taken_of_hosts_that_are_known_from_the_last(away):
@@ -397,8 +400,8 @@ def test_the_authority_of_the_kubeconfig_counts_as_well_as_that_of_the_snapshot(
     assert node_of(away.prepare()) == "cp-2"
 
 
-def test_ended_credentials_are_not_got_around_where_nobody_hears_of_it(away, monkeypatch):
-    answers_with(monkeypatch, ApiUnauthorized("the certificate ended", remedy="a fresh one", status=401))
+def test_ended_credentials_are_not_got_around_where_nobody_hears_of_it(away):
+    answers_with(away, ApiUnauthorized("the certificate ended", remedy="a fresh one", status=401))
 
     with pytest.raises(ApiUnauthorized):
         away.prepare(reason="scheduled")
@@ -475,8 +478,8 @@ def test_a_worker_that_a_run_knew_has_no_lock(away, monkeypatch, tmp_path):
     }
 
 
-def test_what_is_forbidden_is_not_got_around(away, monkeypatch):
-    answers_with(monkeypatch, ApiForbidden("may not list nodes", remedy="a role", status=403))
+def test_what_is_forbidden_is_not_got_around(away):
+    answers_with(away, ApiForbidden("may not list nodes", remedy="a role", status=403))
 
     with pytest.raises(ApiForbidden):
         away.prepare(node="cp-2")

@@ -270,9 +270,15 @@ def silent(stand, monkeypatch, capsys):
     monkeypatch.setenv("PATH", f"{tools}:{os.environ['PATH']}")
 
     def called(manifest, command="extract", *words):
-        monkeypatch.setattr(App, "local_host", lambda app: Silent(app.clock, manifest))
+        class OnSilentHost(App):
+            def local_host(self):
+                return Silent(self.clock, manifest)
+
         with pytest.raises(SystemExit) as end:
-            main(["etcd", command, str(stand.snapshot), *(words or ("secret", "shop/db")), "--here"])
+            main(
+                ["etcd", command, str(stand.snapshot), *(words or ("secret", "shop/db")), "--here"],
+                make_app=OnSilentHost,
+            )
         return SimpleNamespace(code=end.value.code, err=capsys.readouterr().err)
 
     return called

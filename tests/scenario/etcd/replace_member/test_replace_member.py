@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.cluster.node_lock import NodeLock
-from orchestrator.engine import runs
 from orchestrator.engine.plan import Done
 from orchestrator.errors import BadUsage, CommandFailed, FactUnreadable, HostUnreachable, Refused
 from orchestrator.etcd.quorum import ask_members
@@ -540,9 +539,10 @@ def test_one_of_the_others_that_cannot_be_asked_is_passed_over(world):
 
 
 @pytest.mark.parametrize("state", ["ended", "stopped"])
-def test_only_a_replacement_that_ended_well_is_confirmed(world, plan, desk, monkeypatch, state):
-    monkeypatch.setenv("XDG_STATE_HOME", str(world.root.parent.parent))
-    monkeypatch.setattr(runs, "root", lambda: world.root)
+def test_only_a_replacement_that_ended_well_is_confirmed(plan, tmp_path, monkeypatch, state):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    world = RingWorld(tmp_path / "orchestrator")
+    desk = desk_of(world)
     with suppress(Crash):
         world.start(plan, life=Life() if state == "ended" else At(("aside",)))
 

@@ -22,12 +22,22 @@ RUN = "restore-20261124-0102-7f3a"
 class Desk:
     """A run that stopped, and what becomes of it when it is resumed and fails."""
 
-    def __init__(self, monkeypatch, capsys):
+    def __init__(self, capsys):
         self._capsys = capsys
         self.released, self.unreleased = [], None
         self.fails = CommandFailed("cp-1: no", remedy="mend cp-1, then resume")
-        monkeypatch.setattr(App, "resume", lambda app, name: self._resume())
-        monkeypatch.setattr(App, "release", lambda app, name, on_preview: self._release(app, name))
+
+    def _make_app(self, *args, **kwargs):
+        desk = self
+
+        class Failing(App):
+            def resume(self, name):
+                return desk._resume()
+
+            def release(self, name, *, on_preview):
+                return desk._release(self, name)
+
+        return Failing(*args, **kwargs)
 
     def _resume(self):
         self.fails.run = RUN
@@ -47,13 +57,13 @@ class Desk:
                 if step.action == until:
                     break
         with pytest.raises(SystemExit) as end:
-            main(["resume", RUN])
+            main(["resume", RUN], make_app=self._make_app)
         return SimpleNamespace(code=end.value.code, err=self._capsys.readouterr().err)
 
 
 @pytest.fixture
-def desk(kubeconfig, monkeypatch, capsys):
-    return Desk(monkeypatch, capsys)
+def desk(kubeconfig, capsys):
+    return Desk(capsys)
 
 
 @pytest.mark.parametrize("until", ["restore.stage", "restore.stop", "restore.swap"])

@@ -6,22 +6,25 @@ import os
 import re
 import signal
 import time
+from functools import partial
 from types import SimpleNamespace
 
 import msgspec
+import pyrage
 import pytest
 
-from orchestrator.cli import perform
 from orchestrator.cli.main import main
 from orchestrator.errors import Refused
-from orchestrator.etcd.backup import command as backups
 from orchestrator.etcd.backup import monitoring, records
-from orchestrator.etcd.backup.plan import BackupRequest, backup
 from orchestrator.etcd.backup.records import Part, Record
 from orchestrator.etcd.backup.repository import default_directory
 from orchestrator.features import load, run_kind
+from orchestrator.operations import App
 from tests.fakes import boltfiles
+from tests.fakes.application import SiteApps
 from tests.fakes.metrics_file import read_backups
+from tests.fakes.site import FakeSite
+from tests.fakes.time import FakeClock
 
 COMMANDS = ("backup", "list", "verify", "prune", "pin", "drill", "extract", "status")
 DAY = 86400.0
@@ -39,9 +42,9 @@ def run(tmp_path, monkeypatch, capsys):
     for name in VARIABLES:
         monkeypatch.delenv(name, raising=False)
 
-    def called(*words, command=("etcd",)):
+    def called(*words, command=("etcd",), make_app=None):
         with pytest.raises(SystemExit) as end:
-            main([*command, *map(str, words)])
+            main([*command, *map(str, words)], make_app=make_app)
         said = capsys.readouterr()
         return SimpleNamespace(code=end.value.code, out=said.out, err=said.err)
 
@@ -188,99 +191,114 @@ def test_a_name_of_several_snapshots_is_refused_with_their_names(run, place):
 
 
 @pytest.fixture
-def wishes(monkeypatch):
-    """What the command asks for; it is refused then."""
-    asked = []
-
-    def prepare(app, wish, say):
-        asked.append((app, wish))
-        say("a note")
-        raise Refused("no member is well", remedy="look")
-
-    monkeypatch.setattr(backups, "prepare", prepare)
-    return asked
+def apps(tmp_path):
+    """The applications of the commands, on three control planes of which cp-1 leads."""
+    return SiteApps(FakeSite(FakeClock(), tmp_path / "site", planes=3, workers=0))
 
 
-def test_the_words_of_the_command_line_arrive(run, wishes):
-    words = ["--to", "/srv", "--to", "s3://b", "--recipient", "age1a", "--keep", "daily=7", "--node", "node/cp-1"]
-    found = run("backup", *words, "--no-recovery-set", "--no-compress", "--pin", "why", "--scheduled", "--ssh")
+@pytest.fixture
+def backup(run, apps):
+    """`etcd backup`, which is refused where its run would start."""
+    return partial(run, "backup", make_app=apps)
 
-    [(app, wish)] = wishes
-    assert (wish.destinations, wish.recipients, wish.keep) == (("/srv", "s3://b"), ("age1a",), "daily=7")
-    assert (wish.node, wish.pin, wish.reason) == ("cp-1", "why", "scheduled")
-    assert (wish.recovery, wish.level, app.settings.ssh) == (False, None, True)
+
+@pytest.fixture
+def unwell(apps):
+    for machine in apps.site.planes():
+        machine.components.pop("etcd")
+
+
+def recipient():
+    return str(pyrage.x25519.Identity.generate().to_public())
+
+
+def test_the_words_of_the_command_line_arrive(backup, apps, tmp_path):
+    key, here = recipient(), str(tmp_path / "a")
+    words = ["--to", here, "--to", "cp-3:/srv", "--recipient", key, "--keep", "daily=7", "--node", "node/cp-1"]
+    found = backup(*words, "--no-recovery-set", "--no-compress", "--pin", "why", "--scheduled", "--ssh")
+
+    [app] = apps
+    [taken], [stored], [kept] = map(app.params, ("etcd.snapshot", "etcd.store", "etcd.retain"))
+    assert (stored.destinations, stored.recipients, kept.keep) == ((here, "cp-3:/srv"), (key,), "daily=7")
+    assert (app.plan.nodes(), stored.pin, taken.reason) == (("cp-1",), "why", "scheduled")
+    assert (app.params("etcd.recovery"), stored.level, app.settings.ssh) == ([], None, True)
     assert (found.code, found.out) == (20, "")
-    assert "a note" in found.err
 
 
-def test_without_words_it_is_a_manual_one_that_removes_nothing(run, wishes):
-    run("backup")
+def test_without_words_it_is_a_manual_one_of_a_follower_that_removes_nothing(backup, apps):
+    found = backup()
 
-    [(_, wish)] = wishes
-    assert wish.destinations == (str(default_directory()),)
-    assert (wish.recipients, wish.keep, wish.pin) == ((), "", "")
-    assert (wish.reason, wish.recovery, wish.level, wish.node) == ("manual", True, 3, "")
+    [app] = apps
+    [taken], [stored] = map(app.params, ("etcd.snapshot", "etcd.store"))
+    assert stored.destinations == (str(default_directory()),)
+    assert (stored.recipients, app.params("etcd.retain"), stored.pin) == ((), [], "")
+    assert (taken.reason, stored.level, app.plan.nodes()) == ("manual", 3, ("cp-2",))
+    assert "no --recipient: keys and certificates of the cluster are not stored" in found.err
 
 
-def test_the_environment_has_destinations_and_recipients_between_spaces(run, wishes, monkeypatch):
-    monkeypatch.setenv("ORCHESTRATOR_BACKUP_TO", "/srv/a s3://b/prod")
-    monkeypatch.setenv("ORCHESTRATOR_BACKUP_RECIPIENTS", "age1a @/etc/keys")
+def test_the_environment_has_destinations_and_recipients_between_spaces(backup, apps, monkeypatch, tmp_path):
+    one, two = recipient(), recipient()
+    (tmp_path / "keys").write_text(f"{two}\n")
+    monkeypatch.setenv("ORCHESTRATOR_BACKUP_TO", f"{tmp_path}/a cp-3:/srv")
+    monkeypatch.setenv("ORCHESTRATOR_BACKUP_RECIPIENTS", f"{one} @{tmp_path}/keys")
     monkeypatch.setenv("ORCHESTRATOR_BACKUP_KEEP", "daily=7,weekly=4")
 
-    run("backup")
+    backup()
 
-    [(_, wish)] = wishes
-    assert wish.destinations == ("/srv/a", "s3://b/prod")
-    assert wish.recipients == ("age1a", "@/etc/keys")
-    assert wish.keep == "daily=7,weekly=4"
-
-
-def test_flags_come_before_the_environment(run, wishes, monkeypatch):
-    monkeypatch.setenv("ORCHESTRATOR_BACKUP_TO", "/srv/a")
-
-    run("backup", "--to", "/srv/b")
-
-    assert wishes[0][1].destinations == ("/srv/b",)
+    [app] = apps
+    [stored], [kept], [recovery] = map(app.params, ("etcd.store", "etcd.retain", "etcd.recovery"))
+    assert stored.destinations == (f"{tmp_path}/a", "cp-3:/srv")
+    assert stored.recipients == recovery.recipients == (one, two)
+    assert kept.keep == "daily=7,weekly=4"
 
 
-def test_quiet_says_nothing_but_the_error(run, wishes):
-    found = run("backup", "--quiet")
+def test_flags_come_before_the_environment(backup, apps, monkeypatch, tmp_path):
+    monkeypatch.setenv("ORCHESTRATOR_BACKUP_TO", f"{tmp_path}/a")
+
+    backup("--to", tmp_path / "b")
+
+    assert apps[0].params("etcd.store")[0].destinations == (f"{tmp_path}/b",)
+
+
+def test_quiet_says_nothing_but_the_error(backup):
+    found = backup("--quiet")
 
     assert found.out == ""
-    assert found.err == "error: no member is well\nremedy: look\n"
+    assert found.err == "error: no run starts here\nremedy: look at the plan\n"
 
 
-def test_a_backup_that_failed_is_in_the_file_of_metrics(run, wishes, tmp_path):
+def test_a_backup_that_failed_is_in_the_file_of_metrics(backup, unwell, tmp_path):
     path = tmp_path / "etcd.prom"
 
-    found = run("backup", "--to", "/srv", "--metrics-file", path)
+    found = backup("--to", tmp_path / "a", "--metrics-file", path)
 
     [told] = read_backups(path)
     assert found.code == 20
     assert (told.attempt_ok, told.success_at) == (False, None)
-    assert [(copy.destination, copy.ok) for copy in told.copies] == [("/srv", False)]
+    assert [(copy.destination, copy.ok) for copy in told.copies] == [(f"{tmp_path}/a", False)]
 
 
-def test_a_dry_run_that_is_refused_is_no_failed_backup(run, wishes, tmp_path):
+def test_a_dry_run_that_is_refused_is_no_failed_backup(backup, unwell, tmp_path):
     path = tmp_path / "etcd.prom"
 
-    found = run("backup", "--to", "/srv", "--metrics-file", path, "--dry-run")
+    found = backup("--metrics-file", path, "--dry-run")
 
     assert found.code == 20
     assert not path.exists()
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_a_backup_that_is_ended_before_its_run_began_is_a_failed_try(run, monkeypatch, tmp_path, number):
+def test_a_backup_that_is_ended_before_its_run_began_is_a_failed_try(run, tmp_path, number):
     path, before = tmp_path / "etcd.prom", signal.signal(signal.SIGTERM, lambda *_: None)
 
-    def prepare(app, wish, say):
-        os.kill(os.getpid(), number)
-        raise Refused("nobody ended it", remedy="look")
+    class Ended(App):
+        @property
+        def reader(self):
+            os.kill(os.getpid(), number)
+            raise Refused("nobody ended it", remedy="look")
 
-    monkeypatch.setattr(backups, "prepare", prepare)
     try:
-        found = run("backup", "--to", "/srv", "--metrics-file", path)
+        found = run("backup", "--metrics-file", path, make_app=Ended)
         after = signal.getsignal(signal.SIGTERM)
     finally:
         signal.signal(signal.SIGTERM, before)
@@ -290,28 +308,20 @@ def test_a_backup_that_is_ended_before_its_run_began_is_a_failed_try(run, monkey
     assert "<lambda>" in repr(after), "as it was before"
 
 
-def test_metrics_that_cannot_be_written_do_not_hide_why_a_backup_failed(run, wishes, tmp_path):
-    found = run("backup", "--metrics-file", tmp_path / "nowhere" / "etcd.prom")
+def test_metrics_that_cannot_be_written_do_not_hide_why_a_backup_failed(backup, unwell, tmp_path):
+    found = backup("--metrics-file", tmp_path / "nowhere" / "etcd.prom")
 
     assert found.code == 20
-    assert re.search(r"error: no member is well\n  \S+ cannot be written: ", found.err)
+    assert re.search(r"error: no member of etcd is well: .*\n  \S+ cannot be written: ", found.err)
 
 
-def test_where_a_run_is_told_of_is_known_to_who_resumes_it(run, monkeypatch, tmp_path):
-    noted = []
-
-    def performed(app, plan, **how):
-        noted.append(how["metadata"])
-        raise Refused("as far as this goes", remedy="look")
-
-    monkeypatch.setattr(backups, "prepare", lambda *_: backup(BackupRequest("backup-1", "cp-1", ("/srv",))))
-    monkeypatch.setattr(perform, "run_plan", performed)
+def test_where_a_run_is_told_of_is_known_to_who_resumes_it(backup, apps, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
 
-    run("backup", "--metrics-file", "etcd.prom")
-    run("backup")
+    backup("--metrics-file", "etcd.prom")
+    backup()
 
-    assert noted == [{"metrics_file": str(tmp_path / "etcd.prom")}, {}]
+    assert [app.metadata for app in apps] == [{"metrics_file": str(tmp_path / "etcd.prom")}, {}]
 
 
 def test_resume_tells_of_a_backup():

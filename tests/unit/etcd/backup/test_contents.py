@@ -2,13 +2,14 @@
 
 import base64
 import json
+import sqlite3
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestrator.errors import BackupError, FactUnreadable, SnapshotInvalid
-from orchestrator.etcd.backup.snapshot import contents, diff
+from orchestrator.etcd.backup.snapshot import contents
 from orchestrator.etcd.backup.snapshot.contents import OTHER, Cipher, count_objects, form_of, parse_cipher, parse_key
 from orchestrator.etcd.backup.snapshot.diff import LiveKey, compare, compare_live, parse_live
 from tests.fakes.boltfiles import Keys, database, snapshot
@@ -274,11 +275,13 @@ def test_a_copy_without_a_sum_is_compared_when_it_is_said(tmp_path):
         next(compare(*sides))
 
 
-def test_no_room_to_compare_is_an_error_with_a_remedy(saved, monkeypatch):
-    monkeypatch.setattr(diff, "_CACHE_KIB", "none")
+def test_no_room_to_compare_is_an_error_with_a_remedy(saved):
+    def keys_until_the_disk_is_full():
+        yield from ()
+        raise sqlite3.OperationalError("database or disk is full")
 
     with pytest.raises(BackupError, match="could not be compared on disk"):
-        next(compare(saved(filled(), "one.db"), saved(Keys(), "two.db")))
+        next(compare_live(saved(filled(), "one.db"), keys_until_the_disk_is_full()))
 
 
 small = st.dictionaries(

@@ -2,14 +2,11 @@
 
 import base64
 import json
-from types import SimpleNamespace
 
 import pytest
 
-from orchestrator.cluster.facts.sections import Query
+from orchestrator.cli.main import main
 from orchestrator.errors import BadUsage, Refused, SnapshotInvalid
-from orchestrator.etcd import queries
-from orchestrator.etcd import status as etcds
 from orchestrator.etcd.backup import cli, records
 from orchestrator.etcd.backup.snapshot import cli as command
 from orchestrator.etcd.backup.snapshot import output as report
@@ -20,7 +17,10 @@ from orchestrator.etcd.backup.snapshot.snapshot import examine
 from orchestrator.etcd.hosts import Etcd, EtcdHost
 from orchestrator.etcd.members import EtcdFacts, Member, MemberStatus
 from orchestrator.output import bodies
+from tests.fakes.application import SiteApps
 from tests.fakes.boltfiles import Keys, snapshot
+from tests.fakes.site import FakeSite
+from tests.fakes.time import FakeClock
 
 BEFORE, AFTER = Side(where="prod-1 at /backups", revision=100), Side(where="cp-1, now", revision=140, live=True)
 SEALED = b"k8s:enc:aescbc:v1:key1:\x8f\x00"
@@ -350,36 +350,33 @@ def test_an_etcd_that_cannot_be_asked_is_refused(found, why):
 
 
 @pytest.fixture
-def live(monkeypatch):
-    """Has an etcd answer with these keys at a revision."""
+def live(tmp_path):
+    """Runs `etcd diff --live` on a cluster whose etcd answers with these keys at a revision."""
+    site = FakeSite(FakeClock(), tmp_path / "site", planes=1, workers=0)
+    site.authority = "aa"
 
-    def answers(keys, revision):
+    def diff(keys, revision, *words):
         kvs = [{"key": base64.b64encode(key).decode(), "mod_revision": at} for key, at in keys]
-        said = json.dumps({"header": {"revision": revision}, "kvs": kvs})
-        query = Query("etcd-keys", "", 1.0)
-        reader = SimpleNamespace(ask=lambda node, asked: f"@@keys\n {said}\n@@end\n" if asked is query else "")
-        monkeypatch.setattr(queries, "ETCD_KEYS", query, raising=False)
-        monkeypatch.setattr(etcds, "survey", lambda app: surveyed(member(1)))
-        monkeypatch.setattr("orchestrator.operations.App.reader", reader)
+        site.machines["cp-1"].listed_keys = json.dumps({"header": {"revision": revision}, "kvs": kvs})
+        with pytest.raises(SystemExit) as end:
+            main(["etcd", "diff", "--live", *map(str, words)], make_app=SiteApps(site))
+        assert end.value.code == 0
 
-    return answers
+    return diff
 
 
 def test_a_snapshot_is_compared_with_what_etcd_has_now(pair, live, capsys):
-    live([(b"/registry/secrets/web/a", 2), (b"/registry/secrets/web/b", 9)], 10)
-
-    run(pair[0], "--live", "-o", "json")
+    live([(b"/registry/secrets/web/a", 2), (b"/registry/secrets/web/b", 9)], 10, pair[0], "-o", "json")
 
     found = json.loads(capsys.readouterr().out)
-    assert found["after"] == {"where": "cp-1, now, cluster prod", "live": True, "revision": 10}
+    assert found["after"] == {"where": "cp-1, now, cluster kubernetes", "live": True, "revision": 10}
     assert (found["created"], found["deleted"], found["changed"], found["notes"]) == (0, 3, 1, [])
 
 
 def test_an_etcd_that_is_behind_the_snapshot_or_another_is_told(pair, home, live, capsys):
     recorded(pair[0], home / "kept", ONE, authority="bb")
-    live([], 3)
 
-    run(ONE, "--live", "--from", home / "kept")
+    live([], 3, ONE, "--from", home / "kept")
 
     text = " ".join(capsys.readouterr().out.split())
     assert f"{ONE} is of cluster prod, not of this one" in text

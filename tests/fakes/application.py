@@ -1,0 +1,46 @@
+"""Command lines on a cluster in memory: give a `SiteApps` to `main` as `make_app`."""
+
+from types import SimpleNamespace
+
+from orchestrator.cluster.connection import DryRun
+from orchestrator.errors import Refused
+from orchestrator.operations import App
+
+SERVER = "https://cp-1:6443"
+
+
+class SiteApp(App):
+    """Reads a `FakeSite`, and previews plans there. Where a run would start, it keeps the plan and refuses."""
+
+    plan = metadata = None
+
+    def __init__(self, site, *args, **kwargs):
+        super().__init__(*args, **kwargs)
+        self.clock = site.clock
+        self.session = SimpleNamespace(server=SERVER, authority=site.authority)
+        self.view = self.hands = site.view()
+        self.machines = self.view.machines
+
+    def check_not_locked(self):
+        pass
+
+    def perform(self, plan, *, on_preview, metadata=None):
+        if self.settings.dry_run is not DryRun.NONE:
+            return super().perform(plan, on_preview=on_preview, metadata=metadata)
+        self.plan, self.metadata = plan, metadata
+        raise Refused("no run starts here", remedy="look at the plan")
+
+    def params(self, action):
+        """The parameters of the plan's steps of one kind."""
+        return [step.params for step in self.plan.steps() if step.action == action]
+
+
+class SiteApps(list):
+    """Makes the application of each command, and keeps them in order."""
+
+    def __init__(self, site):
+        self.site = site
+
+    def __call__(self, *args, **kwargs):
+        self.append(SiteApp(self.site, *args, **kwargs))
+        return self[-1]
