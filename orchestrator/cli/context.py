@@ -15,12 +15,12 @@ from orchestrator.cli import command_line
 from orchestrator.cli.options import Common, LogFormat
 from orchestrator.cluster.connection import ConnectionSettings, DryRun
 from orchestrator.engine.events import NullSink, Sink
+from orchestrator.engine.json_lines import JsonLines
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.features import run_kind
 from orchestrator.operations import App
 from orchestrator.output.console import Lines, notice
-from orchestrator.output.logs import JsonLines
 
 _DURATION = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h)")
 _UNIT_S = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}

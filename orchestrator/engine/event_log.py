@@ -8,12 +8,12 @@ import os
 import re
 import threading
 from collections.abc import Mapping
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.events import Event, Sink
+from orchestrator.engine.json_lines import JsonLines
 
 FILE = "events.jsonl"
 #: Later events are left out. Those of `runs.recorder` may take as much again: without them, it would seem that
@@ -31,7 +31,8 @@ class EventLog:
     """
 
     def __init__(self, directory: Path, sink: Sink, clock: Clock) -> None:
-        self._path = directory / FILE
+        self._lines = JsonLines(_BoundedFile(directory / FILE, MOST_BYTES), clock.wall)
+        self._availability_lines = JsonLines(_BoundedFile(directory / FILE, 2 * MOST_BYTES), clock.wall)
         self._sink = sink
         self._clock = clock
         self._mutex = threading.Lock()
@@ -42,13 +43,10 @@ class EventLog:
         self._sink.emit(event)
         if event.level == "debug":
             return
-        at = self._clock.wall()
-        with self._mutex, contextlib.suppress(OSError):
-            if not self._repeats(event, at):
-                when = datetime.fromtimestamp(at, UTC).isoformat().replace("+00:00", "Z")
-                fields = {**event.fields, "event": event.name, "level": event.level, "at": when}
-                most = 2 * MOST_BYTES if event.name.startswith("availability.") else MOST_BYTES
-                self._append(json.dumps(fields, sort_keys=True, default=str).encode() + b"\n", most)
+        lines = self._availability_lines if event.name.startswith("availability.") else self._lines
+        with self._mutex:
+            if not self._repeats(event, self._clock.wall()):
+                lines.emit(event)
 
     def _repeats(self, event: Event, at: float) -> bool:
         """Return whether a step still waits for the same, and that was saved a moment ago."""
@@ -62,15 +60,27 @@ class EventLog:
         self._waits[step] = (at, subject)
         return False
 
-    def _append(self, line: bytes, most: int) -> None:
-        """Write a line whole or not at all."""
+
+class _BoundedFile:
+    """A file for this user only. Lines that would make the file larger than `most_bytes` are left out."""
+
+    def __init__(self, path: Path, most_bytes: int) -> None:
+        self._path = path
+        self._most_bytes = most_bytes
+
+    def write(self, line: str) -> None:
+        """Append a line whole or not at all."""
+        data = line.encode()
         fd = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             size = os.fstat(fd).st_size
-            if size + len(line) <= most and os.write(fd, line) < len(line):
+            if size + len(data) <= self._most_bytes and os.write(fd, data) < len(data):
                 os.ftruncate(fd, size)
         finally:
             os.close(fd)
+
+    def flush(self) -> None:
+        """Do nothing: there is no buffer."""
 
 
 def tells_of_waits(name: str) -> bool:

@@ -10,11 +10,11 @@ from orchestrator.cli import perform
 from orchestrator.cli.context import confirm, duration, event_notice, sink
 from orchestrator.cli.main import explain
 from orchestrator.cli.options import LogFormat
+from orchestrator.engine.json_lines import JsonLines
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.errors import ApiUnreachable, BadUsage, Paused, Refused
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.output.console import Lines
-from orchestrator.output.logs import JsonLines
 from orchestrator.resources.restore.plan import restore
 
 PLAN = Plan("drain", "drain 2 nodes", (Wave((Lane("n1", ()), Lane("n2", ()))),))

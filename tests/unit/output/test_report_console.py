@@ -6,8 +6,8 @@ import json
 import pytest
 
 from orchestrator.engine.events import Event
+from orchestrator.engine.json_lines import JsonLines
 from orchestrator.output.console import LINES, Lines, line_of, progress_line, verb, waiting_line
-from orchestrator.output.logs import JsonLines
 
 WAITING = {"why": "budget shop/web allows 0", "budget": "shop/web", "pods": ["a", "b", "c"], "count": 4, "for_s": 24}
 PROGRESS = {"node": "n1", "total": 50, "left": 13, "leaving": 8, "grace_left_s": 22, "waiting": []}

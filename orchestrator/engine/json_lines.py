@@ -1,0 +1,46 @@
+"""Events for programs, one JSON object a line: on stderr, and in the file of a run. Configures structlog."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, MutableMapping
+from datetime import UTC, datetime
+from typing import Any, Protocol, TextIO, cast
+
+from orchestrator.engine.events import Event
+
+
+class LineStream(Protocol):
+    """What structlog needs of a text file. Each line comes in one call of `write`."""
+
+    def write(self, line: str, /) -> object:
+        """Write a line."""
+
+    def flush(self) -> None:
+        """Write what is buffered."""
+
+
+class JsonLines:
+    """A sink of JSON lines: `event`, `level`, `at` (RFC 3339, UTC) and the event's own fields."""
+
+    def __init__(self, stream: LineStream, wall: Callable[[], float] = time.time) -> None:
+        import structlog  # noqa: PLC0415  slow to import, and not needed for help or by commands that only read
+
+        def add_time(_logger: object, _level: str, fields: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
+            fields["at"] = datetime.fromtimestamp(wall(), UTC).isoformat().replace("+00:00", "Z")
+            return fields
+
+        self._log = structlog.wrap_logger(
+            structlog.WriteLogger(cast("TextIO", stream)),
+            processors=[
+                structlog.processors.add_log_level,
+                add_time,  # structlog's TimeStamper takes no clock
+                structlog.processors.JSONRenderer(sort_keys=True, default=str),
+            ],
+        )
+
+    def emit(self, event: Event) -> None:
+        """Write the event. A closed stream or a full disk must not stop the run."""
+        with contextlib.suppress(OSError, ValueError):
+            getattr(self._log.bind(**event.fields), event.level)(event.name)
