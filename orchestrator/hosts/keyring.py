@@ -162,7 +162,9 @@ def _agent_keys(path: str) -> Iterator[tuple[Any, ...]]:
         keys: tuple[Any, ...] = ()
         with contextlib.suppress(OSError, paramiko.SSHException):
             connection.connect(path)
-            agent._connect(connection)  # noqa: SLF001  Source: paramiko 5.1 `Agent` knows no path but $SSH_AUTH_SOCK
+            # Source: paramiko 5.1 has no public way to give an agent a socket. `Agent` reads only $SSH_AUTH_SOCK, which
+            # all threads and child processes share, while IdentityAgent is for one host. It sets no timeout either.
+            agent._connect(connection)  # noqa: SLF001
             keys = agent.get_keys()
             connection.settimeout(AGENT_SIGN_S)
         yield keys
