@@ -22,7 +22,7 @@ PATHS = {
 }
 
 
-class Template(Wire):
+class ReplicaTemplate(Wire):
     """The template of an application's pods."""
 
     metadata: ObjectMeta = msgspec.field(default_factory=ObjectMeta)
@@ -32,7 +32,7 @@ class ReplicatedSpec(Wire):
     """What an application wants."""
 
     replicas: int = 1
-    template: Template = msgspec.field(default_factory=Template)
+    template: ReplicaTemplate = msgspec.field(default_factory=ReplicaTemplate)
 
 
 class ReplicatedStatus(Wire):
