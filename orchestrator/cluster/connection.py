@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import getpass
 import os
 import socket
 from collections.abc import Callable, Sequence
@@ -22,6 +21,7 @@ from orchestrator.errors import ApiError, ApiUnreachable, BadUsage
 from orchestrator.hosts import locate
 from orchestrator.hosts.local import is_this_machine, may_work_here
 from orchestrator.hosts.secrets import Secrets
+from orchestrator.hosts.settings import local_user
 from orchestrator.kube.kubeconfig import reaching
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.model import Node
@@ -30,7 +30,6 @@ from orchestrator.output.console import notice
 if TYPE_CHECKING:
     from orchestrator.cluster.client import NodeHosts, WriteClient
     from orchestrator.cluster.protocols import ClusterReader
-    from orchestrator.hosts.locate import Location
     from orchestrator.hosts.machine import Machine
     from orchestrator.hosts.pool import HostPool
     from orchestrator.kube.cluster import ApiDryRun
@@ -66,11 +65,7 @@ class ConnectionSettings:
 
 def default_owner() -> str:
     """Return `user@host` of this process."""
-    try:
-        user = getpass.getuser()
-    except (KeyError, OSError):
-        user = str(os.getuid())
-    return f"{user}@{socket.gethostname()}"
+    return f"{local_user() or os.getuid()}@{socket.gethostname()}"
 
 
 class Connection:
@@ -184,7 +179,7 @@ class Connection:
         """Return the host of a node, for commands outside of a run, which are not recorded."""
         return self.machines.machine(self.hands, node)
 
-    def location_of(self, node: Node) -> Location:
+    def location_of(self, node: Node) -> locate.Location:
         """Return how the node's host is reached: directly, if this process runs there and may work there."""
         ssh, attended = self.settings.ssh, self._ask_secret is not None
         if is_this_machine(node) and may_work_here(
@@ -241,11 +236,7 @@ class Connection:
             if server == here:
                 which = f"another cluster at {server}: its certificate authority is not that of this context"
             remedy, flags = _kubeconfig_of(run)
-            raise BadUsage(
-                f"run {run.run} is of {which}",
-                remedy=remedy,
-                with_flags=flags,
-            )
+            raise BadUsage(f"run {run.run} is of {which}", remedy=remedy, with_flags=flags)
         self.origin = run
         places = {s.node: (s.params.address, s.params.provider) for s in steps if s.params.address}
         if without_api:

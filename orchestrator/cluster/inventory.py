@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from orchestrator.decoding import decoder
 from orchestrator.engine import runs
+from orchestrator.engine.journal import Contents
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiUnreachable, Locked
 from orchestrator.features import run_kind
@@ -24,11 +27,7 @@ from orchestrator.kube.model import Node
 from orchestrator.paths import replace_file
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Sequence
-    from pathlib import Path
-
     from orchestrator.cluster.connection import Connection
-    from orchestrator.engine.journal import Contents
     from orchestrator.kube.session import Session
 
 SAVED = "the saved node list"
@@ -147,14 +146,7 @@ def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Ca
     from orchestrator.cluster.facts import queries  # noqa: PLC0415  slow to import, and each command saves its nodes
     from orchestrator.cluster.facts.host import parse_api, parse_look  # noqa: PLC0415
 
-    run = next(
-        (
-            run
-            for run in runs_on(app.session)
-            if run_kind(run.plan.kind).knows_all_nodes and node in run.meta[runs.HOSTS]
-        ),
-        None,
-    )
+    run = _run_that_knows(node, runs_on(app.session))
     nodes, source = saved_nodes(app.session), SAVED
     planes = {n.name for n in nodes if n.control_plane}
     if run and node not in {n.name for n in nodes}:
@@ -185,6 +177,12 @@ def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Ca
     return CachedCluster((plane, *seen), unseen, source, over=run is None or not _in_progress(app, run, node))
 
 
+def _run_that_knows(node: str, among: Iterable[Contents]) -> Contents | None:
+    """Return the first run that noted all nodes of its cluster, and this one among them."""
+    complete = (run for run in among if run_kind(run.plan.kind).knows_all_nodes)
+    return next((run for run in complete if node in run.meta.get(runs.HOSTS, {})), None)
+
+
 def _in_progress(app: Connection, run: Contents, node: str) -> bool:
     """Whether a recent run started to change that control plane, and has not ended."""
     begun = any(s.node == node and s.action.startswith("kubeadm.") and s.id in run.past for s in run.plan.steps())
@@ -198,10 +196,7 @@ def _why_not_alone(node: str, nodes: Collection[str], planes: Collection[str]) -
         return f"there are other control planes: {others}; see what keeps their API servers"
     if node in nodes:
         return f"{node} is no control plane of the cluster: {', '.join(sorted(planes))}"
-    other = next(
-        (r for r in runs.journals() if run_kind(r.plan.kind).knows_all_nodes and node in r.meta.get(runs.HOSTS, {})),
-        None,
-    )
+    other = _run_that_knows(node, runs.journals())
     if other is None:
         return f"no command on this machine has saved where {node} is; {BY_HAND}"
     way = reaching(other.meta.get("kubeconfig") or (), other.meta.get("context") or "")

@@ -7,13 +7,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
+from orchestrator.cluster.facts.sections import Query
+from orchestrator.cluster.stores import OpenStore, ReadOnlyStore, Store
+from orchestrator.engine.host import Completed, Host
+from orchestrator.kube.model import Answer, FieldManagerUse, LeaseRenewal
 from orchestrator.kube.protocols import KubeReader, KubeWriter
 
 if TYPE_CHECKING:
-    from orchestrator.cluster.facts.sections import Query
-    from orchestrator.cluster.stores import OpenStore, ReadOnlyStore, Store
-    from orchestrator.engine.host import Completed, Host
-    from orchestrator.kube.model import Answer, FieldManagerUse, LeaseRenewal
     from orchestrator.kube.objects import ApiObjects
 
 

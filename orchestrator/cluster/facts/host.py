@@ -106,6 +106,7 @@ def parse_look(node: str, answer: str) -> HostFacts:
     running = parts.get("running", [])
     failed = any(section.words not in ((), ("0",)) for section in parts.get("certificates", ()))
     unread = (text("unread") or kubeadm.NO_MESSAGE) if failed else ""
+    sizes = [line.split("\t", 1) for line in text("sizes").splitlines() if "\t" in line]
     return HostFacts(
         node,
         boot=text("boot"),
@@ -126,7 +127,7 @@ def parse_look(node: str, answer: str) -> HostFacts:
         other_programs=dict(section.words for section in parts.get("stranger", ()) if len(section.words) == 2),
         machines=dict(line.split() for line in text("machines").splitlines() if len(line.split()) == 2),
         disks=_disks(node, parts.get("disk", ())),
-        sizes_bytes=_sizes(node, text("sizes")),
+        sizes_bytes={path: int(_number(node, "du", size)) for size, path in sizes},
         swap=bool(text("swap")),
         cgroup=cgroup_version(text("cgroup")),
         files=pairs("file"),
@@ -217,8 +218,3 @@ def _disks(node: str, parts: Sequence[Section]) -> Mapping[str, Disk]:
         size, free = (int(_number(node, "df", fields[n])) for n in (1, 3))
         disks[section.words[0]] = Disk(fields[5].strip(), size, free)
     return disks
-
-
-def _sizes(node: str, text: str) -> Mapping[str, int]:
-    pairs = (line.split("\t", 1) for line in text.splitlines())
-    return {path: int(_number(node, "du", size)) for size, path in (p for p in pairs if len(p) == 2)}

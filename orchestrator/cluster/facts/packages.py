@@ -91,9 +91,8 @@ class AvailablePackages:
     absent: bool = False
     #: Version -> the packages that are missing, if only some are offered.
     lacking: Mapping[Version, tuple[str, ...]] = field(default_factory=dict)
-    keys: Mapping[str, float] = field(
-        default_factory=dict
-    )  # file with keys of the repository -> when the last one ends
+    #: File with keys of the repository -> when the last one ends.
+    keys: Mapping[str, float] = field(default_factory=dict)
 
 
 def parse_sources(parts: Mapping[str, Sequence[Section]]) -> tuple[RepositoryFile, ...]:
