@@ -165,10 +165,5 @@ def trust(hosts: HostPool, where: Location, shown: Sequence[HostKey], *, replaci
     """
     assert isinstance(where, SshLocation)  # noqa: S101  others have no keys, and were refused
     hop = hosts.route(where)[-1]
-    known_hosts.trust(
-        known_hosts.check_writable(hop.alias, hop.new_keys),
-        hop.key_name,
-        shown,
-        replace=replacing,
-        hash_names=hop.hash_names,
-    )
+    path = known_hosts.check_writable(hop.alias, hop.new_keys)
+    known_hosts.trust(path, hop.key_name, shown, replace=replacing, hash_names=hop.hash_names)

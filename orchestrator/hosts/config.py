@@ -131,7 +131,9 @@ def _hop(settings: SshSettings, alias: str, addresses: Sequence[str], port: int)
 
 
 def _hop_at(settings: SshSettings, alias: str, address: str) -> Hop:
-    user, port = settings.one("user"), _port(settings, alias)
+    user, digits = settings.one("user"), settings.one("port") or str(SSH_PORT)
+    if not digits.isdecimal() or not 0 < (port := int(digits)) < 65536:  # the simpler parser does not check this
+        raise BadUsage(f'{alias}: invalid Port "{digits}": must be 1 to 65535', remedy="correct it in ~/.ssh/config")
     if not HOST.fullmatch(address) or not _USER.fullmatch(user) or address.startswith("-") or user.startswith("-"):
         raise BadUsage(f'{alias}: invalid host or user "{user}@{address}"', remedy=f"see {alias} in ~/.ssh/config")
     if settings.yes("proxyusefdpass"):
@@ -174,13 +176,6 @@ def _hop_at(settings: SshSettings, alias: str, address: str) -> Hop:
         by_hand=f"ssh -v {options}{shlex.quote(f'{user}@{settings.name}')}",
         connect_s=float(timeout) if timeout.isdigit() and int(timeout) else CONNECT_S,
     )
-
-
-def _port(settings: SshSettings, alias: str) -> int:
-    text = settings.one("port") or str(SSH_PORT)
-    if not text.isdecimal() or not 0 < int(text) < 65536:  # the simpler parser does not check this
-        raise BadUsage(f'{alias}: invalid Port "{text}": must be 1 to 65535', remedy="correct it in ~/.ssh/config")
-    return int(text)
 
 
 def _parse_jump(word: str) -> tuple[str, str, int]:

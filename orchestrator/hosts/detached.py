@@ -109,8 +109,38 @@ def run_detached(
     patiently(lambda: _start(host, argv, unit, timeout_s), began + timeout_s)
     deadline = clock.now() + timeout_s + commands.KILL_AFTER_S + commands.GRACE_S
     with CommandOutput(on_line=on_line, keep_bytes=KEEP_BYTES) as output:
-        rc = _follow(host, unit, output, clock, deadline, patiently)
-        return Completed(tuple(argv), rc, output.stdout, output.stderr, clock.now() - began)
+        out = err = 0
+        while True:
+            status = _parse(host, unit, patiently(partial(_read, host, unit, out, err), deadline).stdout)
+            out, err = out + len(status.out), err + len(status.err)
+            output.out(status.out)
+            output.err(status.err)
+            if PIECE_BYTES in (len(status.out), len(status.err)):
+                continue
+            if status.state == "ended":
+                return Completed(tuple(argv), status.rc, output.stdout, output.stderr, clock.now() - began)
+            if status.state in ("late", "vanished", "absent") or clock.now() >= deadline:
+                raise _without_result(host, unit, status.state)
+
+
+def _without_result(host: Host, unit: Unit, state: str) -> HostError:
+    """Return the error for a command that was killed, has vanished, or still runs after its timeout."""
+    if state == "late":
+        return CommandTimedOut(
+            f"{host.name}: the command in {unit.directory} was killed after its timeout",
+            remedy=f"see {unit.directory}/stdout and stderr on {host.name}; remove the directory and repeat",
+        )
+    if state in ("vanished", "absent"):
+        reason = "the host went down, or somebody killed it" if state == "vanished" else "its files are gone"
+        return CommandVanished(
+            f"{host.name}: the command in {unit.directory} ended without a result: {reason}",
+            remedy=f"see {unit.directory}/stdout and stderr on {host.name} for how far the command came; then "
+            "remove the directory and repeat",
+        )
+    return CommandTimedOut(
+        f"{host.name}: the command in {unit.directory} still runs after its timeout",
+        remedy=f"on {host.name}: systemctl status {unit.name}",
+    )
 
 
 def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Completed:
@@ -144,44 +174,6 @@ class _JobStatus:
     rc: int
     out: bytes
     err: bytes
-
-
-def _follow(
-    host: Host,
-    unit: Unit,
-    output: CommandOutput,
-    clock: Clock,
-    deadline: float,
-    patiently: Callable[[Callable[[], Completed], float], Completed],
-) -> int:
-    """Copy the command's output to `output` until the command ends, and return its exit status."""
-    out = err = 0
-    while True:
-        status = _parse(host, unit, patiently(partial(_read, host, unit, out, err), deadline).stdout)
-        out, err = out + len(status.out), err + len(status.err)
-        output.out(status.out)
-        output.err(status.err)
-        if PIECE_BYTES in (len(status.out), len(status.err)):
-            continue
-        if status.state == "ended":
-            return status.rc
-        if status.state == "late":
-            raise CommandTimedOut(
-                f"{host.name}: the command in {unit.directory} was killed after its timeout",
-                remedy=f"see {unit.directory}/stdout and stderr on {host.name}; remove the directory and repeat",
-            )
-        if status.state in ("vanished", "absent"):
-            reason = "the host went down, or somebody killed it" if status.state == "vanished" else "its files are gone"
-            raise CommandVanished(
-                f"{host.name}: the command in {unit.directory} ended without a result: {reason}",
-                remedy=f"see {unit.directory}/stdout and stderr on {host.name} for how far the command came; then "
-                "remove the directory and repeat",
-            )
-        if clock.now() >= deadline:
-            raise CommandTimedOut(
-                f"{host.name}: the command in {unit.directory} still runs after its timeout",
-                remedy=f"on {host.name}: systemctl status {unit.name}",
-            )
 
 
 def _read(host: Host, unit: Unit, out: int, err: int, *, wait_s: int = WATCH_S, most: int = PIECE_BYTES) -> Completed:

@@ -9,6 +9,7 @@ import uuid
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -122,7 +123,9 @@ class Machine:
                     repeatable=repeatable,
                 )
             if (other := commands.find_other_boot(output.noise, mark)) is not None:
-                self._decide_about(other)
+                if self.recognize:  # raises OtherMachine unless the host is the right one, and has booted meanwhile
+                    self.recognize(replace(self, boot_id=""), other)
+                self._recognized = True
                 return attempt()
             if not output.began:
                 raise self._not_started(output.noise, rc, how)
@@ -136,12 +139,6 @@ class Machine:
                 remedy=f"find out on {self.name} what the command waits for, then repeat",
             )
         return done
-
-    def _decide_about(self, boot_id: str) -> None:
-        """Raise OtherMachine unless the host is the right one, and has booted meanwhile."""
-        if self.recognize:
-            self.recognize(replace(self, boot_id=""), boot_id)
-        self._recognized = True
 
     def ask_whether_up(self) -> Answer:
         """Run an empty command, without retries. Also a refusal comes from a machine that runs."""
@@ -167,8 +164,7 @@ class Machine:
         if not self._recognized:
             self.run(["true"], timeout_s=UP_S, sudo=False, repeatable=True)
 
-        def attempt() -> T:
-            return self.transport.converse(service, talk, silence_s=silence_s)
+        attempt = partial(self.transport.converse, service, talk, silence_s=silence_s)
 
         return retry.call(self._policy, attempt, clock=self.clock)
 

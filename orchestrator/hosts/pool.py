@@ -48,15 +48,7 @@ class HostPool:
             if location in self._hosts:
                 return self._hosts[location]
         name, transport = self._transport(location)  # runs `ssh -G`, so not under the lock
-        host = Machine(
-            name,
-            transport,
-            self.secrets,
-            self.clock,
-            patience_s=self.patience_s,
-            boot_id=location.boot_id,
-            recognize=self.recognize,
-        )
+        host = Machine(name, transport, self.secrets, self.clock, self.patience_s, location.boot_id, self.recognize)
         with self._mutex:
             return self._hosts.setdefault(location, host)
 

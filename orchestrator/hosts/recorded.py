@@ -55,8 +55,12 @@ class RecordingHost:
         on_line: Callable[[str], None] | None = None,
     ) -> Completed:
         """Record a command that `work` runs. `work` gets the function to call with each line of output."""
-        path, file = self._new_file(argv)
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with self._mutex:
+            path = next(p for n in self._numbers if not (p := self._directory / f"{n:04d}.log").exists())
+            file = private_file(path)
         with file:
+            file.write(f"$ {format_command(argv, 1 << 20)}\n".encode())
 
             def write_line(line: str) -> None:
                 if not private:
@@ -73,15 +77,6 @@ class RecordingHost:
                 raise
             self._record(argv, file, path, done.rc, done.took_s, f"rc={done.rc}")
             return replace(done, log=str(path))
-
-    def _new_file(self, argv: Sequence[str]) -> tuple[Path, IO[bytes]]:
-        """Create the file of a command. Its first line is the command."""
-        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with self._mutex:
-            path = next(p for n in self._numbers if not (p := self._directory / f"{n:04d}.log").exists())
-            file = private_file(path)
-        file.write(f"$ {format_command(argv, 1 << 20)}\n".encode())
-        return path, file
 
     def _record(
         self, argv: Sequence[str], file: IO[bytes], path: Path, rc: int | None, took_s: float, end: str

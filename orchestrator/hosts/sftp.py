@@ -43,9 +43,7 @@ class SftpFiles:
 
     def list_directory(self, directory: str) -> list[FileAttributes]:
         with self._errors():
-            return [
-                _entry(attributes, attributes.filename) for attributes in self._client.listdir_attr(_path(directory))
-            ]
+            return [_entry(file, file.filename) for file in self._client.listdir_attr(_path(directory))]
 
     def stat(self, path: str, *, follow: bool = False) -> FileAttributes | None:
         stat = self._client.stat if follow else self._client.lstat
