@@ -27,7 +27,10 @@ def run(plan: Plan, failed: str, error: str, *, quiet: bool) -> list[str]:
         params: TaskParams = step.params
         if step.id in finished or params.when not in KINDS:
             continue
-        argv = _program(params, quiet=quiet)
+        if isinstance(params, CommandParams):
+            argv = own_command(*params.unattended(quiet=quiet))
+        else:
+            argv = [*SHELL_LINES, step.params.script]
         reads_report = isinstance(params, ShellParams)
         env = environment(params.variables, "failed", run=failed, error=error, reads_report=reads_report)
         try:
@@ -36,9 +39,3 @@ def run(plan: Plan, failed: str, error: str, *, quiet: bool) -> list[str]:
         except subprocess.CalledProcessError as err:
             wrong.append(f"{params.name} ended with exit code {err.returncode}")
     return wrong
-
-
-def _program(params: TaskParams, *, quiet: bool) -> list[str]:
-    if isinstance(params, CommandParams):
-        return own_command(*params.unattended(quiet=quiet))
-    return [*SHELL_LINES, getattr(params, "script", "")]

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from orchestrator.playbook.elsewhere import elsewhere
+from orchestrator.playbook.file import Task, Text, near
 from orchestrator.text import names
-
-if TYPE_CHECKING:
-    from orchestrator.playbook.file import Task, Text
-    from orchestrator.yaml_file import Mistake
+from orchestrator.yaml_file import Mistake
 
 #: Commands that are no steps.
 NOT_STEPS = frozenset({"play", "rehearse", "schedule", "resume", "release", "help", "completion", "config", "version"})
@@ -99,5 +96,4 @@ def argument_names(parameter: Any) -> tuple[str, ...]:
 
 
 def _near(name: str, known: list[str]) -> str:
-    close = difflib.get_close_matches(name.lower(), known, n=1)
-    return f": did you mean `{close[0]}`?" if close else f"; it has {names(sorted(known), _MOST_NAMES)}"
+    return near(name, known) or f"; it has {names(sorted(known), _MOST_NAMES)}"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import difflib
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 import yaml
@@ -92,7 +92,7 @@ class _Reader:
                 self._variables[name] = f"${{{name}}}"  # the steps that use it are not refused for the same reason
         for name in given:
             if name not in self._variables:
-                self.mistakes.append((0, f"it has no variable `{name}`{_near(name, self._variables)}"))
+                self.mistakes.append((0, f"it has no variable `{name}`{near(name, self._variables)}"))
         steps = keys.get("steps")
         if not isinstance(steps, yaml.SequenceNode) or not steps.value:
             self._wrong(steps or root, "`steps` is missing: a list of commands, each after a dash")
@@ -167,7 +167,7 @@ class _Reader:
         def value(match: re.Match[str]) -> str:
             name = match[1].strip()
             if name not in self._variables:
-                self._wrong(node, f"there is no variable `{name}`{_near(name, self._variables)}")
+                self._wrong(node, f"there is no variable `{name}`{near(name, self._variables)}")
             return self._variables.get(name, "")
 
         return _VARIABLE.sub(value, text)
@@ -183,7 +183,7 @@ class _Reader:
     def _unknown(self, keys: Mapping[str, yaml.Node], known: tuple[str, ...]) -> None:
         for name, node in keys.items():
             if name not in known:
-                hint = elsewhere(name) or _near(name, known) or f": use {', '.join(known)}"
+                hint = elsewhere(name) or near(name, known) or f": use {', '.join(known)}"
                 self._wrong(node, f"a playbook has no `{name}`{hint}")
 
     def _wrong(self, node: yaml.Node | None, why: str) -> None:
@@ -203,6 +203,7 @@ def _braces(node: yaml.Node) -> str:
     return f"{{{{ {inner.value[0][0].value} }}}}"
 
 
-def _near(name: str, known: Mapping[str, object] | tuple[str, ...]) -> str:
+def near(name: str, known: Iterable[str]) -> str:
+    """Suggest the known name that is most like a misspelt one; "" if none is."""
     close = difflib.get_close_matches(name.lower(), list(known), n=1)
     return f": did you mean `{close[0]}`?" if close else ""

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 from orchestrator.engine.plan import Past, Plan, PlanBuilder
+from orchestrator.playbook.file import Playbook
 from orchestrator.playbook.steps import CommandParams, ReleaseParams, ShellParams
-
-if TYPE_CHECKING:
-    from orchestrator.playbook.file import Playbook
 
 KIND = "play"
 

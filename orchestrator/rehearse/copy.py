@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
 
+from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import GoalNotReached
+from orchestrator.kube.objects import ApiObjects
 from orchestrator.rehearse import production
-from orchestrator.rehearse.production import APPLICATIONS, BUDGETS, KUBEADM_CONFIG, Production, ProductionNode
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-
-    from orchestrator.engine.clock import Clock
-    from orchestrator.kube.objects import ApiObjects
-    from orchestrator.rehearse.copy_plan import CopyPlan
-    from orchestrator.rehearse.kind import KindCluster
+from orchestrator.rehearse.copy_plan import CopyPlan
+from orchestrator.rehearse.kind import KindCluster
+from orchestrator.rehearse.production import APPLICATIONS, BUDGETS, KUBEADM_CONFIG, Production
 
 _MANIFESTS = "/etc/kubernetes/manifests"
 _PAUSE_S = 2.0
@@ -73,24 +71,23 @@ class ClusterCopy:
                 new = production.with_flags(manifest, flags)
                 if new != manifest:
                     self._cluster.write(name, path, new)
-                    self._wait(
-                        f"{component} of {name} with the flags of {node.name}", self._restarted(name, component, flags)
-                    )
+                    restarted = partial(self._runs_with, name, component, flags)
+                    self._wait(f"{component} of {name} with the flags of {node.name}", restarted)
 
-    def _restarted(self, node: str, component: str, flags: Mapping[str, str]) -> Callable[[], bool]:
-        path = f"/api/v1/namespaces/kube-system/pods/{component}-{node}"
-
-        def restarted() -> bool:
-            pod = self._api.found(path) or {"spec": {"containers": [{}]}}
-            command = pod["spec"]["containers"][0].get("command", [])
-            return all(f"--{name}={value}" in command for name, value in flags.items()) and _condition(pod, "Ready")
-
-        return restarted
+    def _runs_with(self, node: str, component: str, flags: Mapping[str, str]) -> bool:
+        pod = self._api.found(f"/api/v1/namespaces/kube-system/pods/{component}-{node}") or {}
+        conditions = pod.get("status", {}).get("conditions", [])
+        if not any(each["type"] == "Ready" and each["status"] == "True" for each in conditions):
+            return False
+        return all(
+            f"--{name}={value}" in pod["spec"]["containers"][0].get("command", []) for name, value in flags.items()
+        )
 
     def fill(self) -> None:
         """Give nodes their labels and taints, and create budgets and applications."""
         for name, node in self._plan.nodes.items():
-            self._api.merge(f"/api/v1/nodes/{name}", _node(node))
+            spec = {"taints": node.taints, "unschedulable": node.cordoned}
+            self._api.merge(f"/api/v1/nodes/{name}", {"metadata": {"labels": node.labels}, "spec": spec})
         image = self._stand_in()
         objects = [
             *self._known.budgets,
@@ -134,20 +131,11 @@ class ClusterCopy:
             self._clock.sleep(_PAUSE_S)
 
 
-def _node(node: ProductionNode) -> dict[str, Any]:
-    return {"metadata": {"labels": node.labels}, "spec": {"taints": node.taints, "unschedulable": node.cordoned}}
-
-
 def _with_image(application: Mapping[str, Any], image: str) -> dict[str, Any]:
     """Return an application that can run: with a container that does nothing."""
     spec = application["spec"]
     pod = {**spec["template"]["spec"], "containers": [{"name": "stand-in", "image": image}]}
     return {**application, "spec": {**spec, "template": {**spec["template"], "spec": pod}}}
-
-
-def _condition(item: Mapping[str, Any], kind: str) -> bool:
-    conditions = item.get("status", {}).get("conditions", [])
-    return any(each["type"] == kind and each["status"] == "True" for each in conditions)
 
 
 def _ready(item: Mapping[str, Any]) -> bool:

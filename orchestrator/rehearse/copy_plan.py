@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from orchestrator.rehearse.production import Production, ProductionNode
+from orchestrator.rehearse.production import Production, ProductionNode
 
 #: A kubelet runs 110 pods by default; the rest is for system pods, and for those that move.
 PODS_OF_A_NODE = 60

@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from orchestrator.output.bodies import build
 from orchestrator.output.schema import Document
 from orchestrator.output.text import columns, count
-from orchestrator.runs.schema import RunShortage
+from orchestrator.rehearse.copy_plan import CopyPlan
+from orchestrator.rehearse.production import Production
+from orchestrator.runs.schema import RunDetails, RunShortage
 from orchestrator.runs.words import SHORTAGE_COLUMNS, shortages, span
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from orchestrator.rehearse.copy_plan import CopyPlan
-    from orchestrator.rehearse.production import Production
-    from orchestrator.runs.schema import RunDetails
 
 _BUDGET = "PodDisruptionBudget"
 

@@ -27,7 +27,6 @@ CONTROL_PLANE_PODS = ("/api/v1/namespaces/kube-system/pods", "tier=control-plane
 KUBEADM_CONFIG = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config"
 
 CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
-HOSTNAME = "kubernetes.io/hostname"
 #: Labels that each kubelet sets itself.
 _OWN_LABELS = re.compile(r"(beta\.)?kubernetes\.io/(hostname|os|arch)")
 #: Taints that Kubernetes sets while something is wrong, or a cloud has not started the node yet.

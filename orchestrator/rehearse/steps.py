@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from orchestrator.playbook.file import Task
+from orchestrator.playbook.file import Task
 
 #: Flags that name programs, files and directories of the real cluster or of this machine, or that wait for people. The
 #: nodes of the copy are containers: they have other packages than the real hosts, and cannot reboot.
