@@ -38,15 +38,11 @@ def as_file(manifest: Mapping[str, Any], facts: Mapping[str, Any]) -> bytes:
     lines = {name: f"# {name}: {json.dumps(fact)}\n" for name, fact in facts.items()}
     before = "".join(line for name, line in lines.items() if name not in _LONG)
     after = "".join(line for name, line in lines.items() if name in _LONG)
-    return (before + as_yaml(_in_order(manifest)) + after).encode(errors="surrogateescape")
-
-
-def _in_order(manifest: Mapping[str, Any]) -> dict[str, Any]:
-    """Put the well-known fields first and all others by name, so that the text is always the same."""
+    # The well-known fields come first and all others by name, so that the text is always the same.
     by_name: dict[str, Any] = msgspec.to_builtins(manifest, order="deterministic")
     if isinstance(metadata := by_name.get("metadata"), dict):
         by_name["metadata"] = _first(_METADATA, metadata)
-    return _first(_OBJECT, by_name)
+    return (before + as_yaml(_first(_OBJECT, by_name)) + after).encode(errors="surrogateescape")
 
 
 def _first(names: Sequence[str], fields: dict[str, Any]) -> dict[str, Any]:
@@ -188,15 +184,10 @@ class ExportWriter:
         self._make_directory(path)
         mode = 0o600 if self._private else 0o666
         flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
-        descriptor = os.open(f"{self._directory}/{path}", flags, mode)
-        try:
+        with os.fdopen(os.open(f"{self._directory}/{path}", flags, mode), "wb") as file:
             if self._private:
-                os.fchmod(descriptor, mode)
-            rest = memoryview(content)
-            while rest:
-                rest = rest[os.write(descriptor, rest) :]
-        finally:
-            os.close(descriptor)
+                os.fchmod(file.fileno(), mode)
+            file.write(content)
 
     def _old_files(self) -> Iterator[str]:
         """Yield the files below the directory that this export did not write, but for those in hidden directories."""

@@ -138,9 +138,8 @@ def _find(app: Connection, repository: Repository, name: str) -> StoredExport:
         exports = [e for e in exports if e.record.cluster_id == own and e.record.at <= now and not e.wrong]
         exports = ([e for e in exports if e.record.complete] or exports)[:1]
     else:
-        exports = [e for e in exports if e.record.name == name] or [
-            e for e in exports if e.record.name.startswith(name)
-        ]
+        exact = [e for e in exports if e.record.name == name]
+        exports = exact or [e for e in exports if e.record.name.startswith(name)]
     names = list(dict.fromkeys(e.record.name for e in exports))
     if not names:
         unread = "".join(f"; {err}" for _, err in catalogue.failed)

@@ -110,11 +110,7 @@ def compare_objects(before: Mapping[str, Any], after: Mapping[str, Any], *, secr
 
 def _outline(secret: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return what an export that leaves out values tells of a Secret."""
-    known: Mapping[str, Any] = secret.get(LEFT_OUT) or {
-        "type": secret.get("type", ""),
-        "keys": sorted(secret.get("data") or ()),
-    }
-    return known
+    return secret.get(LEFT_OUT) or {"type": secret.get("type", ""), "keys": sorted(secret.get("data") or ())}
 
 
 def _compare(before: Any, after: Any, path: _Path) -> Iterator[tuple[_Path, str | None, str | None]]:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import difflib
 import json
 from collections.abc import Iterator
-from itertools import pairwise, takewhile
+from itertools import pairwise
+from os.path import commonprefix
 
 from orchestrator.output.bodies import build
 from orchestrator.output.schema import Document, Shape
@@ -82,15 +83,11 @@ def _field(change: FieldChange) -> Iterator[str]:
     same = 0
     for line, following in pairwise([*lines[:_MOST_LINES], " "]):
         if line[0] == "-":  # the new text follows
-            same = _same(line[2:], following[2:]) if following[0] == "+" else 0
+            same = len(commonprefix([line[2:], following[2:]])) if following[0] == "+" else 0  # noqa: RUF071  no paths
         yield f"    {line[0]} {_cut(line[2:], same)}"
         same = same if line[0] == "-" else 0
     if len(lines) > _MOST_LINES:
         yield f"    and {count(len(lines) - _MOST_LINES, 'line')} more"
-
-
-def _same(one: str, other: str) -> int:
-    return sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], zip(one, other, strict=False)))
 
 
 def _cut(line: str, same: int) -> str:

@@ -79,8 +79,7 @@ def export(app: Connection, options: ExportOptions) -> Exported:
     """Write the selected objects to files. Nothing is written if the selection or the target cannot be used."""
     reader = ApiObjects(app.session, app.clock, app.sink, patience_s=app.settings.patience_s)
     with ExportWriter(options.target, private=options.secrets is not SecretValues.OMIT) as writer:
-        _check_same_selection(writer, options)
-        _check_keeps_secrets(writer, options)
+        _check_former_export(writer, options)
         discovery = discover(reader)
         types = choose_types(discovery, options.selection)
         _check_namespaces(reader, options.selection.namespaces)
@@ -113,11 +112,9 @@ def export(app: Connection, options: ExportOptions) -> Exported:
     )
 
 
-def _check_same_selection(writer: ExportWriter, options: ExportOptions) -> None:
-    """Refuse a directory with another selection: the files of all other objects would be deleted.
-
-    Kinds can be excluded later, such as those of an API that is down.
-    """
+def _check_former_export(writer: ExportWriter, options: ExportOptions) -> None:
+    """Refuse a directory of which this export would delete other objects, or the only copy of Secrets' values."""
+    # Kinds can be excluded later, such as those of an API that is down.
     former, now = writer.former.get("selection"), selection_of(options)
     if former is not None and {**former, "excluded": None} != {**now, "excluded": None}:
         flags = (
@@ -129,15 +126,11 @@ def _check_same_selection(writer: ExportWriter, options: ExportOptions) -> None:
             f"{options.target} has an export of another selection: {' '.join(flags) or 'all objects'}",
             remedy="repeat that selection, or name a new directory",
         )
-
-
-def _check_keeps_secrets(writer: ExportWriter, options: ExportOptions) -> None:
-    """Refuse to leave out Secrets whose values the directory has: it may be their only copy."""
-    former = writer.former.get("secrets", SecretValues.OMIT)
-    if options.secrets is SecretValues.OMIT and former != SecretValues.OMIT:
+    secrets = writer.former.get("secrets", SecretValues.OMIT)
+    if options.secrets is SecretValues.OMIT and secrets != SecretValues.OMIT:
         raise BadUsage(
             f"{options.target} has the values of Secrets, and this export would delete them",
-            remedy=f"add --secrets {former}, or name a new directory",
+            remedy=f"add --secrets {secrets}, or name a new directory",
         )
 
 
@@ -241,9 +234,12 @@ class _Export:
         tally.written += 1
         if known.full_name == "secrets" and options.secrets is SecretValues.OMIT:
             tally.left_out += 1
-            self._writer.add(path_of(ref, LEFT_OUT), _describe_secret(stored))
+            kind, keys = json.dumps(stored.get("type", "")), json.dumps(sorted(stored.get("data") or ()))
+            self._writer.add(path_of(ref, LEFT_OUT), f"type: {kind}\nkeys: {keys}\n".encode())
         elif known.full_name == "secrets" and options.secrets is SecretValues.ENCRYPTED:
-            path, source = path_of(ref, ENCRYPTED), self._fingerprint(metadata)
+            # The same text gives another ciphertext each time, so one is kept until any of these changes.
+            made_of = [metadata.get("uid"), metadata.get("resourceVersion"), options.recipients, options.raw]
+            path, source = path_of(ref, ENCRYPTED), hashlib.sha256(json.dumps(made_of).encode()).hexdigest()[:32]
             tally.encrypted[path] = source
             former = self._writer.former.get("encrypted", {}).get(path) == source and self._writer.former_content(path)
             self._writer.add(path, former or options.encrypt(self._content(stored)))
@@ -255,14 +251,3 @@ class _Export:
             return as_file(stored, {})
         made = applicable(stored)
         return as_file(made.manifest, made.facts)
-
-    def _fingerprint(self, metadata: Mapping[str, Any]) -> str:
-        """Return what changes if a ciphertext has to: it is another one each time that the same text is encrypted."""
-        source = [metadata.get("uid"), metadata.get("resourceVersion"), self._options.recipients, self._options.raw]
-        return hashlib.sha256(json.dumps(source).encode()).hexdigest()[:32]
-
-
-def _describe_secret(stored: Mapping[str, Any]) -> bytes:
-    """Return the type and the keys of a Secret, without its values."""
-    keys = json.dumps(sorted(stored.get("data") or ()))
-    return f"type: {json.dumps(stored.get('type', ''))}\nkeys: {keys}\n".encode()

@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from orchestrator.output.bodies import build
 from orchestrator.output.schema import Document
 from orchestrator.output.text import count
-
-if TYPE_CHECKING:
-    from orchestrator.resources.export.command import Exported
+from orchestrator.resources.export.command import Exported
 
 
 class ExportResult(Document):

@@ -31,7 +31,9 @@ def choose_types(discovery: Discovery, selection: ExportSelection) -> tuple[Reso
     named = set(_named(discovery, selection.kinds, "--kind"))
     excluded = set(_named(discovery, selection.excluded, "--exclude"))
     chosen = named if selection.kinds else {known for known in discovery.types if _is_stored(known)}
-    return tuple(known for known in discovery.types if known in chosen - excluded and _is_within(known, selection))
+    if selection.namespaces:  # the namespaces themselves have no labels to select
+        chosen = {k for k in chosen if k.namespaced or (k.full_name == "namespaces" and not selection.selector)}
+    return tuple(known for known in discovery.types if known in chosen - excluded)
 
 
 def relevant_failures(failed: Mapping[str, str], selection: ExportSelection) -> dict[str, str]:
@@ -46,12 +48,6 @@ def relevant_failures(failed: Mapping[str, str], selection: ExportSelection) -> 
 
 def _is_stored(known: ResourceType) -> bool:
     return "create" in known.verbs and known.name != "events" and known.group not in _MEASUREMENTS
-
-
-def _is_within(known: ResourceType, selection: ExportSelection) -> bool:
-    """Whether the kind has objects in the selected namespaces. The namespaces themselves have no labels to select."""
-    itself = known.full_name == "namespaces" and not selection.selector
-    return not selection.namespaces or known.namespaced or itself
 
 
 def _named(discovery: Discovery, names: Sequence[str], flag: str) -> Iterable[ResourceType]:

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from orchestrator.etcd.backup.output import UnreadableShape
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.schema import Document, Shape
 from orchestrator.output.text import ago, bullets, columns
+from orchestrator.resources.repository import ExportCatalogue, ExportRecord, StoredExport
 from orchestrator.text import size
-
-if TYPE_CHECKING:
-    from orchestrator.resources.repository import ExportCatalogue, ExportRecord, StoredExport
 
 
 class StoredExportShape(Shape):
@@ -70,9 +66,8 @@ def _row(export: StoredExport, now: float) -> tuple[str, ...]:
 
 def _contents(record: ExportRecord) -> str:
     values = {name: value if isinstance(value, str) else ",".join(value) for name, value in record.selection.items()}
-    return (
-        "; ".join([*(f"{name}: {value}" for name, value in values.items()), *(["raw"] if record.raw else [])]) or "all"
-    )
+    parts = [f"{name}: {value}" for name, value in values.items()]
+    return "; ".join([*parts, "raw"] if record.raw else parts) or "all"
 
 
 def document(catalogue: ExportCatalogue) -> ExportList:

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from orchestrator.kube.discovery import ResourceType, discover
 from orchestrator.kube.manifests import created_again
-
-if TYPE_CHECKING:
-    from orchestrator.kube.objects import ApiObjects
+from orchestrator.kube.objects import ApiObjects
 
 _METADATA = ("uid", "deletionTimestamp", "finalizers")
 #: Kinds that make the API server serve others.

@@ -38,24 +38,16 @@ def why_left_out(known: ResourceType, manifest: Mapping[str, Any], facts: Mappin
         return DISK if origin == "other" else NO_DISK if facts.get("reclaimPolicy") else ""
     if not (origin and is_custom(known.group) and isinstance(spec, dict)):
         return ""
-    if known.group.endswith("snapshot.storage.k8s.io") and _takes_snapshot(spec):
+    source, policies = spec.get("source") or {}, spec.get("managementPolicies") or ()
+    # A VolumeSnapshot, or a group of them, that is not made of claims refers to a snapshot that exists.
+    if known.group.endswith("snapshot.storage.k8s.io") and (
+        "persistentVolumeClaimName" in source or "selector" in source
+    ):
         return SNAPSHOT
-    if origin == "other" and _deletes_outside(spec):
+    # Source: external-snapshotter, VolumeSnapshotContent; Crossplane, managed resources.
+    if origin == "other" and (spec.get("deletionPolicy") == "Delete" or "*" in policies or "Delete" in policies):
         return OUTSIDE
     return STATE if is_runtime_state(manifest, facts.get("ownerReferences", ())) else ""
-
-
-def _takes_snapshot(spec: Mapping[str, Any]) -> bool:
-    """Whether a VolumeSnapshot or a group of them is made of claims. Others refer to a snapshot that exists."""
-    source = spec.get("source") or {}
-    return "persistentVolumeClaimName" in source or "selector" in source
-
-
-def _deletes_outside(spec: Mapping[str, Any]) -> bool:
-    """Whether an object says that something outside of the cluster is deleted with it."""
-    # Source: external-snapshotter, VolumeSnapshotContent; Crossplane, managed resources.
-    policies = spec.get("managementPolicies") or ()
-    return spec.get("deletionPolicy") == "Delete" or "*" in policies or "Delete" in policies
 
 
 def why_kept(known: ResourceType, stored: Mapping[str, Any], dependents: Callable[[], Mapping[str, str]]) -> str:

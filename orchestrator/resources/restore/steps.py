@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any
 
@@ -117,18 +117,18 @@ def restore_object(api: ApiObjects, entry: Entry, existing: str) -> str:
         _free_volume(api, entry)
     exists = bool(entry.uid) and existing == "update"
     # A write takes the fields from their managers, which could neither change nor remove them without a conflict.
-    managers = entry.managers or (_read_managers(api, entry) if exists else ())
+    managers = entry.managers
+    if exists and not managers:
+        managers = ((api.found(entry.path) or {}).get("metadata") or {}).get("managedFields") or ()
     api.write(entry.path, entry.manifest, manager=MANAGER, exists=exists)
     if managers:
         api.merge(entry.path, {"metadata": {"managedFields": managers}})
-    if entry.manifest["kind"] == "CustomResourceDefinition" and not _is_established(api.found(entry.path)):
-        raise _not_yet(entry, "it is not established")
+    if entry.manifest["kind"] == "CustomResourceDefinition":
+        # Source: CustomResourceDefinitionStatus: the API server serves the kind once it is `Established`.
+        conditions = ((api.found(entry.path) or {}).get("status") or {}).get("conditions") or ()
+        if not any((condition["type"], condition["status"]) == ("Established", "True") for condition in conditions):
+            raise _not_yet(entry, "it is not established")
     return {"update": "updated", "recreate": "recreated"}[existing] if entry.uid else "created"
-
-
-def _read_managers(api: ApiObjects, entry: Entry) -> Sequence[dict[str, Any]]:
-    metadata = (api.found(entry.path) or {}).get("metadata") or {}
-    return metadata.get("managedFields") or ()
 
 
 def _free_volume(api: ApiObjects, entry: Entry) -> None:
@@ -142,12 +142,6 @@ def _free_volume(api: ApiObjects, entry: Entry) -> None:
 
 def _not_yet(entry: Entry, why: str) -> ApiConflict:
     return ApiConflict(f"{entry.title}: {why}", remedy="look at its status and its finalizers", status=409)
-
-
-def _is_established(definition: dict[str, Any] | None) -> bool:
-    """Whether the API server serves the kind. Source: CustomResourceDefinitionStatus, condition `Established`."""
-    conditions = ((definition or {}).get("status") or {}).get("conditions") or ()
-    return any((condition["type"], condition["status"]) == ("Established", "True") for condition in conditions)
 
 
 class _CopiesStep:
