@@ -11,18 +11,16 @@ import contextlib
 import threading
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.events import Event, NullSink, Sink
 from orchestrator.kube.cluster import ApiReader
 from orchestrator.kube.model import Budget
 from orchestrator.kube.replicas import BUDGET, PATHS, Replicas, ReplicatedObject, count
+from orchestrator.kube.session import Session
 from orchestrator.kube.watch import Change, Changed, Gap, Listed
 from orchestrator.kube.wire import BudgetObject
-
-if TYPE_CHECKING:
-    from orchestrator.kube.session import Session
 
 #: Applications are told of with their budgets, so the list of budgets is awaited for so long.
 BUDGETS_S = 5.0

@@ -71,6 +71,18 @@ def build(
     meta = contents.meta
     steps = _Steps(contents, records, events, running=running)
     unwatched = unwatched_s(events)
+    commands = [
+        RunCommand(
+            host=record["host"],
+            words=record["argv"],
+            start_s=round(max(0.0, record["at"] - record["took_s"] - contents.started), 3),
+            took_s=record["took_s"],
+            exit_code=record["rc"],
+            output=record["output"],
+        )
+        for record in records
+        if "argv" in record
+    ]
     return RunDetails(
         id=contents.run,
         title=contents.plan.title,
@@ -89,7 +101,7 @@ def build(
         nodes=[steps.of_node(node) for node in contents.plan.nodes()],
         availability=None if unwatched is None else list(availability(events)),
         unwatched_s=unwatched,
-        commands=[_command(record, contents.started) for record in records if "argv" in record],
+        commands=commands,
         runs=[],
     )
 
@@ -156,11 +168,13 @@ class _Steps:
             state = "pending"
         else:
             state = "running" if self._running else "stopped"
+        # Not the lines for the shell: they can have secrets, such as URLs.
+        words = ["orchestrator", *step.params["words"]] if "words" in step.params else step.params.get("argv", ())
         return RunStep(
             id=step.id,
             action=step.action,
             state=state,
-            what=_what(step.params),
+            what=format_command([word for word in words if word != "--"], OUTPUT_CHARACTERS) if words else "",
             result=self._results.get(step.id, "") if finished else "",
             start_s=None if start is None else round(start - self._contents.started, 3),
             took_s=None if start is None or ended is None else round(ended - start, 3),
@@ -191,12 +205,6 @@ class _Steps:
                     after = version if step.id in self._finished else None
                     found[name] = RunVersion(component=name, before=before.get(name, ""), after=after)
         return list(found.values())
-
-
-def _what(params: Mapping[str, Any]) -> str:
-    """Return the command that a step runs; "" for other steps. Lines for the shell can have secrets, such as URLs."""
-    words = ["orchestrator", *params["words"]] if "words" in params else params.get("argv", ())
-    return format_command([word for word in words if word != "--"], OUTPUT_CHARACTERS) if words else ""
 
 
 def waits(events: Iterable[Mapping[str, Any]], started: float) -> list[RunWait]:
@@ -241,17 +249,6 @@ def printable(value: Any) -> Any:
     if isinstance(value, list):
         return [printable(item) for item in value]
     return {key: printable(item) for key, item in value.items()} if isinstance(value, dict) else value
-
-
-def _command(record: Record, started: float) -> RunCommand:
-    return RunCommand(
-        host=record["host"],
-        words=record["argv"],
-        start_s=round(max(0.0, record["at"] - record["took_s"] - started), 3),
-        took_s=record["took_s"],
-        exit_code=record["rc"],
-        output=record["output"],
-    )
 
 
 def _with_output(command: RunCommand, directory: Path) -> RunCommand:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from orchestrator.output.text import columns, count
 from orchestrator.runs import words
-from orchestrator.runs.schema import RunDetails, RunNode, RunShortage, RunStep
+from orchestrator.runs.schema import RunDetails, RunNode
 
 #: Lines of a failed command's output: the end.
 LINES = 15
@@ -27,7 +27,8 @@ def _lines(run: RunDetails) -> Iterator[str]:
         yield from ("", f"{ran.host}: {words.command(ran)}: {words.command_end(ran)}")
         yield from (f"  {line}" for line in ran.output.splitlines()[-LINES:])
     if run.availability:
-        yield from ("", *_shortages(run.availability))
+        rows, more = words.shortages(run.availability)
+        yield from ("", *columns(words.SHORTAGE_COLUMNS, rows, most=1 << 20), *([more] if more else []))
     for node in run.nodes:
         yield from ("", *_node(run, node))
     if run.commands:
@@ -36,17 +37,13 @@ def _lines(run: RunDetails) -> Iterator[str]:
         yield from ("", *_lines(below))
 
 
-def _shortages(found: Sequence[RunShortage]) -> Iterator[str]:
-    rows, more = words.shortages(found)
-    yield from columns(words.SHORTAGE_COLUMNS, rows, most=1 << 20)
-    if more:
-        yield more
-
-
 def _node(run: RunDetails, node: RunNode) -> Iterator[str]:
     known = words.versions(node)
     yield f"{node.name}: {known}" if known else node.name
-    rows = [(*words.step_times(run, step), step.state, _step(step)) for step in node.steps]
+    rows = [
+        (*words.step_times(run, step), step.state, words.step_name(step) + (f": {step.result}" if step.result else ""))
+        for step in node.steps
+    ]
     _, *lines = columns(("TIME", "TOOK", "STATE", "STEP"), rows, most=1 << 20)
     for step, line in zip(node.steps, lines, strict=True):
         yield f"  {line}"
@@ -56,8 +53,3 @@ def _node(run: RunDetails, node: RunNode) -> Iterator[str]:
     if node.packages:
         yield f"  {count(len(node.packages), 'package')}"
         yield from (f"    {line}" for line in words.packages(node))
-
-
-def _step(step: RunStep) -> str:
-    name = words.step_name(step)
-    return f"{name}: {step.result}" if step.result else name

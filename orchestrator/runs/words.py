@@ -49,18 +49,12 @@ def facts(run: RunDetails) -> list[tuple[str, str]]:
         ("exit code", "" if run.exit_code is None else str(run.exit_code)),
         ("started", started),
         ("took", "" if run.took_s is None else span(run.took_s)),
-        ("interrupted", interrupted(run)),
+        ("interrupted", "; ".join(f"{i.at[11:16]} to {i.resumed[11:16]}, {i.why}" for i in run.interruptions)),
         ("available", available(run)),
         ("by", by),
         ("cluster", f"{run.server} (context {run.context})" if run.context else run.server),
     ]
     return [(label, value) for label, value in rows if value]
-
-
-def interrupted(run: RunDetails) -> str:
-    """Return when the run stopped and went on, and why; "" if it went through."""
-    times = (f"{i.at[11:16]} to {i.resumed[11:16]}, {i.why}" for i in run.interruptions)
-    return "; ".join(times)
 
 
 def available(run: RunDetails) -> str:
@@ -106,11 +100,9 @@ def remedies(run: RunDetails) -> list[tuple[str, str]]:
 def step_name(step: RunStep) -> str:
     """Return the name of a step, such as `drain`, or `run: orchestrator drain node-1`."""
     what = step.what.partition("\n")[0]
-    return (
-        f"{verb(step.action)}: {what if len(what) <= COMMAND else what[: COMMAND - 1] + '…'}"
-        if what
-        else verb(step.action)
-    )
+    if len(what) > COMMAND:
+        what = what[: COMMAND - 1] + "…"
+    return f"{verb(step.action)}: {what}" if what else verb(step.action)
 
 
 def packages(node: RunNode) -> list[str]:
