@@ -75,7 +75,9 @@ class Cron:
                 minute, hour, numbers, playbook = ours.groups()
                 days = sorted((int(day) - 1) % 7 for day in numbers.split(",") if day != "*")
                 at = f"{','.join(DAYS[day] for day in days) or 'daily'} {int(hour):02}:{int(minute):02}"
-                found.append(Scheduled(playbook.replace(r"\%", "%"), at, self._next(at, zone), "", "crontab"))
+                times = replace(local, zone=zone) if (local := weekly(at)) else None
+                then = f"{times.moment(times.opens_at(self._wall())):%a %Y-%m-%d %H:%M:%S %Z}" if times else ""
+                found.append(Scheduled(playbook.replace(r"\%", "%"), at, then, "", "crontab"))
         return tuple(found)
 
     def remove(self, schedule: Scheduled) -> tuple[str, ...]:
@@ -89,13 +91,6 @@ class Cron:
         """Return what else is needed for the lines to run, or ""."""
         return ""
 
-    def _next(self, at: str, zone: tzinfo | None) -> str:
-        times = weekly(at)
-        if times is None:
-            return ""
-        times = replace(times, zone=zone)
-        return f"{times.moment(times.opens_at(self._wall())):%a %Y-%m-%d %H:%M:%S %Z}"
-
     def _lines(self) -> list[str]:
         """Return all lines with their ends. Nothing of the crontab may be lost."""
         text = self._read()
@@ -106,9 +101,9 @@ class Cron:
     def _read(self) -> str | None:
         """Return the crontab; "" if there is none yet, and None if it cannot be read."""
         listed = run("crontab", "-l")
-        if listed.code and not _NONE.search(listed.err):
+        if listed.returncode and not _NONE.search(listed.stderr):
             return None
-        return "" if listed.code else listed.out
+        return "" if listed.returncode else listed.stdout
 
 
 def _zone(name: str) -> tzinfo | None:

@@ -72,7 +72,7 @@ class Systemd:
 
     def available(self) -> bool:
         """Return whether the service manager answers."""
-        return run(*self._systemctl, "show", "--property=Version").code == 0
+        return run(*self._systemctl, "show", "--property=Version").returncode == 0
 
     def files(self, job: Job) -> dict[str, str]:
         """Return the files of a schedule by their paths."""
@@ -86,11 +86,13 @@ class Systemd:
                 )
         playbook = _plain(job.playbook)
         variables = (f"Environment={_quoted(f'{name}={value}')}" for name, value in job.environment.items())
+        # Source: systemd.service(5), "Command lines": `$` begins a variable in arguments, not in the program's path.
+        argv = (job.argv[0], *(word.replace("$", "$$") for word in job.argv[1:]))
         text = _SERVICE.format(
             playbook=playbook,
             directory=_plain(job.directory),
             environment="\n".join(variables),
-            command=_command(job.argv),
+            command=" ".join(map(_quoted, argv)),
         )
         return {
             str(service): _MARK + text,
@@ -120,7 +122,7 @@ class Systemd:
         self._write(before)
         run(*self._systemctl, "daemon-reload")
         start = (*self._systemctl, "enable", "--now", timer.name)
-        if before[timer] and run(*start).code:
+        if before[timer] and run(*start).returncode:
             err.add_note(f"the old schedule may not run now; to start it: {' '.join(start)}")
 
     def _write(self, files: Mapping[Path, bytes | None]) -> None:
@@ -148,13 +150,13 @@ class Systemd:
             if playbook := _value(path, "Description").removeprefix("orchestrator play "):
                 shown = run(*self._systemctl, "show", "--property=NextElapseUSecRealtime", "--value", path.name)
                 at, last = _value(path, "OnCalendar"), self._last(path.with_suffix(".service"))
-                found.append(Scheduled(playbook, at, shown.out.strip(), last, str(path)))
+                found.append(Scheduled(playbook, at, shown.stdout.strip(), last, str(path)))
         return tuple(found)
 
     def _last(self, service: Path) -> str:
         """Return how a service ended last, since this machine started. Source: org.freedesktop.systemd1(5)."""
         shown = run(*self._systemctl, "show", "--property=Result,ExecMainExitTimestamp", service.name)
-        known = dict(line.split("=", 1) for line in shown.out.splitlines() if "=" in line)
+        known = dict(line.split("=", 1) for line in shown.stdout.splitlines() if "=" in line)
         ended = known.get("ExecMainExitTimestamp", "")
         failed = known.get("Result", "success") != "success"
         return f"{'failed' if failed else 'ok'} {ended}".strip() if failed or ended else ""
@@ -177,7 +179,7 @@ class Systemd:
         if not self._user:
             return home_hint(Path(sys.executable))
         lingers = ("loginctl", "show-user", str(os.geteuid()), "--property=Linger", "--value")
-        if run(*lingers).out.strip() == "yes":
+        if run(*lingers).stdout.strip() == "yes":
             return ""
         return "it runs only while you are logged in. To change that: loginctl enable-linger"
 
@@ -202,7 +204,7 @@ def _calendar(at: str) -> str:
     if times := weekly(at):
         return on_calendar(times)
     checked = run("systemd-analyze", "calendar", at)
-    if checked.code not in (0, 127):
+    if checked.returncode not in (0, 127):
         raise BadUsage(f'invalid --at "{at}"', remedy=f"for example --at '{EXAMPLE}'; systemd.time(7) has all forms")
     return at
 
@@ -211,12 +213,6 @@ def on_calendar(times: Window) -> str:
     """Return the beginning of a window as `OnCalendar`. Source: systemd.time(7), "Calendar events"."""
     days = ",".join(DAYS[day].capitalize() for day in sorted(times.days)) if len(times.days) < len(DAYS) else ""
     return f"{days} *-*-* {times.opens:%H:%M}:00 {times.zone or ''}".strip()
-
-
-def _command(argv: tuple[str, ...]) -> str:
-    """Return a command line. `$` begins a variable in arguments, but not in the path of the program."""
-    # Source: systemd.service(5), "Command lines".
-    return " ".join([_quoted(argv[0]), *(_quoted(word.replace("$", "$$")) for word in argv[1:])])
 
 
 def _quoted(text: str) -> str:
