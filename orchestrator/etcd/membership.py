@@ -30,11 +30,8 @@ def unhealthy_members(facts: EtcdFacts, removed: Iterable[str]) -> tuple[str, ..
     problems = [problem for m in left if (problem := _problem(m, facts))]
     voters = [m for m in left if not m.learner]
     healthy = len(left) - len(problems)
-    if (
-        len(voters) == len(left)
-        and healthy >= quorum(len(voters) + 1)
-        and all(_quorum_is_enough(s) for s in answered.values())
-    ):
+    lenient = all(_quorum_is_enough(s) for s in answered.values())
+    if lenient and len(voters) == len(left) and healthy >= quorum(len(voters) + 1):
         problems = []
     leaders = {answered[m.id].leader for m in left if m.id in answered}
     if 0 in leaders or len(leaders) > 1:
@@ -47,11 +44,8 @@ def unhealthy_members(facts: EtcdFacts, removed: Iterable[str]) -> tuple[str, ..
 def _quorum_is_enough(status: MemberStatus) -> bool:
     """Whether this version of etcd adds members while a quorum is connected, and not all voters."""
     version = parse(status.version)
-    return (
-        version is not None
-        and version.line >= (3, 5)
-        and version.patch >= {(3, 5): 30, (3, 6): 11}.get(version.line, 0)
-    )
+    first_patch = {(3, 5): 30, (3, 6): 11}
+    return version is not None and version.line >= (3, 5) and version.patch >= first_patch.get(version.line, 0)
 
 
 def has_quorum_without(facts: EtcdFacts, own: Iterable[int]) -> str:

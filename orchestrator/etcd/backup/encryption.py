@@ -5,7 +5,6 @@ Only this user can read the written files. If anything goes wrong, they are dele
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import io
 import os
@@ -14,8 +13,11 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import IO, Self
 
+import pyrage  # type: ignore[import-untyped]
+
 from orchestrator.compression import import_zstd
 from orchestrator.errors import SnapshotInvalid, StoreError
+from orchestrator.etcd.backup.destinations.base import readable
 from orchestrator.etcd.backup.keys import ENCRYPTED, Identity, Recipient, parse_recipient, read_identities
 from orchestrator.etcd.backup.records import Part
 from orchestrator.paths import fsync_directory
@@ -53,16 +55,12 @@ def seal(
 
 def encryptor(recipients: Sequence[str]) -> Callable[[bytes], bytes]:
     """Return a function that encrypts small contents for the recipients, in memory."""
-    import pyrage  # type: ignore[import-untyped]  # noqa: PLC0415
-
     keys = [parse_recipient(text) for text in recipients]
     return lambda content: bytes(pyrage.encrypt(content, keys))
 
 
 def decryptor(source: Path, identities: Sequence[Path]) -> Callable[[bytes], bytes]:
     """Return a function that decrypts small contents of `source` in memory."""
-    import pyrage  # noqa: PLC0415
-
     keys = read_identities(source, identities)
 
     def decrypt(content: bytes) -> bytes:
@@ -213,7 +211,13 @@ class _Decompressor:
 
     def write(self, piece: bytes) -> int:
         try:
-            self._decompress(piece)
+            # A small piece may become a huge one: the sink checks the limit after each part of it.
+            rest = piece
+            while not self._frame.eof and (rest or not self._frame.needs_input):
+                self._sink.write(self._frame.decompress(rest, PIECE_BYTES))
+                rest = self._frame.unused_data
+            if rest:
+                raise self._invalid("something follows the end of its compressed data")
         except self._error as err:
             self.failure = self._invalid(f"its compressed data is damaged ({err})")
             raise self.failure from err
@@ -228,14 +232,6 @@ class _Decompressor:
     def finish(self) -> None:
         if not self._frame.eof:
             raise self._invalid("its compressed data is cut short")
-
-    def _decompress(self, piece: bytes) -> None:
-        # A small piece may become a huge one: the sink checks the limit after each part of it.
-        while not self._frame.eof and (piece or not self._frame.needs_input):
-            self._sink.write(self._frame.decompress(piece, PIECE_BYTES))
-            piece = self._frame.unused_data
-        if piece:
-            raise self._invalid("something follows the end of its compressed data")
 
     def _invalid(self, why: str) -> SnapshotInvalid:
         return SnapshotInvalid(f"{self._source}: {why}", remedy=_DOWNLOAD_AGAIN)
@@ -262,11 +258,9 @@ class _Pieces(io.RawIOBase):
 
 
 def _read(file: io.BufferedReader) -> Iterator[bytes]:
-    try:
+    with readable(Path(file.name)):
         while piece := file.read(PIECE_BYTES):
             yield piece
-    except OSError as err:
-        raise _unreadable(Path(file.name), err) from err
 
 
 def _hashed(pieces: Iterator[bytes], digest: hashlib._Hash) -> Iterator[bytes]:
@@ -292,18 +286,9 @@ def _compress(pieces: Iterator[bytes], file: io.BufferedReader, level: int) -> I
         ) from err
 
 
-@contextlib.contextmanager
-def _open(source: Path) -> Iterator[io.BufferedReader]:
-    try:
-        file = source.open("rb")
-    except OSError as err:
-        raise _unreadable(source, err) from err
-    with file:
-        yield file
-
-
-def _unreadable(path: Path, err: OSError) -> StoreError:
-    return StoreError(f"{path} cannot be read: {err.strerror}", remedy=f"ls -ld {path}")
+def _open(source: Path) -> io.BufferedReader:
+    with readable(source):
+        return source.open("rb")
 
 
 def _unwritable(path: Path, err: OSError, *, written: int = 0) -> StoreError:
@@ -320,8 +305,6 @@ def _unwritable(path: Path, err: OSError, *, written: int = 0) -> StoreError:
 
 
 def _encrypt(reader: _Pieces, sink: _WrittenFile, keys: Sequence[Recipient], source: Path) -> None:
-    import pyrage  # noqa: PLC0415
-
     try:
         pyrage.encrypt_io(reader, sink, keys)
     except (pyrage.EncryptError, OSError) as err:
@@ -332,11 +315,8 @@ def _encrypt(reader: _Pieces, sink: _WrittenFile, keys: Sequence[Recipient], sou
 
 
 def _decrypt(reader: _Pieces, writer: _WrittenFile | _Decompressor, keys: Sequence[Identity], source: Path) -> None:
-    """Decrypt a file."""
     # Source: age-encryption.org/v1, "Payload": each chunk is authenticated before it is written, and the last is
     # marked.
-    import pyrage  # noqa: PLC0415
-
     try:
         pyrage.decrypt_io(reader, writer, keys)
     except (pyrage.DecryptError, OSError) as err:  # OSError if the file is damaged after its header

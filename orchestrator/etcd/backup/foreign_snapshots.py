@@ -10,19 +10,20 @@ import gzip
 import lzma
 import re
 import zlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from pathlib import Path
 
 from orchestrator.errors import BadUsage, SnapshotInvalid
 from orchestrator.etcd.backup import encryption
-from orchestrator.etcd.backup.destinations.base import PIECE_BYTES, atomic_writer
+from orchestrator.etcd.backup.destinations.base import PIECE_BYTES, save
 from orchestrator.etcd.backup.keys import ENCRYPTED
 
 #: No database is larger. Source: etcd, "System limits": 8 GiB is the suggested maximum.
 LIMIT_BYTES = 64 << 30
 _ZSTD = b"\x28\xb5\x2f\xfd"
+_Opener = Callable[[Path], gzip.GzipFile | bz2.BZ2File | lzma.LZMAFile]
 #: First bytes of a compressed file -> the function that opens it.
-_OPENERS: Mapping[bytes, Callable[[Path], gzip.GzipFile | bz2.BZ2File | lzma.LZMAFile]] = {
+_OPENERS: Mapping[bytes, _Opener] = {
     b"\x1f\x8b": gzip.GzipFile,
     b"BZh": bz2.BZ2File,
     b"\xfd7zXZ\x00": lzma.LZMAFile,
@@ -65,13 +66,11 @@ def unpack(path: Path, directory: Path, identities: Sequence[Path] = ()) -> Path
     opener = next((opener for start, opener in _OPENERS.items() if first.startswith(start)), None)
     if opener is None:
         return path
-    with atomic_writer(plain) as write:
-        for piece in _decompress(path, opener):
-            write(piece)
+    save(_decompress(path, opener), plain)
     return plain
 
 
-def _decompress(path: Path, opener: Callable[[Path], gzip.GzipFile | bz2.BZ2File | lzma.LZMAFile]) -> Iterator[bytes]:
+def _decompress(path: Path, opener: _Opener) -> Generator[bytes, None, None]:
     size_bytes = 0
     try:
         with opener(path) as source:

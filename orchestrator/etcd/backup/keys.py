@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TypeAlias
 
+import pyrage  # type: ignore[import-untyped]
+
 from orchestrator.errors import BadUsage, SnapshotInvalid
 from orchestrator.text import decode_text
 
@@ -39,15 +41,10 @@ def check_recipients(texts: Sequence[str]) -> tuple[str, ...]:
 
 
 def parse_recipient(text: str) -> Recipient:
-    from pyrage import ssh, x25519  # type: ignore[import-untyped]  # noqa: PLC0415
-
-    key: Recipient = (ssh if text.startswith("ssh-") else x25519).Recipient.from_str(text)
-    return key
+    return (pyrage.ssh if text.startswith("ssh-") else pyrage.x25519).Recipient.from_str(text)
 
 
 def _check_recipient(text: str, where: str) -> str:
-    import pyrage  # noqa: PLC0415
-
     words = text.split()
     if text.strip().startswith(_SECRET):
         raise BadUsage(
@@ -94,18 +91,16 @@ def read_identities(source: Path, paths: Sequence[Path]) -> list[Identity]:
 
 
 def _identities_in(path: Path) -> list[Identity]:
-    from pyrage import IdentityError, ssh, x25519  # noqa: PLC0415
-
     content = _read_secret(path)
     with contextlib.suppress(UnicodeDecodeError):
         content = "\n".join([*decode_text(content).strip().splitlines(), ""]).encode()
     try:
         if content.startswith(b"-----BEGIN") and not content.startswith(ENCRYPTED):
-            return [ssh.Identity.from_buffer(_to_openssh(content) if content.startswith(_PKCS8) else content)]
+            return [pyrage.ssh.Identity.from_buffer(_to_openssh(content) if content.startswith(_PKCS8) else content)]
         lines = [line.strip() for line in content.decode("ascii", errors="replace").splitlines()]
-        if identities := [x25519.Identity.from_str(line) for line in lines if line.startswith(_IDENTITY)]:
+        if identities := [pyrage.x25519.Identity.from_str(line) for line in lines if line.startswith(_IDENTITY)]:
             return identities
-    except (IdentityError, ValueError, TypeError) as err:  # the last two come from `_to_openssh`
+    except (pyrage.IdentityError, ValueError, TypeError) as err:  # the last two come from `_to_openssh`
         raise BadUsage(
             f"{path} holds an identity that cannot be used: {err}",
             remedy="give one without a passphrase, of age (AGE-SECRET-KEY-1…) or an ed25519 or RSA key of SSH",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import msgspec
@@ -84,31 +84,21 @@ def render(backups: Metrics) -> str:
     """
     cluster = {"cluster": backups.cluster}
     copies = [(cluster | {"destination": copy.destination}, copy) for copy in _by_label(backups.copies)]
-    return "".join(
-        (
-            *(gauge(PREFIX + name, text, [(cluster, getattr(backups, field))]) for name, field, text in OF_CLUSTER),
-            *(
-                gauge(PREFIX + name, text, [(labels, getattr(copy, field)) for labels, copy in copies])
-                for name, field, text in OF_DESTINATION
-            ),
-        )
-    )
+    gauges = [gauge(PREFIX + name, text, [(cluster, getattr(backups, field))]) for name, field, text in OF_CLUSTER]
+    for name, field, text in OF_DESTINATION:
+        gauges.append(gauge(PREFIX + name, text, [(labels, getattr(copy, field)) for labels, copy in copies]))
+    return "".join(gauges)
 
 
-def _by_label(copies: Iterable[CopyMetrics]) -> tuple[CopyMetrics, ...]:
-    by_label: dict[str, CopyMetrics] = {}
+def _by_label(copies: Iterable[CopyMetrics]) -> Iterator[CopyMetrics]:
+    by_label: dict[str, list[CopyMetrics]] = {}
     for copy in copies:
-        name = label(copy.destination)
-        before = by_label.get(name)
-        by_label[name] = msgspec.structs.replace(_worse(copy, before) if before else copy, destination=name)
-    return tuple(by_label[name] for name in sorted(by_label))
-
-
-def _worse(one: CopyMetrics, other: CopyMetrics) -> CopyMetrics:
-    oks = [copy.ok for copy in (one, other) if copy.ok is not None]
-    times = [copy.success_at for copy in (one, other) if copy.success_at is not None]
-    success_at = min(times) if len(times) == 2 else None
-    return CopyMetrics(destination=one.destination, ok=all(oks) if oks else None, success_at=success_at)
+        by_label.setdefault(label(copy.destination), []).append(copy)
+    for name, same in sorted(by_label.items()):
+        oks = [copy.ok for copy in same if copy.ok is not None]
+        times = [copy.success_at for copy in same if copy.success_at is not None]
+        success_at = min(times) if len(times) == len(same) else None
+        yield CopyMetrics(destination=name, ok=all(oks) if oks else None, success_at=success_at)
 
 
 # ---- read and update the file -----------------------------------------------------------------------------------

@@ -6,7 +6,7 @@ import contextlib
 import io
 import json
 import tarfile
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import IO
 
@@ -41,9 +41,8 @@ class ArchivedFile:
 
 @dataclass(frozen=True, slots=True)
 class RecoverySet:
-    files: Mapping[
-        str, ArchivedFile
-    ]  # absolute path on the host -> file; the others have the paths `CONFIGMAPS` and `tools/…`
+    #: Absolute path on the host -> file. The others have the paths `CONFIGMAPS` and `tools/…`.
+    files: Mapping[str, ArchivedFile]
     info: RecoverySetInfo
 
 
@@ -81,9 +80,15 @@ def check_collected(archive: IO[bytes], node: str) -> tuple[str, ...]:
     texts, optional = _texts(files), recovery_set.optional_files(files)
     missing = recovery_set.missing_files(texts, files)
     if lost := [path for path in missing if path not in optional]:
+        # Source: `collect_recovery_set.sh`.
+        remedies = [f"see that the API server answers, or install kubectl on {node}"] if CONFIGMAPS in lost else []
+        if TOOL in lost:
+            remedies.append(f"put the etcdutl of its etcd's version into /usr/local/bin on {node}")
+        if set(lost) - {CONFIGMAPS, TOOL}:
+            remedies.append(f"see why {node} has not all of these files")
         raise BackupError(
             f"the recovery set of {node} lacks files that a rebuild needs: {', '.join(lost)}",
-            remedy=f"{'; '.join(_remedies(node, lost))}; or leave the set out: --no-recovery-set",
+            remedy=f"{'; '.join(remedies)}; or leave the set out: --no-recovery-set",
         )
     why = f"has no {', '.join(missing)}" if missing else ""
     if not missing and recovery_set.has_custom_etcd(texts):
@@ -97,16 +102,6 @@ def check_collected(archive: IO[bytes], node: str) -> tuple[str, ...]:
         err.remedy = f"see to it on {node}; or leave the set out: --no-recovery-set"
         raise
     return recovery_set.rebuild_warnings(info, texts)
-
-
-def _remedies(node: str, lost: Sequence[str]) -> Iterator[str]:
-    """Return how to provide missing files. Source: `collect_recovery_set.sh`."""
-    if CONFIGMAPS in lost:
-        yield f"see that the API server answers, or install kubectl on {node}"
-    if TOOL in lost:
-        yield f"put the etcdutl of its etcd's version into /usr/local/bin on {node}"
-    if set(lost) - {CONFIGMAPS, TOOL}:
-        yield f"see why {node} has not all of these files"
 
 
 @contextlib.contextmanager

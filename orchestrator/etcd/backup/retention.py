@@ -50,9 +50,6 @@ class RetentionPolicy:
     max_age_s: float | None = None  # delete older snapshots, even if a rule keeps them
     max_total_bytes: int | None = None  # delete the oldest snapshots while the stored files of a cluster are larger
 
-    def count(self, word: str) -> int:
-        return int(getattr(self, word))
-
 
 @dataclass(frozen=True, slots=True)
 class RetentionResult:
@@ -168,7 +165,7 @@ def _protected(
 
 def _kept_by_rules(records: Sequence[Record], policy: RetentionPolicy) -> dict[str, tuple[str, ...]]:
     """Return the snapshots that the counting rules keep, with the rules. `records` are newest first."""
-    if not any(policy.count(word) for word in _COUNTS):
+    if not any(getattr(policy, word) for word in _COUNTS):
         return {r.name: ("no rule counts: all stay",) for r in records}
     kept: dict[str, tuple[str, ...]] = {}
     for number, record in enumerate(records[: policy.last], start=1):
@@ -176,7 +173,7 @@ def _kept_by_rules(records: Sequence[Record], policy: RetentionPolicy) -> dict[s
     # A damaged record may have a time before 1970 that `datetime` cannot hold.
     times = [(r, datetime.fromtimestamp(max(r.at, 0.0), UTC)) for r in records]
     for word, form in PERIODS:
-        limit = policy.count(word)
+        limit = getattr(policy, word)
         newest: dict[str, Record] = {}
         for record, time in times if limit else ():
             newest.setdefault(time.strftime(form), record)

@@ -12,7 +12,6 @@ from typing import Any
 import msgspec
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.cluster.stores import Store
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.host import check_result
 from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
@@ -70,11 +69,16 @@ class StoreRecoverySet:
         run.guard()
         host = hands.host(step.node)
         timeout_s = step.timeout_s or 0.0
+        server = host_facts(hands, step.node).manifests.get("kube-apiserver")
+        named = [path for flag, path in referenced_files(server.text) if not _WRITTEN.search(flag)] if server else []
+        result = host.run(["sh", "-c", _COLLECT, "sh", *named], timeout_s=timeout_s, repeatable=True, private=True)
+        check_result(host, result, remedy=f"see that tar works on {step.node}, or leave it out: --no-recovery-set")
+        try:
+            archive = recovery.with_configuration(result.stdout, lambda: _kubeadm_configuration(hands, step))
+            warnings, problem = recovery.check_collected(io.BytesIO(archive), step.node), None
+        except (BackupError, FactUnreadable, Refused) as err:
+            archive, warnings, problem = result.stdout, (), err
         with memory_file() as memory:
-            argv = ["sh", "-c", _COLLECT, "sh", *_referenced_files(hands, step.node)]
-            result = host.run(argv, timeout_s=timeout_s, repeatable=True, private=True)
-            check_result(host, result, remedy=f"see that tar works on {step.node}, or leave it out: --no-recovery-set")
-            archive, warnings, problem = _check_set(hands, step, result.stdout)
             memory.write(archive)
             memory.flush()
             memory.seek(0)
@@ -127,12 +131,6 @@ def known_problem(step: Step[Any], past: Past) -> str:
     return str(past.get(step.id, {}).get("why", ""))
 
 
-def _referenced_files(view: ClusterReader, node: str) -> list[str]:
-    """List the files of a host that flags of its API server name; none if that is no static pod."""
-    server = host_facts(view, node).manifests.get("kube-apiserver")
-    return [path for flag, path in referenced_files(server.text) if not _WRITTEN.search(flag)] if server else []
-
-
 def save_problem(staged: Path, why: str, remedy: str) -> None:
     """Keep what is wrong with a staged file until everything is stored: see `CheckComplete`."""
     _problem_file(staged).write_text(json.dumps({"why": why, "remedy": remedy}))
@@ -145,17 +143,6 @@ def has_problem(staged: Path) -> bool:
 
 def _problem_file(staged: Path) -> Path:
     return staged.with_name(f"{staged.name}{_PROBLEM}")
-
-
-def _check_set(
-    view: ClusterReader, step: Step[Any], archive: bytes
-) -> tuple[bytes, tuple[str, ...], OrchestratorError | None]:
-    """Add kubeadm's configuration to a set. Return the set, warnings for the operator, and what is wrong with it."""
-    try:
-        complete = recovery.with_configuration(archive, lambda: _kubeadm_configuration(view, step))
-        return complete, recovery.check_collected(io.BytesIO(complete), step.node), None
-    except (BackupError, FactUnreadable, Refused) as err:
-        return archive, (), err
 
 
 def _kubeadm_configuration(view: ClusterReader, step: Step[Any]) -> str:
@@ -238,10 +225,11 @@ class StoreSnapshot:
             data = msgspec.structs.replace(record.data, file=destination.file)
         else:
             path, data = self._seal(step, path, record)
-            changes |= {
-                "recovery": self._put_recovery_set(hands, step, store, record),
-                "recipients": step.params.recipients,
-            }
+            part = None
+            if step.params.recovery and (staged := hands.local_file(step.params.recovery)):
+                part = msgspec.structs.replace(measure(staged), file=f"{record.name}{records.RECOVERY}.zst.age")
+                store.put(staged, part.file, part.sha256)
+            changes |= {"recovery": part, "recipients": step.params.recipients}
         record = msgspec.structs.replace(record, data=data, **changes)
         store.put(path, data.file, data.sha256)
         name = destination.file.removesuffix(records.DATA) or record.name
@@ -260,16 +248,6 @@ class StoreSnapshot:
             file = f"{record.name}{records.DATA}{target.name.partition(records.DATA)[2]}"
             self._sealed[step.id] = target, msgspec.structs.replace(part, file=file)
         return self._sealed[step.id]
-
-    def _put_recovery_set(
-        self, hands: ClusterWriter, step: Step[StoreParams], store: Store, record: Record
-    ) -> Part | None:
-        path = hands.local_file(step.params.recovery) if step.params.recovery else None
-        if path is None:
-            return None
-        part = msgspec.structs.replace(measure(path), file=f"{record.name}{records.RECOVERY}.zst.age")
-        store.put(path, part.file, part.sha256)
-        return part
 
 
 def _is_stored(view: ClusterReader, step: Step[Any], url: str, record: Record) -> bool | str:

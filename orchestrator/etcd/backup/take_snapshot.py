@@ -96,7 +96,9 @@ class TakeSnapshot:
         path = f"{STATE}/{step.params.plan}/{name}"
         host, timeout_s = hands.host(step.node), step.timeout_s or DOWNLOAD_S
         etcd = parse_host(step.node, hands.ask(step.node, ETCD_HOST))
-        needed = int(_ROOM * _database_bytes(hands, etcd))
+        # Any member of an external etcd may answer, also the largest.
+        statuses = read_external_members(hands, step.node).statuses if etcd.external else [etcd.status]
+        needed = int(_ROOM * max((status.db_size_bytes for status in statuses if status), default=0))
         share = "" if step.params.reason == "pre-restore" else _SHARE
         argv = ["sh", "-c", _SAVE, "sh", path, f"{timeout_s:.0f}s", str(needed), share]
         result = host.run(argv, timeout_s=timeout_s, repeatable=True)
@@ -115,13 +117,6 @@ class TakeSnapshot:
         host.run(["rm", "-f", "--", path], timeout_s=30.0, repeatable=True)
         size_bytes, keys, revision = snapshot.size_bytes, snapshot.keys, snapshot.revision
         run.emit("etcd.snapshot", file=str(local), size_bytes=size_bytes, keys=keys, revision=revision)
-
-
-def _database_bytes(view: ClusterReader, etcd: EtcdHost) -> int:
-    """Return the size of the database, of an external etcd that of the largest member; 0 if it is not known."""
-    if etcd.external:
-        return max((s.db_size_bytes for s in read_external_members(view, etcd.node).statuses), default=0)
-    return etcd.status.db_size_bytes if etcd.status else 0
 
 
 def _file_version(path: Path) -> tuple[int, ...]:

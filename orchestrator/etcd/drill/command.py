@@ -79,8 +79,7 @@ def compare_keys(host: Host, copy: VerifiedSnapshot, location: server.ServerLoca
 def _with_api_server(host: Host, copy: VerifiedSnapshot, location: server.ServerLocation) -> DrillResult:
     kinds = contents.count_objects(copy.path, trailer=copy.trailer).kinds
     lines = [*(f"kind {name}" for name in results.objects_by_resource(kinds)), *server.definitions(copy)]
-    job = _READ_OBJECTS
-    answer = server.run_on_temporary_server(host, copy, location, job, _arguments(copy.snapshot), lines)
+    answer = server.run_on_temporary_server(host, copy, location, _READ_OBJECTS, _arguments(copy.snapshot), lines)
     result = results.compare(copy.path.name, location.node, answer, copy.snapshot, copy.record)
     if not result.wrong:
         results.check_decryption(sections(answer), location.where)

@@ -92,7 +92,8 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     state = _read_state(view, node, planes)
     _check_others(state, accept)
     _refuse_different_keys(view, state)
-    joined = _has_joined(state)
+    status = _status(state)
+    joined = bool(status and status.learner and len(state.own) == 1 and state.own[0].started)  # only to be promoted
     if not joined:
         _refuse_needless(view, state, accept)
         _check_host(state)
@@ -217,15 +218,8 @@ def _equal(known: Iterable[MemberHash | None]) -> bool:
 def _status(state: ClusterState) -> MemberStatus | None:
     """Return the status of the node's member if it is in this cluster: a wiped member may have made its own cluster."""
     status = state.host.status
-    listed = status is not None and status.id in {m.id for m in state.own}
-    same_cluster = status is not None and status.cluster in {s.cluster for s in state.others}
-    return status if listed and same_cluster else None
-
-
-def _has_joined(state: ClusterState) -> bool:
-    """Whether the node's member is a learner that only has to be promoted."""
-    status = _status(state)
-    return bool(status and status.learner and len(state.own) == 1 and state.own[0].started)
+    ours = status and f"{status.id:x}" in state.ids and status.cluster in {s.cluster for s in state.others}
+    return status if ours else None
 
 
 def _refuse_needless(view: ClusterReader, state: ClusterState, accept: Sequence[str]) -> None:

@@ -7,15 +7,12 @@ kubelets update them. So `verify` waits first, and reports what stays wrong.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from orchestrator.kube.model import Node, Pod, Workload
 from orchestrator.kube.workloads import Application, Owners, applications
 from orchestrator.text import names
-
-#: How many names a finding lists.
-NAMES = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +55,7 @@ def _nodes(world: RestoredCluster) -> Iterator[RestoreFinding]:
     if world.still:
         yield RestoreFinding(
             "NoLeader",
-            f"no leader elected yet: {_names(world.still)}",
+            f"no leader elected yet: {names(world.still)}",
             "the lease in the snapshot names the old leader; it expires by itself",
             passes=True,
         )
@@ -102,13 +99,13 @@ def _volumes(world: RestoredCluster) -> Iterator[RestoreFinding]:
     if world.volumes_back:
         yield RestoreFinding(
             "VolumesBack",
-            f"deleted PersistentVolumes came back: {_names(world.volumes_back)}",
+            f"deleted PersistentVolumes came back: {names(world.volumes_back)}",
             "their disks did not: check that each disk exists before a pod uses it",
         )
     if world.volumes_lost:
         yield RestoreFinding(
             "VolumesLost",
-            f"PersistentVolumes created since the snapshot are gone: {_names(world.volumes_lost)}",
+            f"PersistentVolumes created since the snapshot are gone: {names(world.volumes_lost)}",
             "their disks still exist: import them, or delete them at the storage provider",
         )
 
@@ -120,7 +117,7 @@ def _pods(world: RestoredCluster) -> Iterator[RestoreFinding]:
         # Source: kube-controller-manager, `podgc`, gcOrphaned: after 40 s they are deleted.
         yield RestoreFinding(
             "PodsOfUnknownNodes",
-            f"pods are bound to nodes that are not in the API: {_names([p.key for p in strays])}",
+            f"pods are bound to nodes that are not in the API: {names([p.key for p in strays])}",
             "the controller manager deletes them within two minutes; their controllers create new ones",
         )
     quiet = world.silent.union(world.dead)
@@ -129,7 +126,7 @@ def _pods(world: RestoredCluster) -> Iterator[RestoreFinding]:
     if short:
         yield RestoreFinding(
             "NotBack",
-            f"fewer ready pods than wanted: {_names([_number(a, quiet) for a in short])}",
+            f"fewer ready pods than wanted: {names([_number(a, quiet) for a in short])}",
             "that may have been so before the restore; kubectl get pods -A shows why",
             passes=any(a.ready + _on(a, quiet) < (a.wanted or 0) for a in short),
         )
@@ -147,7 +144,7 @@ def _pods(world: RestoredCluster) -> Iterator[RestoreFinding]:
     if rest:
         yield RestoreFinding(
             "PodsNotReady",
-            f"pods are not ready: {_names([_waiting(p) for p in rest])}",
+            f"pods are not ready: {names([f'{p.key} ({p.waiting_why})' if p.waiting_why else p.key for p in rest])}",
             "kubectl describe pod shows why; their kubelets restart them",
             passes=any(p.node not in quiet for p in rest),
         )
@@ -163,14 +160,6 @@ def _number(application: Application, quiet: frozenset[str]) -> str:
     unheard = f", {count} on silent nodes" if (count := _on(application, quiet)) else ""
     where = f"{identity.kind} {identity.namespace}/{identity.name}"
     return f"{where} ({application.ready} of {application.wanted}{unheard})"
-
-
-def _waiting(pod: Pod) -> str:
-    return f"{pod.key} ({pod.waiting_why})" if pod.waiting_why else pod.key
-
-
-def _names(items: Sequence[str]) -> str:
-    return names(items, NAMES)
 
 
 def renewed_leases(first: Mapping[str, float | None], now: Mapping[str, float | None]) -> frozenset[str]:

@@ -169,7 +169,11 @@ class WaitForQuorum:
             if not wrong and min(revisions) < step.params.revision:
                 wrong.append(f"revision {min(revisions)}, wanted {step.params.revision}")
             if not wrong:
-                wrong += _compare_hashes(view, nodes, min(revisions))
+                known = {node: parse_hash(view.ask(node, ETCD_HASH, str(min(revisions)))) for node in nodes}
+                if silent := [node for node in nodes if known[node] is None]:
+                    wrong.append(f"{', '.join(silent)} did not return the hash of its keys")
+                elif keys_differ(filter(None, known.values())):
+                    wrong.append("members have different keys")
         except (FactUnreadable, HostError) as err:
             return {"wrong": [str(err)], "alarms": [], "share": 0.0}
         share = max((s.full for s in facts.statuses), default=0.0)
@@ -192,14 +196,6 @@ class WaitForQuorum:
             check_result(host, done, remedy=f"see etcd's log on {step.node}")
         for node in step.params.members:
             hands.host(node)
-
-
-def _compare_hashes(view: ClusterReader, nodes: Sequence[str], revision: int) -> list[str]:
-    hashes = {node: parse_hash(view.ask(node, ETCD_HASH, str(revision))) for node in nodes}
-    silent = [node for node, known in hashes.items() if known is None]
-    if silent:
-        return [f"{', '.join(silent)} did not return the hash of its keys"]
-    return ["members have different keys"] if keys_differ(known for known in hashes.values() if known) else []
 
 
 def comparison_path(view: ClusterReader, plan: str) -> Path:

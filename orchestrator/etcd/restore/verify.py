@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Iterable
-from functools import partial
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
-from orchestrator.engine.plan import Plan, Step
+from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, HostError
 from orchestrator.etcd.backup.snapshot import diff
 from orchestrator.etcd.restore.checks import RestoredCluster, RestoreFinding, findings, renewed_leases
@@ -28,7 +27,9 @@ PAUSE_S = 1.0
 def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], None]) -> RestoreReportShape:
     """Report the state after a completed restore. First wait for what passes by itself."""
     step = next(plan.steps_of(CompareParams), None)
-    changes = _read_comparison(app, step)
+    changes = diff.RestoreDiff(unknown="there is no comparison, or the restore was confirmed since")
+    if step and (path := comparison_path(app.view, step.params.plan)).is_file():
+        changes = diff.decode(path.read_bytes(), str(path))
     shown = step.params.shown if step else ()
     command = ["orchestrator", "etcd", "diff", changes.before, *shown] if changes.before and shown else []
     findings = _wait_for_findings(app, changes, step.params.dead if step else (), say)
@@ -42,13 +43,6 @@ def forget(app: Connection, plan: Plan) -> None:
         comparison_path(app.view, name).unlink(missing_ok=True)
 
 
-def _read_comparison(app: Connection, step: Step[CompareParams] | None) -> diff.RestoreDiff:
-    path = comparison_path(app.view, step.params.plan) if step else None
-    if path is None or not path.is_file():
-        return diff.RestoreDiff(unknown="there is no comparison, or the restore was confirmed since")
-    return diff.decode(path.read_bytes(), str(path))
-
-
 def _wait_for_findings(
     app: Connection, changes: diff.RestoreDiff, dead: tuple[str, ...], say: Callable[[str], None]
 ) -> tuple[RestoreFinding, ...]:
@@ -57,7 +51,12 @@ def _wait_for_findings(
     clock = app.clock
     end, stable_since, last = clock.now() + SETTLE_S, clock.now(), ""
     while True:
-        current = _findings(probe)
+        try:
+            current = findings(probe())
+        except ApiError as err:
+            remedy = "orchestrator resume, with this run, prints this report again"
+            text = f"the cluster could not be read: {err}"
+            current = (RestoreFinding("ApiUnread", text, remedy, passes=err.retryable),)
         passing = [finding.text for finding in current if finding.passes]
         if passing:
             stable_since = clock.now()
@@ -67,15 +66,6 @@ def _wait_for_findings(
         if clock.now() >= (end if passing else stable_since + STABLE_S):
             return current
         clock.sleep(PAUSE_S)
-
-
-def _findings(probe: Callable[[], RestoredCluster]) -> tuple[RestoreFinding, ...]:
-    """Return what is wrong. An API that does not answer is a finding, too."""
-    try:
-        return findings(probe())
-    except ApiError as err:
-        remedy = "orchestrator resume, with this run, prints this report again"
-        return (RestoreFinding("ApiUnread", f"the cluster could not be read: {err}", remedy, passes=err.retryable),)
 
 
 class _ClusterProbe:
@@ -93,10 +83,8 @@ class _ClusterProbe:
         current = view.nodes()
         names = [n.name for n in current if n.name not in self._dead]
         # No node has a slash in its name.
-        read = {name: partial(view.kubelet_lease, name) for name in names} | {
-            f"/{name}": partial(view.leader_lease, name) for name in LEADERS
-        }
-        leases = {name: lease() for name, lease in read.items() if name not in self._renewed}
+        leases = {name: view.kubelet_lease(name) for name in names if name not in self._renewed}
+        leases |= {f"/{name}": view.leader_lease(name) for name in LEADERS if f"/{name}" not in self._renewed}
         renewals = {name: lease.at if lease else None for name, lease in leases.items()}
         self._first = renewals | self._first
         self._renewed |= renewed_leases(self._first, renewals)

@@ -30,7 +30,9 @@ class StoreBase(ABC):
         return tuple(sorted((f for f in self._files() if is_plain(f.name)), key=lambda f: f.name))
 
     def put(self, source: Path, name: str, sha256: str) -> None:
-        self._put(source, file_size(source), self._checked(name), sha256)
+        with readable(source), source.open("rb") as file:
+            size_bytes = os.fstat(file.fileno()).st_size
+        self._put(source, size_bytes, self._checked(name), sha256)
 
     def put_bytes(self, content: bytes, name: str) -> None:
         self._put(content, len(content), self._checked(name), hashlib.sha256(content).hexdigest())
@@ -98,23 +100,19 @@ def is_leftover(file: StoreEntry, older_than_s: float, now: float) -> bool:
     return bool(_PART.fullmatch(file.name)) and file.modified <= now - older_than_s
 
 
-def file_size(source: Path) -> int:
-    with _readable(source), source.open("rb") as file:
-        return os.fstat(file.fileno()).st_size
-
-
 def read_pieces(source: Path | bytes, piece_bytes: int = PIECE_BYTES) -> Generator[bytes, None, None]:
     """Read a local file piece by piece; bytes are one piece."""
     if isinstance(source, bytes):
         yield source
         return
-    with _readable(source), source.open("rb") as file:
+    with readable(source), source.open("rb") as file:
         while piece := file.read(piece_bytes):
             yield piece
 
 
 @contextlib.contextmanager
-def _readable(source: Path) -> Iterator[None]:
+def readable(source: Path) -> Iterator[None]:
+    """Report an OSError of the block as a local file that cannot be read."""
     try:
         yield
     except OSError as err:

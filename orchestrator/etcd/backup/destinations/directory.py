@@ -81,8 +81,7 @@ class DirectoryStore(StoreBase):
                 directory.mkdir(mode=0o700, exist_ok=True)
                 fsync_directory(directory.parent)
             try:
-                _write(part, read_pieces(source))
-                self._compare(name, _hash(part), sha256)
+                self._compare(name, _write_and_hash(part, read_pieces(source)), sha256)
                 part.replace(self._path / name)
                 fsync_directory(self._path)
             finally:
@@ -114,18 +113,13 @@ class DirectoryStore(StoreBase):
         return StoreError(f"{self.url}: {problem}: {err.strerror}", remedy=f"ls -ld {err.filename or self.url}")
 
 
-def _write(path: Path, pieces: Iterable[bytes]) -> None:
+def _write_and_hash(path: Path, pieces: Iterable[bytes]) -> str:
+    """Write a new file. Return its SHA-256, read from the disk as far as the kernel drops its cache."""
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
-    with open(fd, "wb", buffering=0) as file:  # noqa: PTH123  a descriptor
-        for piece in pieces:
-            rest = memoryview(piece)
-            while rest:
-                rest = rest[os.write(fd, rest) :]
-        os.fsync(file.fileno())
-
-
-def _hash(path: Path) -> str:
-    """Return the SHA-256 of a file, read from the disk as far as the kernel drops its cache."""
-    with path.open("rb") as file:
-        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        return hashlib.file_digest(file, "sha256").hexdigest()
+    with os.fdopen(fd, "wb") as file:
+        file.writelines(pieces)
+        file.flush()
+        os.fsync(fd)
+    with path.open("rb") as written:
+        os.posix_fadvise(written.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        return hashlib.file_digest(written, "sha256").hexdigest()

@@ -18,6 +18,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qsl, urlsplit
 
+import obstore
+from obstore.exceptions import BaseError
+from obstore.store import from_url
+
 from orchestrator.cluster.stores import RECORD_BYTES, StoreEntry
 from orchestrator.errors import BadUsage, StoreError
 from orchestrator.etcd.backup.destinations.base import StoreBase, read_pieces, save
@@ -119,27 +123,23 @@ class ObjectStore(StoreBase):
         return ()
 
     def _files(self) -> Iterable[StoreEntry]:
-        from obstore import list_with_delimiter  # noqa: PLC0415
-
         with self._explained("it cannot be listed"):
-            objects = list_with_delimiter(self._bucket(QUESTION_S))["objects"]
+            objects = obstore.list_with_delimiter(self._bucket(QUESTION_S))["objects"]
         return [StoreEntry(o["path"], o["size"], o["last_modified"].timestamp()) for o in objects]
 
     def _put(self, source: Path | bytes, size_bytes: int, name: str, sha256: str) -> None:
         """Upload a file, and download it again. If it differs, it is deleted."""
         # Source: Amazon S3 User Guide, "Uploading and copying objects using multipart upload": the object appears when
         # the upload is completed. obstore aborts the upload when the iterator of its parts fails.
-        from obstore import put  # noqa: PLC0415
-
         if isinstance(source, bytes):
             with self._explained(f"{name} cannot be written"):
-                put(self._bucket(QUESTION_S), name, source, use_multipart=False)
+                obstore.put(self._bucket(QUESTION_S), name, source, use_multipart=False)
         else:
             self._head(name)  # fails now if the server is down
             # An iterator, not a path: this thread reads each part, and can be interrupted there.
             parts = read_pieces(source, PART_BYTES)
             with self._explained(f"{name} cannot be written"), contextlib.closing(parts):
-                put(self._bucket(TRANSFER_S), name, parts, chunk_size=PART_BYTES, max_concurrency=UPLOADS)
+                obstore.put(self._bucket(TRANSFER_S), name, parts, chunk_size=PART_BYTES, max_concurrency=UPLOADS)
         digest = hashlib.sha256()
         for piece in self._pieces(name, None):
             digest.update(piece)
@@ -148,25 +148,17 @@ class ObjectStore(StoreBase):
         self._compare(name, digest.hexdigest(), sha256)
 
     def _remove(self, names: Sequence[str]) -> None:
-        from obstore import delete  # noqa: PLC0415
-
         for name in names:
             with self._explained(f"{name} cannot be removed"), contextlib.suppress(FileNotFoundError):
-                delete(self._bucket(QUESTION_S), name)
+                obstore.delete(self._bucket(QUESTION_S), name)
 
     def _head(self, name: str) -> ObjectMeta | None:
-        from obstore import head  # noqa: PLC0415
-
-        with self._explained(f"{name} cannot be looked for"):
-            try:
-                return head(self._bucket(QUESTION_S), name)
-            except FileNotFoundError:
-                return None
+        with self._explained(f"{name} cannot be looked for"), contextlib.suppress(FileNotFoundError):
+            return obstore.head(self._bucket(QUESTION_S), name)
+        return None
 
     def _pieces(self, name: str, limit_bytes: int | None) -> Generator[bytes, None, None]:
         """Download an object in parts. Each is a request of its own, so that none takes as long as a large file."""
-        from obstore import get  # noqa: PLC0415
-
         meta = self._head(self._checked(name))
         if meta is None:
             raise self._missing(name)
@@ -177,7 +169,7 @@ class ObjectStore(StoreBase):
                 options: GetOptions = {"range": (start, end)}
                 if meta["e_tag"]:
                     options["if_match"] = meta["e_tag"]  # fails if the object was replaced meanwhile
-                piece = bytes(get(self._bucket(TRANSFER_S), name, options=options).bytes())
+                piece = bytes(obstore.get(self._bucket(TRANSFER_S), name, options=options).bytes())
             if len(piece) != end - start:
                 raise StoreError(f"{self.url}: {name} ended at byte {start + len(piece)}", remedy="repeat")
             yield piece
@@ -189,8 +181,6 @@ class ObjectStore(StoreBase):
         return self._buckets[timeout_s]
 
     def _open(self, timeout_s: int) -> Bucket:
-        from obstore.store import from_url  # noqa: PLC0415
-
         client: ClientConfig = {
             "connect_timeout": timedelta(seconds=CONNECT_S),
             "timeout": timedelta(seconds=timeout_s),
@@ -212,8 +202,6 @@ class ObjectStore(StoreBase):
     @contextlib.contextmanager
     def _explained(self, problem: str) -> Iterator[None]:
         """Turn errors of obstore, which are pages long, into StoreErrors of one line."""
-        from obstore.exceptions import BaseError  # noqa: PLC0415
-
         try:
             yield
         except (BaseError, FileNotFoundError, ValueError) as err:

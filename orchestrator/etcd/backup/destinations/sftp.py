@@ -116,7 +116,10 @@ class SftpStore(StoreBase):
                 raise StoreError(f"{self.url}: {name} is a directory there", remedy="move it away, then repeat")
             files.remove(part)  # left by an earlier try, if the connection was lost
             files.write(part, read_pieces(source))
-            self._compare(name, self._hash(files, part), sha256)
+            digest, written = hashlib.sha256(), files.stat(part)
+            for piece in files.read(part, self._known(written.size_bytes if written else None, part)):
+                digest.update(piece)
+            self._compare(name, digest.hexdigest(), sha256)
             files.rename(part, self._at(name))
 
         try:
@@ -125,13 +128,6 @@ class SftpStore(StoreBase):
             with contextlib.suppress(Exception):  # the first error counts; `tidy` deletes the file later
                 self._talk(lambda files: files.remove(part), "")
             raise
-
-    def _hash(self, files: Files, path: str) -> str:
-        digest = hashlib.sha256()
-        status = files.stat(path)
-        for piece in files.read(path, self._known(status.size_bytes if status else None, path)):
-            digest.update(piece)
-        return digest.hexdigest()
 
     def _pieces(self, files: Files, name: str, limit_bytes: int | None) -> Generator[bytes, None, None]:
         status = files.stat(self._at(name))

@@ -44,9 +44,8 @@ _NO_FREELIST = 0xFFFFFFFFFFFFFFFF
 _BRANCH, _LEAF, _FREELIST = 0x01, 0x02, 0x10
 _BUCKET = 0x01
 _HEADER = struct.Struct("<QHHI")  # number, flags, count, overflow
-_META = struct.Struct(
-    "<IIIIQQQQQQ"
-)  # magic, version, page size, flags, root, sequence, freelist, high water, txid, sum
+#: Magic, version, page size, flags, root, sequence, freelist, high water, txid, sum.
+_META = struct.Struct("<IIIIQQQQQQ")
 _LEAF_ELEMENT = struct.Struct("<IIII")  # flags, position, key size, value size
 _BRANCH_ELEMENT = struct.Struct("<IIQ")  # position, key size, page
 _ELEMENT_BYTES = 16

@@ -139,13 +139,10 @@ class KeyCounter:
     def prefixes(self) -> dict[str, int]:
         """Return the number of live keys under each prefix. Keys without a prefix are under `OTHER`."""
         totals: Counter[int] = Counter()
-        for part in range(_PARTS):
-            totals.update(
-                dict(zip(self._hashes[part], self._kinds[part], strict=True)).values()
-            )  # the last record of a key stays
-        names = {_OTHER: OTHER} | {
-            number: prefix.decode(errors="backslashreplace") for prefix, number in self._ids.items()
-        }
+        for hashes, kinds in zip(self._hashes, self._kinds, strict=True):
+            totals.update(dict(zip(hashes, kinds, strict=True)).values())  # the last record of a key stays
+        names = {number: prefix.decode(errors="backslashreplace") for prefix, number in self._ids.items()}
+        names[_OTHER] = OTHER
         live: Counter[str] = Counter()
         for number, count in totals.items():
             if number != _GONE:
