@@ -11,7 +11,7 @@ import typer
 
 from orchestrator.cli.context import duration, split
 from orchestrator.drain.moves.survey import MoveFirst, parse_exceptions
-from orchestrator.drain.steps import DrainParams
+from orchestrator.drain.steps import NO_WAIT, DrainParams
 from orchestrator.errors import BadUsage
 
 Force = Annotated[bool, typer.Option("--force", help="Drains also evict pods without a controller.")]
@@ -46,6 +46,15 @@ MoveFirstOf = Annotated[
         help="The same for a single Deployment. Can be repeated.",
     ),
 ]
+WaitForJobs = Annotated[
+    str,
+    typer.Option(
+        "--wait-for-jobs",
+        metavar="DURATION",
+        envvar="ORCHESTRATOR_WAIT_FOR_JOBS",
+        help="Time for the running Jobs of each node to end, before any of its pods is evicted. 0: evict them.",
+    ),
+]
 Despite = Annotated[
     list[str] | None,
     typer.Option(
@@ -69,6 +78,7 @@ class DrainFlags:
     replacement_timeout: ReplacementTimeout = "5m"
     move_first: MoveFirstOption = MoveFirst.AUTO
     move_first_of: MoveFirstOf = None
+    wait_for_jobs: WaitForJobs = "0"
     despite: Despite = None
 
 
@@ -87,6 +97,7 @@ def drain_params(drains: DrainFlags) -> DrainParams:
         node_conditions=node_conditions(),
         move_first=drains.move_first.value,
         move_first_of=exceptions(drains.move_first_of),
+        wait_for_jobs_s=jobs_wait_s(drains.wait_for_jobs),
         despite=accepted(drains.despite),
     )
 
@@ -95,6 +106,11 @@ def exceptions(texts: list[str] | None) -> tuple[str, ...]:
     """Return the values of `--move-first-of`, once they are checked."""
     parse_exceptions(texts or ())
     return tuple(texts or ())
+
+
+def jobs_wait_s(text: str) -> float:
+    """Return the seconds of `--wait-for-jobs`."""
+    return duration(text, "--wait-for-jobs") or NO_WAIT
 
 
 def accepted(texts: list[str] | None) -> tuple[str, ...]:

@@ -16,7 +16,8 @@ class StepShape(Shape):
     #: Unique in the run: the number of the wave, the node, the action, and another word if a node has several of them,
     #: such as `1/node-1/cluster.gate:before`.
     id: str
-    #: `node.cordon`, `node.uncordon`, `node.drain`, `node.restore_scheduling`, `node.end_moves`, `node.return`.
+    #: `node.cordon`, `node.uncordon`, `node.drain`, `node.restore_scheduling`, `node.end_moves`, `node.return`,
+    #: `node.wait_for_jobs`.
     #: Backups: `etcd.snapshot`, `etcd.drill`, `etcd.recovery`, `etcd.store`, `etcd.retain`, `etcd.complete`,
     #: `etcd.unstage`, `etcd.supersede`. Care for etcd: `etcd.compact`, `etcd.defragment`, `etcd.disarm`. Restores:
     #: `restore.stage`, `restore.stop`, `restore.swap`, `restore.start`, `restore.quorum`, `restore.kept`,

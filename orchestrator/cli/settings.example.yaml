@@ -14,6 +14,8 @@
 #move-first: auto
 ## The same for single Deployments: NAMESPACE/NAME=WHEN.
 #move-first-of: [shop/db=never]
+## How long the running Jobs of a node may take to end before any of its pods is evicted.
+#wait-for-jobs: 2h
 
 #backup:
 ## Where `etcd backup` stores snapshots, and where the other commands look for them. Put no passwords here.

@@ -7,7 +7,8 @@ Flags and environment variables win over the file. The kubeconfig, not this file
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from operator import attrgetter
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,7 @@ from typing import Any
 import msgspec
 import yaml
 
+from orchestrator.cli.context import duration
 from orchestrator.drain.moves.survey import MoveFirst, parse_exceptions
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.etcd.backup import retention
@@ -46,6 +48,7 @@ class SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rena
     on_end: str | msgspec.UnsetType = msgspec.UNSET
     move_first: MoveFirst | msgspec.UnsetType = msgspec.UNSET
     move_first_of: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    wait_for_jobs: str | msgspec.UnsetType = msgspec.UNSET
     backup: Backup = Backup()
 
 
@@ -56,6 +59,7 @@ VARIABLES = {
     "on-end": "ORCHESTRATOR_ON_END",
     "move-first": "ORCHESTRATOR_MOVE_FIRST",
     "move-first-of": "ORCHESTRATOR_MOVE_FIRST_OF",
+    "wait-for-jobs": "ORCHESTRATOR_WAIT_FOR_JOBS",
     "backup.to": "ORCHESTRATOR_BACKUP_TO",
     "backup.recipients": "ORCHESTRATOR_BACKUP_RECIPIENTS",
     "backup.keep": "ORCHESTRATOR_BACKUP_KEEP",
@@ -131,11 +135,7 @@ def _leave_out(data: Any, steps: list[str | int]) -> bool:
 
 def _unusable_values(root: yaml.Node | None, read: SettingsFile) -> Iterator[Mistake]:
     """Find values that commands would refuse later, without a line to name."""
-    for at, exception in enumerate(read.move_first_of or ()):
-        try:
-            parse_exceptions([exception])
-        except BadUsage as err:
-            yield _line(root, ["move-first-of", at]), str(err)
+    yield from _unusable_for_drains(root, read)
     backup = read.backup
     for at, destination in enumerate(backup.to or ()):
         if not (_REMOTE.match(destination) or destination.startswith("/")):
@@ -150,6 +150,18 @@ def _unusable_values(root: yaml.Node | None, read: SettingsFile) -> Iterator[Mis
             retention.parse(backup.keep)
     except OrchestratorError as err:
         yield _line(root, ["backup", "keep"]), str(err)
+
+
+def _unusable_for_drains(root: yaml.Node | None, read: SettingsFile) -> Iterator[Mistake]:
+    checks: list[tuple[list[str | int], Callable[[], object]]] = []
+    for at, text in enumerate(read.move_first_of or ()):
+        checks.append((["move-first-of", at], partial(parse_exceptions, [text])))
+    checks.append((["wait-for-jobs"], partial(duration, read.wait_for_jobs or "0", "wait-for-jobs")))
+    for place, check in checks:
+        try:
+            check()
+        except BadUsage as err:
+            yield _line(root, place), str(err)
 
 
 def _explain(message: str) -> tuple[str, list[str | int]]:

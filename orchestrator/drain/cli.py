@@ -14,8 +14,10 @@ from orchestrator.cli.drain_flags import (
     MoveFirstOf,
     MoveFirstOption,
     ReplacementTimeout,
+    WaitForJobs,
     accepted,
     exceptions,
+    jobs_wait_s,
     node_conditions,
 )
 from orchestrator.cli.metrics_file import MetricsFile
@@ -118,6 +120,7 @@ def drain(
     replacement_timeout: ReplacementTimeout = "5m",
     move_first: MoveFirstOption = MoveFirst.AUTO,
     move_first_of: MoveFirstOf = None,
+    wait_for_jobs: WaitForJobs = "0",
     despite: Despite = None,
     chunk_size: ChunkSize = 500,
     parallel: Parallel = 16,
@@ -154,6 +157,7 @@ def drain(
         node_conditions=node_conditions(),
         move_first=move_first.value,
         move_first_of=exceptions(move_first_of),
+        wait_for_jobs_s=jobs_wait_s(wait_for_jobs),
         despite=accepted(despite),
     )
     names = perform.resolve_nodes(app, nodes, selector, allow_empty=allow_empty)

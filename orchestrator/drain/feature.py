@@ -6,6 +6,7 @@ from orchestrator.kube import permissions as need
 
 def _actions(tools: Tools) -> Actions:
     from orchestrator.drain.cordon import Cordon, RestoreCordonState, RestoreScheduling, Uncordon
+    from orchestrator.drain.jobs import AwaitJobs
     from orchestrator.drain.moves.steps import EndMoves
     from orchestrator.drain.steps import Drain
 
@@ -15,6 +16,7 @@ def _actions(tools: Tools) -> Actions:
         RestoreScheduling(),
         RestoreCordonState(),
         EndMoves(),
+        AwaitJobs(tools.clock),
         Drain(tools.make_workers, tools.clock),
     )
 
@@ -34,12 +36,18 @@ FEATURE = Feature(
     steps={
         "node.cordon": "cordon",
         "node.uncordon": "uncordon",
+        "node.wait_for_jobs": "wait for Jobs",
         "node.drain": "drain",
         "node.restore_scheduling": "put back as found",
         "node.end_moves": "end the moves of pods",
         "node.return": "back into service",
     },
-    doing={"node.cordon": "cordoning", "node.uncordon": "uncordoning", "node.drain": "draining"},
+    doing={
+        "node.cordon": "cordoning",
+        "node.uncordon": "uncordoning",
+        "node.wait_for_jobs": "waiting for the Jobs of",
+        "node.drain": "draining",
+    },
     quick=frozenset({"node.cordon", "node.uncordon", "node.restore_scheduling"}),
     actions=_actions,
     runs=dict.fromkeys(("cordon", "uncordon", "drain"), Run()),

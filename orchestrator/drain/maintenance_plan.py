@@ -8,12 +8,15 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from orchestrator.drain.cordon import CordonParams, RestoreCordonStateParams
+from orchestrator.drain.plan import wait_for_jobs
 from orchestrator.engine.plan import PlanBuilder, Step
 from orchestrator.node.replace.machines import NO_MACHINES, Machines
 from orchestrator.steps.baseline import BaselineParams
 from orchestrator.steps.health_gate import GateParams
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from orchestrator.drain.steps import DrainParams
 
 #: Timeouts in seconds.
@@ -60,6 +63,10 @@ class MaintenanceSteps:
         """Keep new pods away from the node."""
         params = CordonParams(owner=self.options.owner, reason=self.reason, takes_out=True)
         return self.build.step(node, params, PATCH_S)
+
+    def wait_for_jobs(self, node: str) -> Iterator[Step[Any]]:
+        """Let the Jobs of the cordoned node end, if the options ask for that."""
+        return wait_for_jobs(self.build, node, self.options.flags)
 
     def drain(self, node: str) -> Step[DrainParams]:
         """Move the pods of the cordoned node to others."""

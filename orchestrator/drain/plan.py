@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 import msgspec
 
 from orchestrator.drain.cordon import CordonParams, RestoreSchedulingParams, UncordonParams
+from orchestrator.drain.jobs import AwaitJobsParams
 from orchestrator.drain.moves.steps import EndMovesParams
 from orchestrator.drain.steps import DrainParams
-from orchestrator.engine.plan import Past, Plan, PlanBuilder
+from orchestrator.engine.plan import Past, Plan, PlanBuilder, Step
 
 #: For a change of one object: the server needs milliseconds, the rest is for retries.
 PATCH_TIMEOUT_S = 60.0
@@ -41,8 +42,16 @@ def drain(nodes: Iterable[str], *, owner: str, reason: str, flags: DrainParams, 
     build = PlanBuilder()
     cordons = _cordon(build, names, CordonParams(owner=owner, reason=reason))
     for name in names:
-        build.add(name, msgspec.structs.replace(flags, cordon=cordons[name]), timeout_s)
+        params = msgspec.structs.replace(flags, cordon=cordons[name])
+        build.wave([*wait_for_jobs(build, name, flags), build.step(name, params, timeout_s)])
     return build.plan("drain", _title("drain", names))
+
+
+def wait_for_jobs(build: PlanBuilder, node: str, flags: DrainParams) -> Iterator[Step[AwaitJobsParams]]:
+    """Let the Jobs of a cordoned node end before its drain, if `flags` ask for that."""
+    if flags.wait_for_jobs_s:
+        params = AwaitJobsParams(cordon=build.latest(node, CordonParams), pod_selector=flags.pod_selector)
+        yield build.step(node, params, flags.wait_for_jobs_s)
 
 
 def undo(run: str, plan: Plan, past: Past) -> Plan:

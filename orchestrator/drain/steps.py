@@ -13,6 +13,7 @@ from orchestrator.drain.cordon import CordonParams, RestoreSchedulingParams, Unc
 from orchestrator.drain.eviction_loop import Claims, NodeDrain
 from orchestrator.drain.explanations import stranded
 from orchestrator.drain.filters import PodAction, PodVerdict, Rules, daemon_sets, judge
+from orchestrator.drain.jobs import runs_job
 from orchestrator.drain.moves.candidates import deployment_of
 from orchestrator.drain.moves.mover import report_refusal
 from orchestrator.drain.moves.survey import MoveFirst, MoveSurvey, parse_exceptions, survey
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
 
 
 NO_MOVES = MoveSurvey()
+#: For `wait_for_jobs_s`. msgspec leaves a default out of a plan only if the value is this very object.
+NO_WAIT = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +44,7 @@ class JudgedPods:
     verdicts: tuple[PodVerdict, ...]  # one for each pod
     budgets: tuple[Budget, ...]  # all budgets of the cluster; empty if no pod is evicted
     moves: MoveSurvey = NO_MOVES  # which pods move before they end
+    jobs: tuple[str, ...] = ()  # the keys of the pods that end before the drain, by `--wait-for-jobs`
 
     def having(self, outcome: PodAction) -> tuple[PodVerdict, ...]:
         """Return the verdicts with that outcome."""
@@ -71,7 +75,7 @@ class DrainParams(Params, frozen=True):
     move_first_of: tuple[str, ...] = ()  # the same for single Deployments, such as `shop/db=never`
     #: What the forecast may say without stopping the command: `never`, `lost`, or applications as `NAMESPACE/NAME`.
     despite: tuple[str, ...] = ()
-    wait_for_jobs_s: float = 0.0  # how long running Jobs may take to end before any pod is evicted; 0 evicts them
+    wait_for_jobs_s: float = NO_WAIT  # how long running Jobs may take to end before any pod is evicted; 0 evicts them
 
     def rules(self) -> Rules:
         """Return the flags that decide on pods. Both types have the same names."""
@@ -88,7 +92,8 @@ def judge_pods(view: KubeReader, node: str, params: DrainParams, now: float) -> 
         return JudgedPods(pods, verdicts, ())
     budgets = view.budgets()
     verdicts = tuple(judge(p, rules, missing=missing, budgets=budgets, now=now) for p in pods.pods)
-    return JudgedPods(pods, verdicts, budgets)
+    jobs = tuple(p.key for p in pods.pods if params.wait_for_jobs_s and runs_job(p))
+    return JudgedPods(pods, verdicts, budgets, jobs=jobs)
 
 
 def rehearse(
@@ -155,19 +160,23 @@ class Drain:
             **({"moves": len(moves.pods)} if moves.pods else {}),
             **({"down": down} if (down := moves.down()) else {}),
             **({"stay": stay} if stay else {}),
+            **({"jobs": list(judged.jobs)} if judged.jobs else {}),
         }
 
     def decide(self, now: Facts, step: Step[DrainParams], past: Past) -> Decision:
         """Return Blocked if a pod must not be evicted, or if the node is schedulable."""
         # Problems that somebody can solve at any time only prevent the start: a run that has begun waits.
         begun = step.params.cordon in past
-        if refused := {**now["refused"], **({} if begun else now["waits"])}:
+        refused = {**now["refused"], **({} if begun else now["waits"])}
+        # Pods that have ended by the time of the drain need no flag, and no budget holds them.
+        ending = () if begun else now.get("jobs", ())
+        if refused := {key: reasons for key, reasons in refused.items() if key not in ending}:
             return _refusal(step.node, refused, now)
         if stay := now.get("stay"):
             flag = "--move-first-of NAMESPACE/NAME=auto" if step.params.move_first_of else "--move-first auto"
             return _refusal(step.node, stay, {"flags": (), "remedies": [f"`{flag}` evicts them as usual"]})
         back = returned(now["returning"], past.get(step.id))
-        left = len(now["evict"]) + len(now["waits"]) - len(back)
+        left = len(now["evict"]) + len(now["waits"]) + len(now["refused"]) - len(back)
         lacks = [f"without {what}: {why}" for what, why in now["without"].items()]
         what = "; ".join(
             [f"{count(left, 'pod')} to evict", *_moving(now), *_tolerant(now["returning"], back), *lacks, *now["notes"]]

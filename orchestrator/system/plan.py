@@ -173,6 +173,7 @@ def _out_of_service(steps: MaintenanceSteps, host: HostTask, last: str) -> Itera
     """Drain the node, do what is left to do, and put the node back into service."""
     node = host.name
     yield steps.cordon(node)
+    yield from steps.wait_for_jobs(node)
     yield steps.drain(node)
     yield from install(steps, host)
     yield from reboot(steps, host)

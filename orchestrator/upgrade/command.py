@@ -332,7 +332,11 @@ def _situation(
         budgets=view.budgets(),
         workloads=view.workloads(),
         refused_pods={
-            node: {v.pod.key: tuple(r.text for r in v.reasons) for v in pods.having(PodAction.REFUSE)}
+            node: {
+                v.pod.key: tuple(r.text for r in v.reasons)
+                for v in pods.having(PodAction.REFUSE)
+                if v.pod.key not in pods.jobs
+            }
             for node, pods in drains.items()
         },
         deprecated_requests=_deprecated_apis(view, control_planes),

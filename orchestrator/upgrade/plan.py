@@ -110,6 +110,7 @@ class _Upgrade:
             host = self.hosts.pop(name, HostTask(name, reboot=False))  # by default, nothing is done there
             yield from install_in_service(steps, host)  # updates that pods do not notice
             yield steps.cordon(name)
+            yield from steps.wait_for_jobs(name)
             yield (drain := steps.drain(name))
             yield from install(steps, host)  # all other updates
             yield self.kubelet(drain)

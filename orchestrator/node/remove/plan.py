@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from orchestrator.drain.cordon import CordonParams
-from orchestrator.drain.plan import PATCH_TIMEOUT_S, end_moves
+from orchestrator.drain.plan import PATCH_TIMEOUT_S, end_moves, wait_for_jobs
 from orchestrator.drain.steps import DrainParams
 from orchestrator.engine.plan import Past, Plan, PlanBuilder, Step
 from orchestrator.node.remove.steps import (
@@ -63,6 +63,7 @@ def remove_steps(build: PlanBuilder, target: RemoveTarget, request: RemoveReques
             step = _cordon(build, name, request)
             cordon = step.id
             yield step
+        yield from wait_for_jobs(build, name, request.flags)
         drain = build.step(name, msgspec.structs.replace(request.flags, cordon=cordon), request.drain_timeout_s)
         drained = drain.id
         yield drain

@@ -11,6 +11,7 @@ import msgspec
 
 from orchestrator.drain.cordon import CordonParams, RestoreCordonStateParams
 from orchestrator.drain.maintenance_plan import GATE_S, LASTS_S, PATCH_S
+from orchestrator.drain.plan import wait_for_jobs
 from orchestrator.drain.steps import DrainParams
 from orchestrator.engine.plan import Past, Plan, PlanBuilder, Step
 from orchestrator.errors import ApiUnreachable, LeaseLost
@@ -66,6 +67,7 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
         cordon = step(CordonParams(owner=request.owner, reason=f"back to {version}"), PATCH_S)
         if not request.away:
             yield cordon
+            yield from wait_for_jobs(build, node, request.flags)
             yield step(msgspec.structs.replace(request.flags, cordon=cordon.id), request.drain_timeout_s)
         yield step(RepositoryParams(minor=minor(to)), upgrade.FILE_S)
         kubelet = DowngradeParams(version=version, packages=upgrade.KUBELET_PACKAGES, control_planes=planes)

@@ -110,6 +110,7 @@ def two_nodes():
         (["drain", "-l", "role web"], "--selector=role web is not a label selector", "--selector=role=web"),
         (["drain", "n1", "--pod-selector", "=x"], "--pod-selector==x is not a label selector", "--pod-selector=role"),
         (["drain", "n1", "--move-first", "always", "--pod-selector", "a=b"], "--move-first always cannot", "leave one"),
+        (["drain", "n1", "--wait-for-jobs", "2"], "--wait-for-jobs=2 is not a duration", "give a unit"),
         (["drain", "n1", "--parallel", "0"], "invalid value for '--parallel'", "orchestrator drain --help"),
         (["drain", "n1", "--chunk-size", "-1"], "invalid value for '--chunk-size'", "orchestrator drain --help"),
         (["drain", "n1", "--dry-run=maybe"], "'--dry-run': 'maybe' is not one of", "orchestrator drain --help"),

@@ -333,6 +333,12 @@ def test_hooks_are_around_every_node():
 # ---- what is passed on ------------------------------------------------------------------------------------------
 
 
+def test_jobs_end_between_the_cordon_and_the_drain_of_each_node():
+    made = plan([*planes("cp"), *workers("a")], flags=msgspec.structs.replace(FLAGS, wait_for_jobs_s=60.0))
+
+    assert shown(made).count("node.cordon, node.wait_for_jobs, node.drain") == 2
+
+
 def test_what_is_asked_for_comes_to_the_steps():
     made = plan(
         [*planes("cp"), *workers("a")],

@@ -1,0 +1,97 @@
+"""The step between a cordon and a drain that lets the Jobs of the node end: `--wait-for-jobs`."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import TYPE_CHECKING
+
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.errors import GoalNotReached
+from orchestrator.output.text import ago, count
+from orchestrator.steps.poll import poll_until_clear
+from orchestrator.text import names
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from orchestrator.engine.clock import Clock
+    from orchestrator.engine.runner import StepContext
+    from orchestrator.kube.model import Pod
+    from orchestrator.kube.protocols import KubeReader, KubeWriter
+
+#: Why a Pending pod is not ready while all goes well. Any other reason, such as `ImagePullBackOff`, may last for ever.
+#: Source: kubelet, `pkg/kubelet/kubelet_pods.go` and `status/generate.go`: a pod is Pending while init containers run.
+_STARTING = frozenset({"", "ContainerCreating", "PodInitializing", "ContainersNotReady"})
+
+
+def runs_job(pod: Pod) -> bool:
+    """Return whether the pod does the work of a Job, or is about to."""
+    owner = pod.controller
+    if owner is None or (owner.kind, owner.api_version) != ("Job", "batch/v1"):
+        return False
+    starts = pod.phase == "Pending" and pod.waiting_reason in _STARTING
+    return pod.deleting_since is None and (pod.phase == "Running" or starts)
+
+
+def describe_jobs(pods: Iterable[Pod], now: float) -> list[str]:
+    """Describe the Jobs that run in `pods`, the oldest first. `now` is wall-clock time."""
+    jobs: dict[str, list[Pod]] = defaultdict(list)
+    for pod in sorted(pods, key=lambda pod: pod.created):
+        if pod.controller and runs_job(pod):
+            jobs[f"{pod.namespace}/{pod.controller.name}"].append(pod)
+    return [f"{job} ({_details(own, now)})" for job, own in jobs.items()]
+
+
+def _details(pods: Sequence[Pod], now: float) -> str:
+    several = count(len(pods), "pod") if len(pods) > 1 else ""
+    return ", ".join(filter(None, (several, f"running for {ago(now - pods[0].created)}", pods[0].waiting_reason)))
+
+
+class AwaitJobsParams(Params, frozen=True):
+    """Which Jobs are waited for. The timeout of the step says how long."""
+
+    ACTION = "node.wait_for_jobs"
+
+    cordon: str  # the id of the step that makes the node unschedulable
+    pod_selector: str = ""  # that of the drain
+
+
+class AwaitJobs:
+    """`node.wait_for_jobs`: wait until no pod of a Job runs on the node."""
+
+    params = AwaitJobsParams
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+
+    def probe(self, view: KubeReader, step: Step[AwaitJobsParams]) -> Facts:
+        return {"unschedulable": view.node(step.node).unschedulable, "jobs": self._read_jobs(view, step)}
+
+    def decide(self, now: Facts, step: Step[AwaitJobsParams], past: Past) -> Decision:
+        """Return Needed while a Job runs; Blocked if new Jobs can start on the node."""
+        if not now["jobs"]:
+            return Done("no Job runs")
+        what = f"{count(len(now['jobs']), 'Job')} to end within {ago(step.timeout_s or 0)}: {names(now['jobs'])}"
+        if not now["unschedulable"]:
+            remedy = f"`orchestrator cordon {step.node}`, or resume: it cordons again"
+            return Blocked(f"{step.node} takes new pods: new Jobs could start", remedy, step.params.cordon, then=what)
+        return Needed(what, again=True)
+
+    def apply(self, hands: KubeWriter, step: Step[AwaitJobsParams], now: Facts, run: StepContext) -> None:
+        jobs: list[str] = []
+
+        def check() -> str:
+            jobs[:] = self._read_jobs(hands, step)
+            return f"{count(len(jobs), 'Job')} to end: {names(jobs)}" if jobs else ""
+
+        if poll_until_clear(run, check, (run.deadline or 0.0) - run.clock.now()):
+            late = f"{count(len(jobs), 'Job')} {'has' if len(jobs) == 1 else 'have'} not ended"
+            head = f"{step.node}: {late} in {ago(step.timeout_s or 0)}; no pod of the node was evicted"
+            raise GoalNotReached(
+                "\n".join([head, *(f"  {job}" for job in jobs)]),
+                remedy=f"`orchestrator resume {run.run}` waits as long again; with --wait-for-jobs 0, a new run "
+                "evicts the Jobs. The node stays cordoned",
+            )
+
+    def _read_jobs(self, view: KubeReader, step: Step[AwaitJobsParams]) -> list[str]:
+        return describe_jobs(view.pods_on(step.node, step.params.pod_selector).pods, self._clock.wall())

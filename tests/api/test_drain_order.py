@@ -1,0 +1,47 @@
+"""What goes when on a real control plane: Jobs, the order of pods, and pods that come back."""
+
+import signal
+
+import pytest
+
+from lab.api import objects
+from lab.api.kubelets import NEVER_READY
+
+pytestmark = pytest.mark.api
+
+JOBS = "/apis/batch/v1/namespaces/default/jobs"
+PODS = "/api/v1/namespaces/default/pods"
+
+
+@pytest.fixture
+def job(world):
+    """The name of the running pod of the Job `night` on n1. The Job may not fail, and has scratch space."""
+    spec = {"restartPolicy": "Never", "volumes": [{"name": "scratch", "emptyDir": {}}]}
+    made = objects.deployment("night", 1, node="n1", spec=spec, annotations={NEVER_READY: ""})
+    made |= {"apiVersion": "batch/v1", "kind": "Job", "spec": {"backoffLimit": 0, "template": made["spec"]["template"]}}
+    world.client.ask("POST", JOBS, made)
+    world.until("the pod of the Job", lambda: world.names("n1"))
+    (name,) = world.names("n1")
+    world.client.patch(f"{PODS}/{name}/status", {"status": {"phase": "Running"}})  # the kubelets would end it at once
+    yield name
+    world.client.ask("DELETE", f"{JOBS}?propagationPolicy=Background")
+
+
+def test_a_job_that_may_not_fail_completes_though_its_drain_runs_out_of_time_and_is_killed(world, job, orchestrator):
+    world.deploy("web", 1)
+    before = world.names("n1")
+    late = orchestrator("drain", "n1", "--wait-for-jobs", "1s", code=30)
+    killed = orchestrator.start("drain", "n1", "--wait-for-jobs", "2h")
+    world.until("the wait", lambda: "n1: waits: 1 Job to end: default/night (running for" in orchestrator.stderr)
+    killed.send_signal(signal.SIGKILL)
+    killed.wait()
+    assert world.names("n1") == before
+
+    resumed = orchestrator.start("resume", "last")
+    world.until("the wait", lambda: "n1: waits: 1 Job" in orchestrator.stderr)
+    world.client.patch(f"{PODS}/{job}/status", {"status": {"phase": "Succeeded"}})
+
+    assert resumed.wait(60) == 0, orchestrator.stderr
+    assert "1 Job has not ended in 1 s; no pod of the node was evicted\n  default/night (" in late.stderr
+    assert world.names("n1") == set()
+    world.until("the Job to succeed", lambda: world.client.get(f"{JOBS}/night")["status"].get("succeeded") == 1)

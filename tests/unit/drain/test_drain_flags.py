@@ -1,0 +1,38 @@
+"""The flags of drains reach the plans of all commands that drain nodes."""
+
+import msgspec
+import pytest
+
+from orchestrator.cli.drain_flags import DrainFlags, drain_params
+from orchestrator.drain.plan import drain
+from orchestrator.kube.versions import parse
+from orchestrator.node.remove.plan import RemoveRequest, RemoveTarget, remove
+from orchestrator.system.command import SystemOptions
+from orchestrator.system.plan import HostTask, system
+from orchestrator.upgrade.rollback.plan import RollbackRequest, rollback
+
+PLANNERS = {
+    "drain": lambda flags: drain(["n1"], owner="ann", reason="", flags=flags, timeout_s=60.0),
+    "reboot": lambda flags: system([HostTask("n1", reboot=True)], (), SystemOptions("os-1", "ann", flags, 60.0)),
+    "remove": lambda flags: remove("remove-1", [RemoveTarget("n1")], RemoveRequest("ann", flags, 60.0)),
+    "rollback": lambda flags: rollback(
+        "n1", parse("1.36.3"), None,
+        RollbackRequest("back-1", "ann", ("n1",), flags, 60.0, data="", snapshot=False, etcd="", settings=False),
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("command", PLANNERS)
+def test_jobs_are_waited_for_between_the_cordon_and_the_drain_with_a_time_of_their_own(command):
+    flags = drain_params(DrainFlags(wait_for_jobs="2h"))
+
+    cordon, wait, drained, *_ = (s for s in PLANNERS[command](flags).steps() if s.action.startswith("node."))
+
+    assert (cordon.action, wait.action, drained.action) == ("node.cordon", "node.wait_for_jobs", "node.drain")
+    assert (wait.params.cordon, wait.timeout_s, drained.timeout_s) == (cordon.id, 7200.0, 60.0)
+
+
+def test_flags_that_are_not_given_leave_no_trace_in_a_plan():
+    stored = msgspec.to_builtins(drain_params(DrainFlags()))
+
+    assert not {"wait_for_jobs_s", "evict_last", "eviction_requests"} & stored.keys()
