@@ -13,6 +13,7 @@ from orchestrator.cli.context import duration, split
 from orchestrator.drain.moves.survey import MoveFirst, parse_exceptions
 from orchestrator.drain.steps import NO_WAIT, DrainParams
 from orchestrator.errors import BadUsage
+from orchestrator.kube.selectors import parse_selector
 
 Force = Annotated[bool, typer.Option("--force", help="Drains also evict pods without a controller.")]
 EmptyDir = Annotated[bool, typer.Option("--delete-emptydir-data", help="Drains also evict pods with emptyDir data.")]
@@ -55,6 +56,15 @@ WaitForJobs = Annotated[
         help="Time for the running Jobs of each node to end, before any of its pods is evicted. 0: evict them.",
     ),
 ]
+EvictLast = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--evict-last",
+        metavar="SELECTOR",
+        envvar="ORCHESTRATOR_EVICT_LAST",
+        help="Evict pods with these labels when the other pods of the node are gone. Repeat it for groups in order.",
+    ),
+]
 Despite = Annotated[
     list[str] | None,
     typer.Option(
@@ -79,6 +89,7 @@ class DrainFlags:
     move_first: MoveFirstOption = MoveFirst.AUTO
     move_first_of: MoveFirstOf = None
     wait_for_jobs: WaitForJobs = "0"
+    evict_last: EvictLast = None
     despite: Despite = None
 
 
@@ -98,6 +109,7 @@ def drain_params(drains: DrainFlags) -> DrainParams:
         move_first=drains.move_first.value,
         move_first_of=exceptions(drains.move_first_of),
         wait_for_jobs_s=jobs_wait_s(drains.wait_for_jobs),
+        evict_last=last_groups(drains.evict_last),
         despite=accepted(drains.despite),
     )
 
@@ -111,6 +123,14 @@ def exceptions(texts: list[str] | None) -> tuple[str, ...]:
 def jobs_wait_s(text: str) -> float:
     """Return the seconds of `--wait-for-jobs`."""
     return duration(text, "--wait-for-jobs") or NO_WAIT
+
+
+def last_groups(texts: list[str] | None) -> tuple[str, ...]:
+    """Return the values of `--evict-last`, once they are checked. A comma is a part of a selector."""
+    for text in texts or ():
+        if not parse_selector("--evict-last", text).expressions:
+            raise BadUsage("--evict-last is empty", remedy="give a label selector, such as --evict-last=app=db")
+    return tuple(texts or ())
 
 
 def accepted(texts: list[str] | None) -> tuple[str, ...]:

@@ -16,6 +16,8 @@
 #move-first-of: [shop/db=never]
 ## How long the running Jobs of a node may take to end before any of its pods is evicted.
 #wait-for-jobs: 2h
+## Label selectors of the pods that go after all others of their node, in this order.
+#evict-last: [app=cache, app=db]
 
 #backup:
 ## Where `etcd backup` stores snapshots, and where the other commands look for them. Put no passwords here.

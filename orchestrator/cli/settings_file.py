@@ -20,6 +20,7 @@ from orchestrator.cli.context import duration
 from orchestrator.drain.moves.survey import MoveFirst, parse_exceptions
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.etcd.backup import retention
+from orchestrator.kube.selectors import parse_selector
 from orchestrator.yaml_file import Mistake, load, read_text
 
 _REMOTE = re.compile(r"[A-Za-z0-9_.-]+:/|[a-z0-9]+://")
@@ -49,6 +50,7 @@ class SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rena
     move_first: MoveFirst | msgspec.UnsetType = msgspec.UNSET
     move_first_of: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     wait_for_jobs: str | msgspec.UnsetType = msgspec.UNSET
+    evict_last: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     backup: Backup = Backup()
 
 
@@ -60,6 +62,7 @@ VARIABLES = {
     "move-first": "ORCHESTRATOR_MOVE_FIRST",
     "move-first-of": "ORCHESTRATOR_MOVE_FIRST_OF",
     "wait-for-jobs": "ORCHESTRATOR_WAIT_FOR_JOBS",
+    "evict-last": "ORCHESTRATOR_EVICT_LAST",
     "backup.to": "ORCHESTRATOR_BACKUP_TO",
     "backup.recipients": "ORCHESTRATOR_BACKUP_RECIPIENTS",
     "backup.keep": "ORCHESTRATOR_BACKUP_KEEP",
@@ -156,6 +159,8 @@ def _unusable_for_drains(root: yaml.Node | None, read: SettingsFile) -> Iterator
     checks: list[tuple[list[str | int], Callable[[], object]]] = []
     for at, text in enumerate(read.move_first_of or ()):
         checks.append((["move-first-of", at], partial(parse_exceptions, [text])))
+    for at, text in enumerate(read.evict_last or ()):
+        checks.append((["evict-last", at], partial(parse_selector, "evict-last", text)))
     checks.append((["wait-for-jobs"], partial(duration, read.wait_for_jobs or "0", "wait-for-jobs")))
     for place, check in checks:
         try:

@@ -11,6 +11,7 @@ from orchestrator.cli.context import application, duration
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import (
     Despite,
+    EvictLast,
     MoveFirstOf,
     MoveFirstOption,
     ReplacementTimeout,
@@ -18,6 +19,7 @@ from orchestrator.cli.drain_flags import (
     accepted,
     exceptions,
     jobs_wait_s,
+    last_groups,
     node_conditions,
 )
 from orchestrator.cli.metrics_file import MetricsFile
@@ -121,6 +123,7 @@ def drain(
     move_first: MoveFirstOption = MoveFirst.AUTO,
     move_first_of: MoveFirstOf = None,
     wait_for_jobs: WaitForJobs = "0",
+    evict_last: EvictLast = None,
     despite: Despite = None,
     chunk_size: ChunkSize = 500,
     parallel: Parallel = 16,
@@ -158,6 +161,7 @@ def drain(
         move_first=move_first.value,
         move_first_of=exceptions(move_first_of),
         wait_for_jobs_s=jobs_wait_s(wait_for_jobs),
+        evict_last=last_groups(evict_last),
         despite=accepted(despite),
     )
     names = perform.resolve_nodes(app, nodes, selector, allow_empty=allow_empty)

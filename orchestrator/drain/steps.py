@@ -17,10 +17,12 @@ from orchestrator.drain.jobs import runs_job
 from orchestrator.drain.moves.candidates import deployment_of
 from orchestrator.drain.moves.mover import report_refusal
 from orchestrator.drain.moves.survey import MoveFirst, MoveSurvey, parse_exceptions, survey
+from orchestrator.drain.order import groups
 from orchestrator.drain.placement import may_return
 from orchestrator.drain.stopped_applications import report_stopped_applications
 from orchestrator.engine.parallel import Workers
 from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.errors import GoalNotReached, Refused
 from orchestrator.kube.model import Budget, Pod, PodList
 from orchestrator.kube.protocols import EvictionAnswer, KubeDryRun, KubeReader, KubeWriter
 from orchestrator.output.text import count
@@ -76,6 +78,7 @@ class DrainParams(Params, frozen=True):
     #: What the forecast may say without stopping the command: `never`, `lost`, or applications as `NAMESPACE/NAME`.
     despite: tuple[str, ...] = ()
     wait_for_jobs_s: float = NO_WAIT  # how long running Jobs may take to end before any pod is evicted; 0 evicts them
+    evict_last: tuple[str, ...] = ()  # label selectors of the pods that go after all others, in this order
 
     def rules(self) -> Rules:
         """Return the flags that decide on pods. Both types have the same names."""
@@ -161,6 +164,7 @@ class Drain:
             **({"down": down} if (down := moves.down()) else {}),
             **({"stay": stay} if stay else {}),
             **({"jobs": list(judged.jobs)} if judged.jobs else {}),
+            **({"last": [len(group) for group in last]} if (last := groups(going, step.params.evict_last)[1:]) else {}),
         }
 
     def decide(self, now: Facts, step: Step[DrainParams], past: Past) -> Decision:
@@ -179,7 +183,14 @@ class Drain:
         left = len(now["evict"]) + len(now["waits"]) + len(now["refused"]) - len(back)
         lacks = [f"without {what}: {why}" for what, why in now["without"].items()]
         what = "; ".join(
-            [f"{count(left, 'pod')} to evict", *_moving(now), *_tolerant(now["returning"], back), *lacks, *now["notes"]]
+            [
+                f"{count(left, 'pod')} to evict",
+                *(_last(step.params.evict_last, now["last"]) if left and "last" in now else ()),
+                *_moving(now),
+                *_tolerant(now["returning"], back),
+                *lacks,
+                *now["notes"],
+            ]
         )
         if not now["unschedulable"]:
             return Blocked(
@@ -193,24 +204,45 @@ class Drain:
     def apply(self, hands: KubeWriter, step: Step[DrainParams], now: Facts, run: StepContext) -> None:
         for what, why in now["without"].items():
             run.emit("drain.degraded", level="warning", what=what, why=why)
-        judged = judge_pods(hands, step.node, step.params, run.clock.wall())
-        going = [v.pod for v in judged.verdicts if v.outcome is PodAction.EVICT or v.waits]
-        back = returned({p.uid: p.key for p in going if may_return(p)}, run.before)
-        pods = tuple(p for p in going if p.uid not in back)
         reports = step.params.node_conditions
         with self._conditions.around_drain(hands, step.node, run) if reports else nullcontext():
-            if pods:
-                if not self._moves_refused:
-                    moves = _find_moves(hands, step.params, pods, now["away"])
-                    judged = replace(judged, moves=moves)
-                    self._moves_refused = bool(moves.forbidden)
-                    if moves.forbidden:
-                        report_refusal(run, str(moves.forbidden))
-                with self._make_workers(step.params.parallel) as workers:
-                    drain = NodeDrain(hands, step, run, workers, judged, pods, now["away"], self._claims)
-                    evicted = drain.run()
-                self._moves_refused |= drain.moves.refused
-                report_stopped_applications(hands, evicted, run)
+            for turn, selector in enumerate(("", *step.params.evict_last)):
+                judged = judge_pods(hands, step.node, step.params, run.clock.wall())
+                going = [v.pod for v in judged.verdicts if v.outcome is PodAction.EVICT or v.waits]
+                back = returned({p.uid: p.key for p in going if may_return(p)}, run.before)
+                pods, *later = groups((p for p in going if p.uid not in back), step.params.evict_last)[turn:]
+                if not pods:
+                    continue
+                if selector:
+                    run.emit("drain.group", selector=selector, pods=len(pods))
+                try:
+                    self._evict(hands, step, run, judged, pods, now["away"])
+                except (GoalNotReached, Refused) as err:
+                    if spared := [pod.key for group in later for pod in group]:
+                        err.add_note(f"not evicted yet, by --evict-last: {names(spared)}")
+                    raise
+
+    def _evict(
+        self,
+        hands: KubeWriter,
+        step: Step[DrainParams],
+        run: StepContext,
+        judged: JudgedPods,
+        pods: tuple[Pod, ...],
+        away: Collection[str],
+    ) -> None:
+        """Move or evict `pods`, and wait until they are gone."""
+        if not self._moves_refused:
+            moves = _find_moves(hands, step.params, pods, away)
+            judged = replace(judged, moves=moves)
+            self._moves_refused = bool(moves.forbidden)
+            if moves.forbidden:
+                report_refusal(run, str(moves.forbidden))
+        with self._make_workers(step.params.parallel) as workers:
+            drain = NodeDrain(hands, step, run, workers, judged, pods, away, self._claims)
+            evicted = drain.run()
+        self._moves_refused |= drain.moves.refused
+        report_stopped_applications(hands, evicted, run)
 
 
 def returned(tolerant: Mapping[str, str], before: Facts | None) -> Mapping[str, str]:
@@ -236,6 +268,12 @@ def _find_moves(view: KubeReader, params: DrainParams, pods: Iterable[Pod], away
     if found.forbidden and always:
         raise found.forbidden
     return found
+
+
+def _last(selectors: Iterable[str], sizes: Iterable[int]) -> list[str]:
+    """Describe the groups of pods that go after the others."""
+    parts = (f"{count(size, 'pod')} with {selector}" for selector, size in zip(selectors, sizes, strict=True))
+    return [f"last: {', then '.join(parts)}"]
 
 
 def _moving(now: Facts) -> list[str]:

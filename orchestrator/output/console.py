@@ -14,7 +14,7 @@ from orchestrator.engine.events import Event
 from orchestrator.engine.stopping import Stop
 from orchestrator.features import features
 from orchestrator.output.pace import Pace
-from orchestrator.output.text import in_colour
+from orchestrator.output.text import count, in_colour
 from orchestrator.text import shorten
 
 _PLACE = re.compile(r"^wave \d+, (?P<node>.+), step \d+/(?P=node)/(?P<action>[a-z]+\.[a-z_]+)[^\s:]*")
@@ -88,6 +88,7 @@ LINES: Mapping[str, str | Callable[[Mapping[str, Any]], str]] = {
     "lease.unseen": "the cluster's run lock cannot be had ({why}): see that nobody else begins a run meanwhile",
     "drain.progress": _drain_progress,
     "drain.degraded": lambda f: f"{f['node']}: goes on without {_WITHOUT.get(f['what'], f['what'])}: {f['why']}",
+    "drain.group": lambda f: f"{f['node']}: next: {count(f['pods'], 'pod')} with {f['selector']}",
     "drain.stopped": "{node}: {why}",
     "kubeadm.said": "{node}: kubeadm: {line}",
     "gate.waiting": "{node}: waits: {why}",

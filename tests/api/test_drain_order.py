@@ -1,11 +1,12 @@
 """What goes when on a real control plane: Jobs, the order of pods, and pods that come back."""
 
+import json
 import signal
 
 import pytest
 
 from lab.api import objects
-from lab.api.kubelets import NEVER_READY
+from lab.api.kubelets import GOES_AFTER, NEVER_READY
 
 pytestmark = pytest.mark.api
 
@@ -45,3 +46,14 @@ def test_a_job_that_may_not_fail_completes_though_its_drain_runs_out_of_time_and
     assert "1 Job has not ended in 1 s; no pod of the node was evicted\n  default/night (" in late.stderr
     assert world.names("n1") == set()
     world.until("the Job to succeed", lambda: world.client.get(f"{JOBS}/night")["status"].get("succeeded") == 1)
+
+
+def test_a_database_is_evicted_when_its_clients_are_gone(world, orchestrator):
+    world.deploy("db", 1)
+    world.deploy("web", 1, annotations={GOES_AFTER: "1s"})
+
+    done = orchestrator("drain", "n1", "--evict-last", "app in (db,queue)", "--log-format", "json")
+
+    events = [json.loads(line) for line in done.stderr.splitlines()]
+    order = [(e["event"], e["pod"].partition("-")[0]) for e in events if e["event"].startswith("pod.")]
+    assert order == [(event, f"default/{app}") for app in ("web", "db") for event in ("pod.evicting", "pod.gone")]

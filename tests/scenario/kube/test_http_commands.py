@@ -111,6 +111,8 @@ def two_nodes():
         (["drain", "n1", "--pod-selector", "=x"], "--pod-selector==x is not a label selector", "--pod-selector=role"),
         (["drain", "n1", "--move-first", "always", "--pod-selector", "a=b"], "--move-first always cannot", "leave one"),
         (["drain", "n1", "--wait-for-jobs", "2"], "--wait-for-jobs=2 is not a duration", "give a unit"),
+        (["drain", "n1", "--evict-last", "a b"], "--evict-last=a b is not a label selector", "--evict-last=role"),
+        (["drain", "n1", "--evict-last", ""], "--evict-last is empty", "--evict-last=app=db"),
         (["drain", "n1", "--parallel", "0"], "invalid value for '--parallel'", "orchestrator drain --help"),
         (["drain", "n1", "--chunk-size", "-1"], "invalid value for '--chunk-size'", "orchestrator drain --help"),
         (["drain", "n1", "--dry-run=maybe"], "'--dry-run': 'maybe' is not one of", "orchestrator drain --help"),

@@ -181,6 +181,10 @@ def test_a_wait_for_jobs_that_is_no_duration_is_refused_with_its_line(file):
     assert refused(file("ssh: true\nwait-for-jobs: long\n")) == ":2: wait-for-jobs=long is not a duration"
 
 
+def test_a_group_that_is_no_selector_is_refused_with_its_line(file):
+    assert refused(file("evict-last:\n  - app=db\n  - a b\n")) == ":3: evict-last=a b is not a label selector"
+
+
 def test_a_file_that_anybody_may_write_to_is_refused(file):
     assert "anybody may write to it" in refused(file("ssh: true\n", 0o666))
     assert settings_file.settings(file("ssh: true\n", 0o664)) == {"ORCHESTRATOR_SSH": True}

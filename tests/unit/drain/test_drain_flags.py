@@ -36,3 +36,9 @@ def test_flags_that_are_not_given_leave_no_trace_in_a_plan():
     stored = msgspec.to_builtins(drain_params(DrainFlags()))
 
     assert not {"wait_for_jobs_s", "evict_last", "eviction_requests"} & stored.keys()
+
+
+def test_a_comma_does_not_split_a_selector_of_evict_last():
+    flags = drain_params(DrainFlags(evict_last=["app=db,role=primary", "tier in (a,b)"]))
+
+    assert flags.evict_last == ("app=db,role=primary", "tier in (a,b)")
