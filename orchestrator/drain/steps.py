@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass, fields, replace
@@ -18,7 +19,7 @@ from orchestrator.drain.moves.candidates import deployment_of
 from orchestrator.drain.moves.mover import report_refusal
 from orchestrator.drain.moves.survey import MoveFirst, MoveSurvey, parse_exceptions, survey
 from orchestrator.drain.order import groups
-from orchestrator.drain.placement import may_return
+from orchestrator.drain.returning import ignores_cordon
 from orchestrator.drain.stopped_applications import report_stopped_applications
 from orchestrator.engine.parallel import Workers
 from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
@@ -136,7 +137,7 @@ class Drain:
         judged = judge_pods(view, step.node, step.params, self._clock.wall())
         refused = judged.having(PodAction.REFUSE)
         going = [v.pod for v in judged.having(PodAction.EVICT)]
-        returning = {p.uid: p.key for p in going if may_return(p)}
+        returning = {p.uid: p.key for p in going if ignores_cordon(p)}
         away, why_away = stranded(view, step.node, [p for p in going if p.uid not in returning])
         node = view.node(step.node)
         unset = step.params.node_conditions and self._conditions.missing(node)
@@ -162,6 +163,7 @@ class Drain:
             **({"conditions_missing": True} if unset else {}),
             **({"moves": len(moves.pods)} if moves.pods else {}),
             **({"down": down} if (down := moves.down()) else {}),
+            **({"pinned": pinned} if (pinned := [p.key for p in going if p.pinned]) else {}),
             **({"stay": stay} if stay else {}),
             **({"jobs": list(judged.jobs)} if judged.jobs else {}),
             **({"last": [len(group) for group in last]} if (last := groups(going, step.params.evict_last)[1:]) else {}),
@@ -187,7 +189,7 @@ class Drain:
                 f"{count(left, 'pod')} to evict",
                 *(_last(step.params.evict_last, now["last"]) if left and "last" in now else ()),
                 *_moving(now),
-                *_tolerant(now["returning"], back),
+                *_returning(now, back),
                 *lacks,
                 *now["notes"],
             ]
@@ -209,7 +211,7 @@ class Drain:
             for turn, selector in enumerate(("", *step.params.evict_last)):
                 judged = judge_pods(hands, step.node, step.params, run.clock.wall())
                 going = [v.pod for v in judged.verdicts if v.outcome is PodAction.EVICT or v.waits]
-                back = returned({p.uid: p.key for p in going if may_return(p)}, run.before)
+                back = returned({p.uid: p.key for p in going if ignores_cordon(p)}, run.before)
                 pods, *later = groups((p for p in going if p.uid not in back), step.params.evict_last)[turn:]
                 if not pods:
                     continue
@@ -245,15 +247,15 @@ class Drain:
         report_stopped_applications(hands, evicted, run)
 
 
-def returned(tolerant: Mapping[str, str], before: Facts | None) -> Mapping[str, str]:
-    """Return those pods that tolerate the cordon and were created after the drain began: they are not evicted again.
+def returned(returning: Mapping[str, str], before: Facts | None) -> Mapping[str, str]:
+    """Return those pods that ignore the cordon and were created after the drain began: they are not evicted again.
 
     Args:
-        tolerant: UID -> key of the pods on the node that tolerate its cordon.
+        returning: UID -> key of the pods on the node that ignore its cordon.
         before: The facts before the drain first evicted a pod; None if it has not begun.
     """
-    known = tolerant if before is None else before.get("returning", {})
-    return {uid: key for uid, key in tolerant.items() if uid not in known}
+    known = returning if before is None else before.get("returning", {})
+    return {uid: key for uid, key in returning.items() if uid not in known}
 
 
 def _find_moves(view: KubeReader, params: DrainParams, pods: Iterable[Pod], away: Collection[str]) -> MoveSurvey:
@@ -285,13 +287,14 @@ def _moving(now: Facts) -> list[str]:
     ]
 
 
-def _tolerant(tolerant: Mapping[str, str], back: Mapping[str, str]) -> list[str]:
-    """Describe the pods that tolerate the cordon: those that may return to the node, and those that have."""
-    going = [key for uid, key in tolerant.items() if uid not in back]
-    return [
-        *([f"may return to this node, because the cordon is tolerated: {names(going)}"] if going else []),
-        *([f"on this node again, because the cordon is tolerated: {names([*back.values()])}"] if back else []),
-    ]
+def _returning(now: Facts, back: Mapping[str, str]) -> list[str]:
+    """Describe the pods that ignore the cordon: those that may return to the node, and those that have."""
+    found: dict[str, list[str]] = defaultdict(list)
+    for uid, key in now["returning"].items():
+        what = "on this node again" if uid in back else "may return to this node"
+        why = "the template names it" if key in now.get("pinned", ()) else "the cordon is tolerated"
+        found[f"{what}, because {why}"].append(key)
+    return [f"{text}: {names(keys)}" for text, keys in sorted(found.items())]
 
 
 def _refusal(node: str, refused: dict[str, list[str]], now: Facts) -> Blocked:

@@ -99,6 +99,7 @@ class Pod:
     scheduling: Scheduling = NO_RULES
     claims: tuple[str, ...] = ()  # the names of its PersistentVolumeClaims
     move: MoveRecord | None = None  # how the pod left its ReplicaSet; None unless a run moves it
+    pinned: bool = False  # the pod was created with `spec.nodeName`, so no scheduler chose its node
 
     @property
     def key(self) -> str:

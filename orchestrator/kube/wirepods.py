@@ -159,8 +159,24 @@ class PodStatus(Wire):
     pod_ips: list[PodAddress] | None = msgspec.field(default=None, name="podIPs")
 
 
+class PodMeta(ObjectMeta):
+    """Metadata of a pod. Its managedFields are long, and rarely have to be decoded."""
+
+    managed_fields: msgspec.Raw = _NULL
+
+    @property
+    def names_node(self) -> bool:
+        """Whether the client that created the pod set `spec.nodeName`."""
+        # Source: `pkg/registry/core/pod/storage/storage.go`, BindingREST: a scheduler's binding sets the field without
+        # a field manager. So no controller has to be read to know what its template says.
+        fields = bytes(self.managed_fields)
+        if b'"f:nodeName"' not in fields:
+            return False
+        return any("f:nodeName" in entry.get("fieldsV1", {}).get("f:spec", {}) for entry in msgspec.json.decode(fields))
+
+
 class PodObject(Wire):
-    metadata: ObjectMeta
+    metadata: PodMeta
     spec: PodSpec = msgspec.field(default_factory=PodSpec)
     status: PodStatus = msgspec.field(default_factory=PodStatus)
 
@@ -203,6 +219,7 @@ class PodObject(Wire):
                 v.persistent_volume_claim.claim_name for v in self.spec.volumes or () if v.persistent_volume_claim
             ),
             move=self._move(),
+            pinned=meta.names_node,
         )
 
     def _move(self) -> MoveRecord | None:

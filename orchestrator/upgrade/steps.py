@@ -8,7 +8,7 @@ from typing import Any
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, parse_progress
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.drain.filters import PodAction
-from orchestrator.drain.placement import may_return
+from orchestrator.drain.returning import ignores_cordon
 from orchestrator.drain.steps import DrainParams, judge_pods
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.host import Completed
@@ -256,7 +256,7 @@ class UpgradeKubelet:
             **kubelet_state(view, step),
             "servers": _server_versions(view, (step.node,) if host.uses_own_api_server else step.params.control_planes),
             "unschedulable": view.node(step.node).unschedulable,
-            "left": [verdict.pod.key for verdict in pods if not may_return(verdict.pod)],
+            "left": [verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)],
         }
 
     def decide(self, now: Facts, step: Step[KubeletParams], past: Past) -> Decision:

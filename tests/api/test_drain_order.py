@@ -57,3 +57,18 @@ def test_a_database_is_evicted_when_its_clients_are_gone(world, orchestrator):
     events = [json.loads(line) for line in done.stderr.splitlines()]
     order = [(e["event"], e["pod"].partition("-")[0]) for e in events if e["event"].startswith("pod.")]
     assert order == [(event, f"default/{app}") for app in ("web", "db") for event in ("pod.evicting", "pod.gone")]
+
+
+def test_a_pod_whose_template_names_the_node_is_evicted_once_and_others_move(world, orchestrator, requests):
+    world.deploy("agent", 1, moves=True, spec={"nodeName": "n1"})
+    (old,) = world.names("n1")
+    world.deploy("web", 1, moves=True)
+
+    done = orchestrator("drain", "n1", "--timeout", "30s", "--log-format", "json")
+
+    world.until("the next pod", lambda: world.names("n1"))
+    (new,) = world.names("n1")
+    assert new != old
+    assert f"may return to this node, because the template names it: default/{old}" in done.stderr
+    assert "new pods serve first for 1 of them" in done.stderr
+    assert [verb for verb, path, _ in requests.changing() if "/agent-" in path] == ["create"]

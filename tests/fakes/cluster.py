@@ -46,6 +46,7 @@ class _Controller:
     pod: dict
     ready_after_s: float
     made: int = 0
+    node: str = ""  # the node that its template names
 
 
 @dataclass
@@ -191,6 +192,7 @@ class FakeCluster:
         owner = OwnerRef(kind, name, "apps/v1", f"uid-{kind}-{name}")
         template = {"labels": {"app": name} if labels is None else labels, **pod}
         controller = _Controller(owner, namespace, replicas, template, ready_after_s)
+        controller.node = on[0] if pod.get("pinned") else ""
         with self.lock:
             self._controllers[kind, namespace, name] = controller
             places = on or tuple(self.nodes) if kind == "DaemonSet" else on
@@ -471,6 +473,8 @@ class FakeCluster:
         repelled = {n.name for n in self.nodes.values() if any(t.effect == "NoExecute" for t in n.taints)}
         tolerant = any(toleration.covers(CORDON) for toleration in pod.tolerations)
         loads = {n.name: 0 for n in self.nodes.values() if (tolerant or not n.unschedulable) and n.name not in repelled}
+        if pod.pinned:
+            loads = {c.node: 0 for c in self._controllers.values() if c.owner == pod.controller}
         for other in self.pods.values():
             if other.node in loads:
                 loads[other.node] += 1

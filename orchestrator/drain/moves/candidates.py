@@ -74,6 +74,7 @@ def obstacle(pod: Pod, namespace: Namespace) -> str:
         "a rollout uses its maxSurge": deployment.pods - deployment.replicas >= deployment.max_surge,
         f"only one node can mount its volume {''.join(alone[:1])}": bool(alone),
         "it has a port of its node": bool(pod.scheduling.ports),
+        "its template names the node": pod.pinned,
         "it tolerates the cordon": may_return(pod),
         f"a Service selects it by {HASH_LABEL}": by_hash,
     }
