@@ -24,6 +24,7 @@ Actions: TypeAlias = "tuple[runner.Action[Any, Any], ...]"
 #: groups.
 DIRECTORIES = (
     "status",
+    "forecast",
     "drain",
     "node",
     "node.add",
@@ -88,6 +89,7 @@ class Run(NamedTuple):
     maintenance: bool = False  # takes nodes out of service one after another, so applications are watched
     knows_all_nodes: bool = False  # such a run recorded the hosts of all nodes
     shows_progress: bool = True  # False if its steps are commands, which show their own
+    look: str = ""  # (app, plan) -> what stops the run before its first step, after it has said what else it found
     question: str = ""  # what follows the title where the plan has to be confirmed
     way_back: str = ""  # (plan, past, error) -> one more remedy for a run that failed, or ""
     resume: str = ""  # (app, run, resume) -> the outcome of `resume(run)`, with what the feature does around it

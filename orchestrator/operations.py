@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
@@ -17,7 +17,7 @@ from orchestrator.engine.event_log import EventLog
 from orchestrator.engine.events import Event, Sink
 from orchestrator.engine.journal import Journal, read
 from orchestrator.engine.lease import Lease, LeaseStore
-from orchestrator.engine.plan import Blocked, Done, Lane, Plan
+from orchestrator.engine.plan import Blocked, Decision, Done, Lane, Plan
 from orchestrator.engine.runner import Action, Preview, execute, preview, with_typed_params
 from orchestrator.engine.stopping import stopping
 from orchestrator.errors import Interrupted, OrchestratorError, Refused
@@ -66,7 +66,8 @@ class App(Connection):
         dry = self.settings.dry_run is not DryRun.NONE
         previews = preview(plan, self.reader, self.actions)
         on_preview(previews)
-        _refuse_blocked(previews)
+        look = run_kind(plan.kind).look
+        _refuse_blocked([*(p.decision for p in previews), *(load(look)(self, plan) if look else ())])
         needed = any(not isinstance(p.decision, Done) for p in previews)
         if dry:
             return RunOutcome(WORK_NEEDED if needed else DONE, plan, "", previews)
@@ -263,9 +264,9 @@ def _ignores_budgets(plan: Plan) -> bool:
     )
 
 
-def _refuse_blocked(previews: tuple[Preview, ...]) -> None:
-    """Raise one error for all blocked steps."""
-    blocked = [p.decision for p in previews if isinstance(p.decision, Blocked)]
+def _refuse_blocked(decisions: Iterable[Decision]) -> None:
+    """Raise one error for all that is blocked."""
+    blocked = [decision for decision in decisions if isinstance(decision, Blocked)]
     if not blocked:
         return
     remedies = dict.fromkeys(b.remedy for b in blocked)

@@ -65,6 +65,14 @@ EvictLast = Annotated[
         help="Evict pods with these labels when the other pods of the node are gone. Repeat it for groups in order.",
     ),
 ]
+MaxUnavailable = Annotated[
+    str,
+    typer.Option(
+        "--max-unavailable",
+        metavar="NUMBER",
+        help="Nodes that are drained at the same time: a number, or a share of the named nodes, such as 10%.",
+    ),
+]
 Despite = Annotated[
     list[str] | None,
     typer.Option(

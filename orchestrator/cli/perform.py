@@ -52,16 +52,25 @@ def resolve_nodes(app: App, nodes: Sequence[str] | None, selector: str, *, allow
                 tell(f"no node matches {selector}: nothing to do\n")
             raise typer.Exit
         raise BadUsage(f"no node matches the selector {selector}", remedy="check it, or pass --allow-empty")
-    names = tuple(dict.fromkeys(n.removeprefix("node/").removeprefix("nodes/") for n in nodes or ()))
-    for name in names:
-        try:
-            reader.node(name)
-        except ApiNotFound as err:
-            known = [n.name for n in reader.nodes()]
+    try:
+        return tuple(reader.node(name).name for name in _names(nodes or ()))
+    except ApiNotFound:
+        return known_nodes(nodes or (), [n.name for n in reader.nodes()])
+
+
+def known_nodes(nodes: Sequence[str], known: Sequence[str]) -> tuple[str, ...]:
+    """Return the names of the nodes, each once. Refuse those that are not known."""
+    there = set(known)
+    for name in _names(nodes):
+        if name not in there:
             close = difflib.get_close_matches(name, known)
             hint = f"did you mean {' or '.join(close)}?" if close else f"known nodes: {', '.join(known[:20])}"
-            raise BadUsage(f"there is no node {name!r}; nothing was changed", remedy=hint) from err
-    return names
+            raise BadUsage(f"there is no node {name!r}; nothing was changed", remedy=hint)
+    return _names(nodes)
+
+
+def _names(nodes: Sequence[str]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(name.removeprefix("node/").removeprefix("nodes/") for name in nodes))
 
 
 def carry_out(

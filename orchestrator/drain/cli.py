@@ -12,6 +12,7 @@ from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import (
     Despite,
     EvictLast,
+    MaxUnavailable,
     MoveFirstOf,
     MoveFirstOption,
     ReplacementTimeout,
@@ -28,6 +29,7 @@ from orchestrator.drain import plan as planners
 from orchestrator.drain.moves.give_back import moving_pods
 from orchestrator.drain.moves.survey import MoveFirst
 from orchestrator.drain.steps import DrainParams
+from orchestrator.drain.waves import parse_size, waves
 from orchestrator.errors import ApiForbidden, BadUsage
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.operations import App
@@ -125,6 +127,7 @@ def drain(
     wait_for_jobs: WaitForJobs = "0",
     evict_last: EvictLast = None,
     despite: Despite = None,
+    max_unavailable: MaxUnavailable = "1",
     chunk_size: ChunkSize = 500,
     parallel: Parallel = 16,
     reason: Reason = "",
@@ -136,8 +139,9 @@ def drain(
 ) -> None:
     """Cordon nodes and move their pods away, one node after another.
 
-    If pods prevent the drain, all of them are named and nothing is changed. If a node fails, the run stops and the node
-    stays cordoned. The last lines then name the commands that continue and undo the run.
+    If pods prevent the drain, or an application would not get through it (see `orchestrator forecast`), all of them are
+    named and nothing is changed. If a node fails, the run stops and the node stays cordoned. The last lines then name
+    the commands that continue and undo the run.
     """
     perform.check_arguments(nodes, selector)
     parse_selector("--pod-selector", pod_selector)
@@ -145,6 +149,7 @@ def drain(
         raise BadUsage("--move-first always cannot be used with --pod-selector", remedy="leave one of them out")
     timeout_s = duration(timeout, "--timeout")
     replacement_timeout_s = duration(replacement_timeout, "--replacement-timeout")
+    size = parse_size(max_unavailable)
     metadata = run_metrics.begin(metrics_file, common, command="drain")
     app: App = application(common, quiet=quiet, chunk_size=chunk_size, patience_s=min(60.0, timeout_s or 60.0))
     flags = DrainParams(
@@ -165,5 +170,6 @@ def drain(
         despite=accepted(despite),
     )
     names = perform.resolve_nodes(app, nodes, selector, allow_empty=allow_empty)
-    plan = planners.drain(names, owner=app.owner, reason=reason, flags=flags, timeout_s=timeout_s or None)
+    groups = waves(names, size, app.reader.pods() if size.of(len(names)) > 1 else ())
+    plan = planners.drain(names, owner=app.owner, reason=reason, flags=flags, timeout_s=timeout_s or None, waves=groups)
     perform.carry_out(app, plan, common.output, "drained", metadata=metadata)

@@ -31,7 +31,7 @@ FEATURE = Feature(
     permissions={
         "cordon": (*need.FINDING, *need.SCHEDULING),
         "uncordon": (*need.FINDING, *need.SCHEDULING, *need.CONDITIONS),
-        "drain": (*need.FINDING, *need.DRAIN, *need.DRAIN_MOVES),
+        "drain": need.with_forecast(*need.FINDING, *need.DRAIN, *need.DRAIN_MOVES),
     },
     steps={
         "node.cordon": "cordon",
@@ -50,5 +50,5 @@ FEATURE = Feature(
     },
     quick=frozenset({"node.cordon", "node.uncordon", "node.restore_scheduling"}),
     actions=_actions,
-    runs=dict.fromkeys(("cordon", "uncordon", "drain"), Run()),
+    runs={"cordon": Run(), "uncordon": Run(), "drain": Run(look="forecast.command:look")},
 )

@@ -16,7 +16,8 @@ OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
 #: How long a new node may have taints of Kubernetes.
 SETTLING_S = 120.0
 _UNSCHEDULABLE_TAINT = "node.kubernetes.io/unschedulable"
-_CORDON = Taint(_UNSCHEDULABLE_TAINT, "", "NoSchedule")
+#: The taint of a cordoned node.
+CORDON = Taint(_UNSCHEDULABLE_TAINT, "", "NoSchedule")
 #: The node controller sets these taints on a node that is not ready. They say nothing new about the node.
 _NOT_READY_TAINTS = frozenset({"node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"})
 #: The taints that Kubernetes sets by itself, but for that of a cordon. Owners of nodes use the same prefix for theirs.
@@ -92,7 +93,7 @@ def may_return(pod: Pod) -> bool:
     Source: kube-scheduler, `plugins/nodeunschedulable`: a cordoned node takes pods that tolerate its taint. Operators
     of network plugins tolerate all taints.
     """
-    return moves(pod) and any(toleration.covers(_CORDON) for toleration in pod.tolerations)
+    return moves(pod) and any(toleration.covers(CORDON) for toleration in pod.tolerations)
 
 
 def homeless(pods: Iterable[Pod], others: Sequence[Node]) -> tuple[Pod, ...]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from typing import Any
 
 import msgspec
 
@@ -36,14 +37,29 @@ def uncordon(nodes: Iterable[str], *, owner: str, force_owner: bool, moving: Ite
     return build.plan("uncordon", _title("uncordon", names))
 
 
-def drain(nodes: Iterable[str], *, owner: str, reason: str, flags: DrainParams, timeout_s: float | None) -> Plan:
-    """Cordon all nodes first, so that no pod moves to one that is drained next; then drain one after another."""
+def drain(
+    nodes: Iterable[str],
+    *,
+    owner: str,
+    reason: str,
+    flags: DrainParams,
+    timeout_s: float | None,
+    waves: Iterable[Iterable[str]] = (),
+) -> Plan:
+    """Cordon all nodes first, so that no pod moves to one that is drained next. Then drain them.
+
+    `waves` has the nodes that are drained together; by default one after another.
+    """
     names = tuple(nodes)
     build = PlanBuilder()
     cordons = _cordon(build, names, CordonParams(owner=owner, reason=reason))
-    for name in names:
-        params = msgspec.structs.replace(flags, cordon=cordons[name])
-        build.wave([*wait_for_jobs(build, name, flags), build.step(name, params, timeout_s)])
+
+    def lane(name: str) -> Iterator[Step[Any]]:
+        yield from wait_for_jobs(build, name, flags)
+        yield build.step(name, msgspec.structs.replace(flags, cordon=cordons[name]), timeout_s)
+
+    for wave in waves or ((name,) for name in names):
+        build.wave(*map(lane, wave))
     return build.plan("drain", _title("drain", names))
 
 

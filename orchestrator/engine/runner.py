@@ -110,10 +110,13 @@ class Preview:
 
 def preview(plan: Plan, view: V, actions: Mapping[str, Action[V, Any]]) -> tuple[Preview, ...]:
     """Decide every step as the cluster is now. `view` can only read."""
+    steps: dict[str, list[Step[Any]]] = {}
+    for step in plan.steps():
+        steps.setdefault(step.node, []).append(step)
 
     def probe_node(node: str) -> dict[str, Facts]:
         known: dict[str, Facts] = {}
-        for step in (step for step in plan.steps() if step.node == node):
+        for step in steps[node]:
             action = actions[step.action]
             unread = getattr(action, "only_waits", False) or step.params.only_if
             known[step.id] = {} if unread else action.probe(view, step)
@@ -122,7 +125,7 @@ def preview(plan: Plan, view: V, actions: Mapping[str, Action[V, Any]]) -> tuple
                 break
         return known
 
-    facts = run_all(dict.fromkeys(step.node for step in plan.steps()), probe_node)
+    facts = run_all(steps, probe_node)
     needed: set[str] = set()
     previews: list[Preview] = []
     for step in plan.steps():

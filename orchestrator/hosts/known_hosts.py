@@ -135,7 +135,7 @@ def load(files: Iterable[Path]) -> tuple[KnownHost, ...]:
 # ---- check keys -----------------------------------------------------------------------------------------------
 
 
-class Verdict(Enum):
+class HostKeyVerdict(Enum):
     """The result of a look into the known_hosts files."""
 
     KNOWN = "known"
@@ -144,24 +144,24 @@ class Verdict(Enum):
     REVOKED = "revoked"
 
 
-def judge(entries: Sequence[KnownHost], name: str, key: HostKey) -> tuple[Verdict, tuple[KnownHost, ...]]:
+def judge(entries: Sequence[KnownHost], name: str, key: HostKey) -> tuple[HostKeyVerdict, tuple[KnownHost, ...]]:
     """Return the verdict on a key, and the entries that it is based on."""
     # A key of a new type counts as changed if the host has a known key. A connection asks for the known types first, so
     # the host shows another type only if it has lost the known keys.
     matching = [entry for entry in entries if entry.covers(name)]
     if revoked := tuple(entry for entry in matching if entry.marker == "@revoked" and entry.key == key):
-        return Verdict.REVOKED, revoked
+        return HostKeyVerdict.REVOKED, revoked
     plain = [entry for entry in matching if not entry.marker]
     if same := tuple(entry for entry in plain if entry.key == key):
-        return Verdict.KNOWN, same
+        return HostKeyVerdict.KNOWN, same
     if plain:
-        return Verdict.CHANGED, tuple(entry for entry in plain if entry.key.kind == key.kind) or tuple(plain)
+        return HostKeyVerdict.CHANGED, tuple(entry for entry in plain if entry.key.kind == key.kind) or tuple(plain)
     # Source: sshconnect.c, `check_host_key`: "checking without port identifier".
     if host := _without_port(name):
         verdict, reasons = judge(entries, host, key)
-        if verdict in (Verdict.KNOWN, Verdict.REVOKED):
+        if verdict in (HostKeyVerdict.KNOWN, HostKeyVerdict.REVOKED):
             return verdict, reasons
-    return Verdict.UNKNOWN, tuple(entry for entry in matching if entry.marker == "@cert-authority")
+    return HostKeyVerdict.UNKNOWN, tuple(entry for entry in matching if entry.marker == "@cert-authority")
 
 
 def kinds(entries: Iterable[KnownHost], name: str) -> tuple[str, ...]:
@@ -201,15 +201,15 @@ def check_known(entries: Sequence[KnownHost], alias: str, name: str, key: HostKe
     store the key; "" if it could.
     """
     verdict, reasons = judge(entries, name, key)
-    if verdict is Verdict.KNOWN:
+    if verdict is HostKeyVerdict.KNOWN:
         return
     places = ", ".join(entry.where for entry in reasons)
     host = alias if alias.lower() == name else f"{alias} ({name})"
-    if verdict is Verdict.REVOKED:
+    if verdict is HostKeyVerdict.REVOKED:
         raise HostKeyChanged(f"{host} shows a key that is revoked in {places}: {key}", remedy=_REVOKED)
     family = "rsa" if "rsa" in key.kind else "ecdsa" if key.kind.startswith("ecdsa") else key.kind.removeprefix("ssh-")
     compare = f"compare the key on the host's console: `ssh-keygen -lf /etc/ssh/ssh_host_{family}_key.pub`"
-    if verdict is Verdict.CHANGED:
+    if verdict is HostKeyVerdict.CHANGED:
         known = ", ".join(str(entry.key) for entry in reasons)
         raise HostKeyChanged(
             f"{host} shows another host key than the known one: {key}, but {places} has {known}",
@@ -235,7 +235,7 @@ def key_states(
     for key in keys:
         replaced = [e for e in plain if e.key.kind == key.kind and e.key not in same] or (plain if not same else [])
         states[key] = "known" if key in same else "changed" if replaced else "new"
-        if judge(entries, name, key)[0] is Verdict.REVOKED or (states[key] == "changed" and not replace):
+        if judge(entries, name, key)[0] is HostKeyVerdict.REVOKED or (states[key] == "changed" and not replace):
             check_known(entries, alias, name, key)
     return states
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import Any
 
 from orchestrator.features import Rule, permissions
@@ -39,6 +40,18 @@ FINDING = rules("", "nodes", "list")
 CONDITIONS = rules("", "nodes/status", "patch", flag="KUBECTL_DRAIN_NODE_CONDITIONS", optional=True)
 #: To quote why pods cannot start. Conditions of pods say most of it.
 EVENTS = rules("", "events", "list", optional=True)
+#: To tell beforehand what happens to applications, besides nodes, pods and budgets.
+FORECAST = (
+    *(replace(rule, optional=True) for rule in CONTROLLERS),
+    *(
+        rule
+        for kind in ("services", "persistentvolumes", "namespaces")
+        for rule in rules("", kind, "list", optional=True)
+    ),
+    *rules("admissionregistration.k8s.io", "mutatingwebhookconfigurations", "list", optional=True),
+    *rules("admissionregistration.k8s.io", "validatingwebhookconfigurations", "list", optional=True),
+    *rules("", "configmaps", "get", namespace=NAMESPACE, name="cluster-autoscaler-status", optional=True),
+)
 DRAIN = (
     *SCHEDULING,
     *CONDITIONS,
@@ -60,10 +73,16 @@ MOVES = (
 )
 DRAIN_MOVES = (*MOVES, *rules("apps", "deployments", "list", optional=True))
 
+
+def with_forecast(*needed: Rule) -> tuple[Rule, ...]:
+    """Add the permissions of the forecast to those of a command."""
+    return tuple(dict.fromkeys((*needed, *FORECAST)))
+
+
 #: Maintenance waits until these components have a leader.
 LEADERS = ("kube-controller-manager", "kube-scheduler")
 #: To take nodes out of service one after another, with the cluster healthy in between.
-MAINTENANCE = (
+MAINTENANCE = with_forecast(
     *FINDING,
     *DRAIN,
     *CONTROLLERS,

@@ -130,7 +130,7 @@ class NodeStatus(Wire):
     conditions: list[Condition] | None = None
     addresses: list[Address] | None = None
     node_info: NodeFacts = msgspec.field(default_factory=NodeFacts)
-    allocatable: dict[str, str] | None = None
+    allocatable: dict[str, str | float] | None = None
     volumes_attached: list[AttachedVolume] | None = None
 
 
@@ -164,7 +164,7 @@ class NodeObject(Wire):
             boot_id=status.node_info.boot_id,
             provider_id=spec.provider_id,
             labels=labels,
-            allocatable={k: quantity(v) for k, v in (status.allocatable or {}).items()},
+            allocatable={k: quantity(str(v)) for k, v in (status.allocatable or {}).items()},
             created=epoch(meta.creation_timestamp) or 0.0,
             attached_volumes=tuple(volume.name for volume in status.volumes_attached or ()),
             conditions={c.type: NodeCondition(c.status, c.reason, c.message) for c in status.conditions or ()},

@@ -11,9 +11,9 @@ import msgspec
 from orchestrator.kube.model import MOVE_ANNOTATION, MoveRecord, Pod, Toleration
 from orchestrator.kube.scheduling import HostPort, Scheduling
 from orchestrator.kube.wire import Condition, ObjectMeta, Wire, epoch, quantity, read_move
-from orchestrator.kube.wirescheduling import read_scheduling
+from orchestrator.kube.wirescheduling import NULL, read_scheduling
 
-_NULL = msgspec.Raw(b"null")
+_NULL = msgspec.Raw(NULL)
 
 
 class ClaimSource(Wire):
@@ -38,7 +38,7 @@ class TolerationObject(Wire):
 class Resources(Wire):
     """The requests of a container, or of a pod as a whole."""
 
-    requests: dict[str, str] | None = None
+    requests: dict[str, str | float] | None = None
 
 
 class ContainerPort(Wire):
@@ -88,7 +88,7 @@ class PodSpec(Wire):
     containers: list[Container] | None = None
     init_containers: list[Container] | None = None
     resources: Resources | None = None
-    overhead: dict[str, str] | None = None
+    overhead: dict[str, str | float] | None = None
     volumes: list[Volume] | None = None
     tolerations: list[TolerationObject] | None = None
     termination_grace_period_seconds: int | None = None
@@ -254,12 +254,12 @@ class PodObject(Wire):
 
 
 @lru_cache(maxsize=4096)
-def _amount(text: str) -> float:
+def _amount(text: str | float) -> float:
     """Parse a quantity. Cached, since most pods have the same few values."""
-    return quantity(text)
+    return quantity(str(text))
 
 
-def _amounts(texts: Mapping[str, str] | None) -> dict[str, float]:
+def _amounts(texts: Mapping[str, str | float] | None) -> dict[str, float]:
     return {name: _amount(text) for name, text in (texts or {}).items()}
 
 

@@ -6,11 +6,13 @@ from functools import lru_cache
 
 import msgspec
 
+from orchestrator.decoding import decoder
 from orchestrator.kube.model import PersistentVolume, Webhook
 from orchestrator.kube.scheduling import NO_RULES, NODE_NAME, HostPort, PodTerm, Scheduling, Spread
 from orchestrator.kube.selectors import Requirement, Selector
 from orchestrator.kube.wire import ObjectMeta, SelectorObject, Wire
 
+NULL = b"null"
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 #: Source: kube-scheduler, `plugins/volumezone`: labels of a volume that its nodes need, with `__` between values.
 _PLACES = {
@@ -106,8 +108,8 @@ def read_scheduling(
     devices: bool,
 ) -> Scheduling:  # fmt: skip
     """Return the rules of a pod, of which two are still JSON. Cached, since the pods of an application share them."""
-    rules = msgspec.json.decode(affinity, type=Affinity | None) or Affinity()
-    constraints = msgspec.json.decode(spread, type=list[SpreadObject] | None) or ()
+    rules = decoder(Affinity).decode(affinity) if affinity != NULL else Affinity()
+    constraints = decoder(list[SpreadObject]).decode(spread) if spread != NULL else []
     nodes = rules.node_affinity.required if rules.node_affinity else None
     return Scheduling(
         nodes.fact() if nodes else None,

@@ -10,7 +10,7 @@ FEATURE = Feature(
         "node-down": "What becomes of pods when a node goes down",
     },
     permissions={
-        "node": (
+        "node": need.with_forecast(
             *need.FINDING,
             *(rule for rule in need.DRAIN if rule.flag != "--disable-eviction"),
             *need.MOVES,

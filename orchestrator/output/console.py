@@ -89,6 +89,8 @@ LINES: Mapping[str, str | Callable[[Mapping[str, Any]], str]] = {
     "drain.progress": _drain_progress,
     "drain.degraded": lambda f: f"{f['node']}: goes on without {_WITHOUT.get(f['what'], f['what'])}: {f['why']}",
     "drain.group": lambda f: f"{f['node']}: next: {count(f['pods'], 'pod')} with {f['selector']}",
+    "forecast.application": "{application}: {verdict}: {why}",
+    "forecast.note": "{why}",
     "drain.stopped": "{node}: {why}",
     "kubeadm.said": "{node}: kubeadm: {line}",
     "gate.waiting": "{node}: waits: {why}",

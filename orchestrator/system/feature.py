@@ -27,7 +27,7 @@ FEATURE = Feature(
     },
     actions=_actions,
     runs={
-        "os-upgrade": Run(undo="node.replace.plan:undo", maintenance=True),
-        "reboot": Run(maintenance=True),
+        "os-upgrade": Run(undo="node.replace.plan:undo", maintenance=True, look="forecast.command:look"),
+        "reboot": Run(maintenance=True, look="forecast.command:look"),
     },
 )

@@ -78,6 +78,7 @@ FEATURE = Feature(
     runs={
         "upgrade": Run(
             undo="node.replace.plan:undo",
+            look="forecast.command:look",
             maintenance=True,
             knows_all_nodes=True,
             way_back="upgrade.rollback.plan:way_back",

@@ -12,6 +12,11 @@ CONTROLLERS = (
     "apps/v1/replicasets",
     "batch/v1/jobs",
 )
+FORECAST = (
+    *(f"/api/v1/{kind}" for kind in ("replicationcontrollers", "services", "persistentvolumes", "namespaces")),
+    *(f"/apis/admissionregistration.k8s.io/v1/{which}webhookconfigurations" for which in ("mutating", "validating")),
+)
+AUTOSCALER = "/api/v1/namespaces/kube-system/configmaps/cluster-autoscaler-status"
 
 
 class Api(ApiServer):
@@ -54,8 +59,9 @@ class Api(ApiServer):
         self.on("DELETE", "/api/v1/namespaces/*", self._remove)
         self.on("GET", "/apis/policy/v1/poddisruptionbudgets", lambda _: ok(wire.listed(*self.budgets)))
         self.on("WATCH", "/apis/policy/v1/poddisruptionbudgets", lambda _: Stream())
-        for path in (*(f"/apis/{c}" for c in CONTROLLERS), "/api/v1/replicationcontrollers"):
+        for path in (*(f"/apis/{c}" for c in CONTROLLERS), *FORECAST):
             self.on("GET", path, ok(wire.listed()))
+        self.on("GET", AUTOSCALER, said(404, "not found"))
         self.on("POST", REVIEWS, self._review)
         self.on("GET", f"{LEASES}/*", lambda _: ok(self.lease) if self.lease else said(404, "no lease"))
         self.on("POST", LEASES, self._take_lease)

@@ -90,9 +90,10 @@ def test_the_table_explains_each_permission_of_each_command():
     assert needed == documented
 
 
-def test_the_run_lock_is_the_only_object_outside_the_cluster_roles_of_commands_that_leave_kubeadm_alone():
+def test_commands_that_leave_kubeadm_alone_need_only_the_run_lock_and_the_autoscalers_status_in_a_namespace():
     others = [c for c in permissions() if c not in ("upgrade", "os-upgrade", "reboot", "etcd", "node", "rehearse")]
     roles = [role for command in others for role in manifests(command) if role["kind"] == "Role"]
 
     assert {"kube-system"} == {role["metadata"]["namespace"] for role in roles}
-    assert {"leases"} == {resource for role in roles for rule in role["rules"] for resource in rule["resources"]}
+    named = {(*rule["resources"], *rule.get("resourceNames", ())) for role in roles for rule in role["rules"]}
+    assert named == {("leases",), ("leases", "kube-orchestrator"), ("configmaps", "cluster-autoscaler-status")}

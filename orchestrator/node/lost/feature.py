@@ -20,5 +20,11 @@ FEATURE = Feature(
         "lost.back": "take back",
     },
     actions=_actions,
-    runs={"node-lost": Run(undo="node.lost.plan:undo", question=", and start its pods on other nodes")},
+    runs={
+        "node-lost": Run(
+            undo="node.lost.plan:undo",
+            question=", and start its pods on other nodes",
+            look="forecast.command:look_at_loss",
+        )
+    },
 )

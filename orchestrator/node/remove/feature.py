@@ -19,5 +19,9 @@ FEATURE = Feature(
         "remove.return": "back into service",
     },
     actions=_actions,
-    runs={"node-remove": Run(undo="node.remove.plan:undo", question=" for good, and reset the host")},
+    runs={
+        "node-remove": Run(
+            undo="node.remove.plan:undo", question=" for good, and reset the host", look="forecast.command:look"
+        )
+    },
 )

@@ -29,7 +29,7 @@ from orchestrator.kube.lease import NAME
 from orchestrator.kube.model import Node
 from orchestrator.operations import App
 from tests.fakes import steps, wire
-from tests.fakes.api import LEASES, Api
+from tests.fakes.api import AUTOSCALER, FORECAST, LEASES, Api
 from tests.fakes.server import HangUp, Silence, ok, page, said
 from tests.fakes.sink import Recorder
 
@@ -376,7 +376,7 @@ def test_nodes_that_are_named_one_by_one_are_cordoned_and_uncordoned_without_a_q
 def test_several_nodes_with_yes_are_done_in_order(run, cluster):
     api = cluster(nodes=two_nodes(), pods=[wire.pod("a"), wire.pod("b", on="n2")])
 
-    result = run("drain", "n2", "n1", "-y")
+    result = run("drain", "n2", "n1", "-y", "--despite", "never")
 
     assert result.out == "node/n2 drained\nnode/n1 drained\n"
     assert api.pods == {}
@@ -759,7 +759,9 @@ def test_on_a_terminal_several_nodes_are_asked_for_and_the_cursor_comes_back(clu
     screen, terminal = pty.openpty()
     os.write(screen, b"y\n")
 
-    with process("drain", "n1", "n2", stdin=terminal, stderr=terminal, stdout=subprocess.PIPE) as command:
+    with process(
+        "drain", "n1", "n2", "--despite=never", stdin=terminal, stderr=terminal, stdout=subprocess.PIPE
+    ) as command:
         os.close(terminal)
         shown = all_of(screen)
         out, _ = command.communicate(timeout=20)
@@ -1065,3 +1067,41 @@ def test_a_completion_that_fails_is_silent(cluster, capsys, monkeypatch, tmp_pat
     assert complete(capsys, monkeypatch, "orchestrator drain n") == []
     assert complete(capsys, monkeypatch, f"orchestrator status --kubeconfig {broken} --context s") == []
     assert capsys.readouterr().err == ""
+
+
+# ---- the forecast before a drain ------------------------------------------------------------------------------------
+
+
+def test_a_drain_stops_before_the_cordon_if_pods_would_fit_nowhere_and_names_the_flag(run, cluster):
+    api = cluster(nodes=two_nodes(), pods=[wire.pod("a"), wire.pod("b", on="n2")])
+
+    result = run("drain", "n1", "n2", "-y")
+
+    assert (result.code, set(api.pods)) == (20, {"a", "b"})
+    assert not any(node["spec"].get("unschedulable") for node in api.nodes.values())
+    assert "error: 1 application would not get through the drain of n1, n2\n" in result.err
+    assert "never: no node takes its new pod: cordoned (2 nodes)" in result.err
+    assert run("drain", "n1", "n2", "-y", *result.err.rpartition("add ")[2].split()).code == 0
+
+
+def test_a_role_without_the_permissions_of_the_forecast_still_drains(run, cluster):
+    api = cluster(nodes=two_nodes(), pods=[wire.pod("a")])
+    for path in (*FORECAST, AUTOSCALER):
+        api.on("GET", path, said(403, "forbidden", reason="Forbidden"))
+
+    result = run("drain", "n1")
+
+    assert (result.code, api.pods) == (0, {})
+    assert "not read, so left out of the forecast: Jobs and other controllers, Services, admission" in result.err
+
+
+def test_max_unavailable_cordons_all_nodes_first_and_keeps_the_nodes_of_an_application_apart(run, cluster):
+    nodes = [wire.node(f"n{number}") for number in range(1, 6)]
+    api = cluster(nodes=nodes, pods=[wire.pod("a"), wire.pod("b", on="n2")])
+
+    result = run("drain", "n1", "n2", "n3", "n4", "--max-unavailable", "50%", "-y", "-o", "json")
+
+    steps = [step["id"] for step in json.loads(result.out)["steps"]]
+    assert steps[:4] == [f"0/n{number}/node.cordon" for number in range(1, 5)]
+    assert steps[4:] == ["1/n1/node.drain", "1/n3/node.drain", "2/n2/node.drain", "2/n4/node.drain"]
+    assert api.pods == {}

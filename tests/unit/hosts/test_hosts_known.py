@@ -9,7 +9,17 @@ import pytest
 
 from orchestrator.errors import BadUsage, HostKeyChanged, HostKeyUnknown, Refused
 from orchestrator.hosts import known_hosts
-from orchestrator.hosts.known_hosts import HostKey, Verdict, add_keys, check_known, covers, hashed, judge, kinds, parse
+from orchestrator.hosts.known_hosts import (
+    HostKey,
+    HostKeyVerdict,
+    add_keys,
+    check_known,
+    covers,
+    hashed,
+    judge,
+    kinds,
+    parse,
+)
 
 OLD, NEW = HostKey("ssh-ed25519", b"the old key"), HostKey("ssh-ed25519", b"the new key")
 RSA = HostKey("ssh-rsa", b"an RSA key")
@@ -67,15 +77,15 @@ def test_files_that_are_not_there_or_none_at_all_say_nothing(tmp_path):
 @pytest.mark.parametrize(
     ("lines", "key", "expected"),
     [
-        ([], OLD, Verdict.UNKNOWN),
-        ([line("node-2")], OLD, Verdict.UNKNOWN),
-        ([line("node-1")], OLD, Verdict.KNOWN),
-        ([line("node-1")], NEW, Verdict.CHANGED),
-        ([line("node-1", RSA)], NEW, Verdict.CHANGED),
-        ([line("node-1"), line("node-1", NEW)], NEW, Verdict.KNOWN),
-        ([line("*", OLD, "@revoked"), line("node-1")], OLD, Verdict.REVOKED),
-        ([line("*", OLD, "@revoked"), line("node-1", NEW)], NEW, Verdict.KNOWN),
-        ([line("*", RSA, "@cert-authority")], OLD, Verdict.UNKNOWN),
+        ([], OLD, HostKeyVerdict.UNKNOWN),
+        ([line("node-2")], OLD, HostKeyVerdict.UNKNOWN),
+        ([line("node-1")], OLD, HostKeyVerdict.KNOWN),
+        ([line("node-1")], NEW, HostKeyVerdict.CHANGED),
+        ([line("node-1", RSA)], NEW, HostKeyVerdict.CHANGED),
+        ([line("node-1"), line("node-1", NEW)], NEW, HostKeyVerdict.KNOWN),
+        ([line("*", OLD, "@revoked"), line("node-1")], OLD, HostKeyVerdict.REVOKED),
+        ([line("*", OLD, "@revoked"), line("node-1", NEW)], NEW, HostKeyVerdict.KNOWN),
+        ([line("*", RSA, "@cert-authority")], OLD, HostKeyVerdict.UNKNOWN),
     ],
 )
 def test_a_key_is_judged_by_all_lines_that_speak_of_its_host(lines, key, expected):
@@ -85,11 +95,11 @@ def test_a_key_is_judged_by_all_lines_that_speak_of_its_host(lines, key, expecte
 @pytest.mark.parametrize(
     ("lines", "expected"),
     [
-        ([line("node-1")], Verdict.KNOWN),
-        ([line("node-1", NEW)], Verdict.UNKNOWN),
-        ([line("node-1"), line("[node-1]:2222", NEW)], Verdict.CHANGED),
-        ([line("node-1"), line("node-1", OLD, "@revoked")], Verdict.REVOKED),
-        ([line("node-2")], Verdict.UNKNOWN),
+        ([line("node-1")], HostKeyVerdict.KNOWN),
+        ([line("node-1", NEW)], HostKeyVerdict.UNKNOWN),
+        ([line("node-1"), line("[node-1]:2222", NEW)], HostKeyVerdict.CHANGED),
+        ([line("node-1"), line("node-1", OLD, "@revoked")], HostKeyVerdict.REVOKED),
+        ([line("node-2")], HostKeyVerdict.UNKNOWN),
     ],
 )
 def test_on_another_port_a_key_counts_that_is_known_for_the_host(lines, expected):
@@ -97,7 +107,7 @@ def test_on_another_port_a_key_counts_that_is_known_for_the_host(lines, expected
     found = entries(*lines)
 
     assert judge(found, "[node-1]:2222", OLD)[0] is expected
-    if expected is Verdict.KNOWN:
+    if expected is HostKeyVerdict.KNOWN:
         assert kinds(found, "[node-1]:2222") == (OLD.kind,)
         assert known_hosts.key_states(found, "node-1", "[node-1]:2222", [OLD], replace=False) == {OLD: "known"}
 
@@ -120,10 +130,10 @@ def test_a_list_that_ssh_keygen_made_is_read_by_ssh_keygen(tmp_path, listed):
 @pytest.mark.parametrize(
     ("before", "after", "expected"),
     [
-        ("", "\r", Verdict.KNOWN),
-        ("\t ", "", Verdict.KNOWN),
-        ("\ufeff", "", Verdict.UNKNOWN),
-        ("\ufeff# saved by an editor\r\n", "\r", Verdict.KNOWN),
+        ("", "\r", HostKeyVerdict.KNOWN),
+        ("\t ", "", HostKeyVerdict.KNOWN),
+        ("\ufeff", "", HostKeyVerdict.UNKNOWN),
+        ("\ufeff# saved by an editor\r\n", "\r", HostKeyVerdict.KNOWN),
     ],
 )
 def test_files_of_other_systems_say_what_they_say_to_ssh(tmp_path, before, after, expected):
@@ -132,7 +142,7 @@ def test_files_of_other_systems_say_what_they_say_to_ssh(tmp_path, before, after
     found = subprocess.run(["ssh-keygen", "-F", "node-1", "-f", path], capture_output=True, check=False)
 
     assert judge(known_hosts.load([path]), "node-1", OLD)[0] is expected
-    assert (found.returncode == 0) == (expected is Verdict.KNOWN)
+    assert (found.returncode == 0) == (expected is HostKeyVerdict.KNOWN)
 
 
 def test_a_known_key_passes():
@@ -212,7 +222,7 @@ def test_names_can_be_hashed():
 def test_other_keys_of_the_name_go_only_when_that_is_asked_for():
     text = line("node-1") + line("node-2")
 
-    assert judge(parse(changed(text, NEW), ""), "node-1", OLD)[0] is Verdict.KNOWN
+    assert judge(parse(changed(text, NEW), ""), "node-1", OLD)[0] is HostKeyVerdict.KNOWN
     assert changed(text, NEW, replace=True) == line("node-2") + line("node-1", NEW).replace(" a comment", "")
 
 
@@ -244,7 +254,7 @@ def test_a_file_is_made_private_and_keeps_its_mode_and_its_link_later(tmp_path):
     known_hosts.trust(link, "node-1", [RSA], replace=False, hash_names=True)
     assert link.is_symlink()
     assert path.stat().st_mode & 0o777 == 0o644
-    assert [judge(known_hosts.load([link]), "node-1", key)[0] for key in (OLD, RSA)] == [Verdict.KNOWN] * 2
+    assert [judge(known_hosts.load([link]), "node-1", key)[0] for key in (OLD, RSA)] == [HostKeyVerdict.KNOWN] * 2
     assert list(path.parent.iterdir()) == [path]
 
 

@@ -1,0 +1,116 @@
+"""`orchestrator forecast`."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from orchestrator.cli import perform
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.drain_flags import (
+    Despite,
+    DrainFlags,
+    EmptyDir,
+    Force,
+    MaxUnavailable,
+    MoveFirstOf,
+    MoveFirstOption,
+    WaitForJobs,
+    drain_params,
+)
+from orchestrator.cli.options import PATIENCE_S, Common, Nodes, Selector
+from orchestrator.cli.output import show
+from orchestrator.cluster.connection import DryRun
+from orchestrator.drain.moves.survey import MoveFirst
+from orchestrator.drain.waves import parse_size, waves
+from orchestrator.errors import BadUsage, Refused
+from orchestrator.forecast import drains, node_loss, output, plan
+from orchestrator.forecast.command import FactSource, read_facts
+from orchestrator.kube.selectors import parse_selector
+
+Drain = Annotated[bool, typer.Option("--drain", help="The nodes are drained, and stay cordoned. The default.")]
+Reboot = Annotated[
+    bool, typer.Option("--reboot", help="Each node is drained and comes back, as in reboot, os-upgrade and upgrade.")
+]
+Remove = Annotated[bool, typer.Option("--remove", help="The nodes are drained, and leave the cluster for good.")]
+Lost = Annotated[bool, typer.Option("--lost", help="The nodes lose their power, and nobody helps.")]
+Pods = Annotated[bool, typer.Option("--pods", help="Show each pod. -o json always has them.")]
+Files = Annotated[
+    list[Path] | None,
+    typer.Option("--from", metavar="FILE", help="Read saved objects, and no cluster. Can be repeated."),
+]
+
+
+@command(
+    "orchestrator forecast node-1",
+    "orchestrator forecast -l pool=blue --reboot --max-unavailable 10%",
+    "orchestrator forecast node-1 --lost --from cluster.json",
+)
+def forecast(
+    nodes: Nodes = None,
+    selector: Selector = "",
+    drain: Drain = False,
+    reboot: Reboot = False,
+    remove: Remove = False,
+    lost: Lost = False,
+    pods: Pods = False,
+    files: Files = None,
+    force: Force = False,
+    delete_emptydir_data: EmptyDir = False,
+    max_unavailable: MaxUnavailable = "1",
+    move_first: MoveFirstOption = MoveFirst.AUTO,
+    move_first_of: MoveFirstOf = None,
+    wait_for_jobs: WaitForJobs = "0",
+    despite: Despite = None,
+    *,
+    common: Common,
+) -> None:
+    """Show what a drain, a reboot, a removal or a power cut would do to each application. Nothing is changed.
+
+    An application moves, is down meanwhile, waits, stays, would never get through, or would be lost. Commands that
+    drain nodes make the same forecast first, and stop on "never" and "lost".
+
+    Exits with 20 if the command would stop, else with 0.
+    """
+    perform.check_arguments(nodes, selector)
+    events = [name for name, on in {"drain": drain, "reboot": reboot, "remove": remove, "lost": lost}.items() if on]
+    if len(events) > 1:
+        raise BadUsage(f"--{events[0]} and --{events[1]} exclude each other", remedy="leave one of them out")
+    event, size = next(iter(events), "drain"), parse_size(max_unavailable)
+    flags = DrainFlags(
+        force=force,
+        delete_emptydir_data=delete_emptydir_data,
+        move_first=move_first,
+        move_first_of=move_first_of,
+        wait_for_jobs=wait_for_jobs,
+        despite=despite,
+    )
+    params, source = drain_params(flags), _source(files, common)
+    known, wanted = source.nodes(), parse_selector("--selector", selector)
+    names = perform.known_nodes(nodes or (), [node.name for node in known])
+    names = names or tuple(node.name for node in known if wanted.holds(node.labels))
+    if not names:
+        raise BadUsage(f"no node matches the selector {selector}", remedy="check it: kubectl get nodes --show-labels")
+    facts = read_facts(source, known, time.time(), drained={*names}, removed=remove)
+    if lost:
+        found = node_loss.forecast(facts, names)
+    else:
+        groups = waves(names, size, facts.pods)
+        found = drains.forecast(
+            facts, plan.rebooted(groups) if reboot else plan.drained(groups, removed=remove), params
+        )
+    show(common.output, output.document(found, event), output.text(found, event, pods=pods))
+    if found.refused:
+        raise typer.Exit(Refused.exit_code)
+
+
+def _source(files: list[Path] | None, common: Common) -> FactSource:
+    if not files:
+        return application(common, patience_s=PATIENCE_S, dry_run=DryRun.CLIENT).view
+    from orchestrator.forecast.saved import read_files  # noqa: PLC0415  slow to import
+
+    return read_files(files)

@@ -1,0 +1,113 @@
+"""Read what a forecast needs, and look at a plan before it runs. Nothing is changed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from typing import Any, Protocol
+
+from orchestrator.cluster.connection import Connection
+from orchestrator.drain.filters import PodAction
+from orchestrator.drain.steps import DrainParams, judge_pods
+from orchestrator.engine.events import Event
+from orchestrator.engine.plan import Blocked, Plan
+from orchestrator.errors import ApiForbidden
+from orchestrator.forecast import drains, node_loss, output
+from orchestrator.forecast.facts import ClusterFacts, NodeForecast, Verdict
+from orchestrator.forecast.plan import stages_of
+from orchestrator.kube.model import Budget, Deployment, Node, PersistentVolume, Pod, Service, Webhook, Workload
+
+#: So many applications are named before a run. `forecast` shows all.
+SHOWN = 10
+
+
+class FactSource(Protocol):
+    """A cluster, or files that were saved from one. `kube.protocols.KubeReader` describes the methods."""
+
+    def nodes(self) -> tuple[Node, ...]: ...
+    def pods(self) -> tuple[Pod, ...]: ...
+    def budgets(self) -> tuple[Budget, ...]: ...
+    def workloads(self) -> tuple[Workload, ...]: ...
+    def deployments(self, namespace: str) -> tuple[Deployment, ...]: ...
+    def services(self, namespace: str) -> tuple[Service, ...]: ...
+    def volumes(self) -> tuple[PersistentVolume, ...]: ...
+    def webhooks(self) -> tuple[Webhook, ...]: ...
+    def namespaces(self) -> Mapping[str, Mapping[str, str]]: ...
+    def autoscaled(self) -> bool: ...
+
+
+def read_facts(
+    source: FactSource, nodes: tuple[Node, ...], now: float, *, drained: Collection[str], removed: bool = False
+) -> ClusterFacts:
+    """Read the rest of a cluster with these nodes. What the user may not read is left out, but for pods and budgets.
+
+    Volumes are read only if pods of the `drained` nodes have claims, or if these nodes are `removed`.
+    """
+    pods, budgets = source.pods(), source.budgets()
+    readers: dict[str, Callable[[], Any]] = {
+        "workloads": source.workloads,
+        "deployments": lambda: source.deployments(""),
+        "services": lambda: source.services(""),
+        "webhooks": source.webhooks,
+        "namespaces": source.namespaces,
+        "autoscaled": source.autoscaled,
+    }
+    if removed or any(pod.claims and pod.node in drained for pod in pods):
+        readers["volumes"] = source.volumes
+    found = {}
+    for name, read in readers.items():
+        try:
+            found[name] = read()
+        except ApiForbidden:
+            continue
+    return ClusterFacts(nodes, pods, budgets, **found, unread=frozenset(readers.keys() - found.keys()), now=now)
+
+
+def of_plan(app: Connection, plan: Plan) -> NodeForecast:
+    """Forecast the drains of a plan."""
+    steps, stages, now = list(plan.steps_of(DrainParams)), stages_of(plan), app.clock.wall()
+    removed = any(stage.removed for stage in stages)
+    judged = (v for step in steps for v in judge_pods(app.reader, step.node, step.params, now).verdicts)
+    if not steps or not (removed or any(verdict.outcome is not PodAction.LEAVE for verdict in judged)):
+        return NodeForecast((), ())
+    try:
+        facts = read_facts(app.reader, app.reader.nodes(), now, drained={step.node for step in steps}, removed=removed)
+    except ApiForbidden as err:
+        return NodeForecast((), (), (f"there is no forecast: {err}",))
+    known = {node.name for node in facts.nodes}  # without those that join
+    return drains.forecast(facts, [stage.among(known) for stage in stages], steps[0].params)
+
+
+def look(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
+    """Say what the drains of a plan will do to applications, and return what stops the command."""
+    forecast = of_plan(app, plan)
+    _report(app, forecast)
+    return (Blocked(*output.refusal(forecast)),) if any(each.stops for each in forecast.applications) else ()
+
+
+def look_at_loss(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
+    """Say what becomes of the applications of a node that is given up. Nothing stops that: the harm is done."""
+    try:
+        facts = read_facts(app.reader, app.reader.nodes(), app.clock.wall(), drained=plan.nodes())
+    except ApiForbidden:
+        return ()
+    _report(app, node_loss.forecast(facts, plan.nodes(), fenced=True))
+    return ()
+
+
+def _report(app: Connection, forecast: NodeForecast) -> None:
+    """Name the applications that somebody will miss. Those that stop the command are in its error."""
+    noticed = [
+        each
+        for each in forecast.applications
+        if each.fate.verdict.rank < Verdict.MOVES.rank and not each.stops and not each.refusals
+    ]
+    for each in noticed[:SHOWN]:
+        name, node, verdict, why = each.name, each.fate.node, each.fate.verdict.value, each.fate.why
+        app.sink.emit(
+            Event(
+                "forecast.application", {"application": name, "node": node, "verdict": verdict, "why": why}, "warning"
+            )
+        )
+    more = [f"{len(noticed) - SHOWN} more: `orchestrator forecast` shows all"] if len(noticed) > SHOWN else []
+    for note in (*more, *forecast.notes):
+        app.sink.emit(Event("forecast.note", {"why": note}))

@@ -1,0 +1,150 @@
+"""Forecast what the drains of a command do to each application. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+
+from orchestrator.drain.filters import NO_CONTROLLER_LOST, PodAction, PodVerdict, judge
+from orchestrator.drain.moves.candidates import Namespace, deployment_of, obstacle
+from orchestrator.drain.moves.survey import MoveFirst, parse_exceptions
+from orchestrator.drain.steps import DrainParams
+from orchestrator.forecast.facts import ApplicationForecast, ClusterFacts, Fate, NodeForecast, NodeStage, Verdict, worst
+from orchestrator.forecast.fates import Fates, agree
+from orchestrator.forecast.lookup import Lookup, application
+from orchestrator.forecast.trials import Departure, Way, play, with_new_nodes
+from orchestrator.kube.model import Pod
+from orchestrator.kube.selectors import parse_selector
+from orchestrator.kube.workloads import ApplicationKey
+
+#: Fields of `ClusterFacts` -> what the forecast misses without them.
+_WITHOUT = {
+    "workloads": "Jobs and other controllers",
+    "deployments": "Deployments",
+    "services": "Services",
+    "volumes": "PersistentVolumes",
+    "webhooks": "admission webhooks",
+    "namespaces": "the labels of namespaces",
+}
+
+_ByApplication = dict[ApplicationKey, list[Fate]]
+
+
+def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParams) -> NodeForecast:
+    """Forecast a command that goes through the stages, and drains with these flags."""
+    lookup = Lookup(with_new_nodes(facts, stages))
+    nodes = tuple(dict.fromkeys(node for stage in stages for node in stage.drained))
+    selector = parse_selector("--pod-selector", flags.pod_selector)
+    pods = [pod for node in nodes for pod in lookup.pods_on.get(node, ()) if selector.holds(pod.labels)]
+    judged = {pod.key: _judge(lookup, pod, flags) for pod in pods}
+    wishes = parse_exceptions(flags.move_first_of)
+    ways = {p.key: _way(lookup, judged[p.key], flags, wishes) for p in pods if not _stays(judged[p.key])}
+    fates = Fates(lookup, flags)
+    trials = [
+        _by_application(fates, trial, judged)
+        for trial in play(lookup, stages, ways, budgets=not flags.disable_eviction)
+    ]
+    found: _ByApplication = defaultdict(list, agree(trials))
+    for pod in pods:
+        if pod.key not in ways:
+            why = "a static pod" if pod.mirror else "a DaemonSet"
+            found[application(pod)].append(Fate(pod.key, pod.node, Verdict.STAYS, why, gap_s=0.0))
+    _lose_volumes(lookup, {node for stage in stages for node in stage.removed}, found)
+    applications = (_application(identity, each, flags.despite) for identity, each in found.items())
+    return NodeForecast.of(nodes, applications, unread_notes(facts))
+
+
+def unread_notes(facts: ClusterFacts) -> list[str]:
+    """Say what could not be read."""
+    missed = [text for name, text in _WITHOUT.items() if name in facts.unread]
+    return [f"not read, so left out of the forecast: {', '.join(missed)}"] if missed else []
+
+
+def _judge(lookup: Lookup, pod: Pod, flags: DrainParams) -> PodVerdict:
+    """Apply kubectl's rules. Whether DaemonSets may be ignored is left to the drain."""
+    missing: Mapping[tuple[str, str], str] = defaultdict(str)
+    rules = replace(flags.rules(), ignore_daemonsets=True)
+    return judge(pod, rules, missing=missing, budgets=lookup.budgets_of(pod), now=lookup.facts.now)
+
+
+def _stays(judged: PodVerdict) -> bool:
+    return judged.outcome is PodAction.LEAVE
+
+
+def _way(lookup: Lookup, judged: PodVerdict, flags: DrainParams, wishes: Mapping[str, MoveFirst]) -> Way:
+    """Return how the drain makes the pod leave."""
+    pod, workload = judged.pod, lookup.workload(judged.pod)
+    if flags.wait_for_jobs_s and application(pod).kind == "Job":
+        return Way.ENDS
+    if (
+        NO_CONTROLLER_LOST in judged.reasons
+        or (pod.controller is None and not pod.move)
+        or (workload and workload.node)
+    ):
+        return Way.EVICTED_FOR_GOOD
+    name = deployment_of(pod)
+    wish = wishes.get(f"{pod.namespace}/{name}", flags.move_first)
+    wanted = wish == MoveFirst.ALWAYS or (wish == MoveFirst.AUTO and flags.replacement_timeout_s > 0)
+    if not (name and pod.ready and wanted) or flags.pod_selector:
+        return Way.EVICTED
+    # A Deployment that was not read may allow it: no drain is refused on a guess.
+    if "deployments" not in lookup.facts.unread and obstacle(pod, lookup.moves.get(pod.namespace, Namespace())):
+        return Way.EVICTED
+    return Way.MOVES_OR_STAYS if wish == MoveFirst.ALWAYS else Way.MOVES_FIRST
+
+
+def _by_application(fates: Fates, trial: Iterable[Departure], judged: Mapping[str, PodVerdict]) -> _ByApplication:
+    departures: dict[ApplicationKey, list[Departure]] = defaultdict(list)
+    for departure in trial:
+        departures[application(departure.pod)].append(departure)
+    return {
+        identity: [_refused(fate, judged[fate.name]) for fate in fates.of(identity, own)]
+        for identity, own in departures.items()
+    }
+
+
+def _refused(fate: Fate, judged: PodVerdict) -> Fate:
+    """Add why the drain refuses the pod by kubectl's rules. `--despite` changes nothing about these."""
+    if judged.outcome is not PodAction.REFUSE:
+        return fate
+    fate = replace(fate, refusals=judged.reasons)
+    if hopeless := next((reason for reason in judged.reasons if reason.remedy), None):
+        return replace(fate, verdict=Verdict.NEVER, why=hopeless.text, remedy=hopeless.remedy, stops=None)
+    return fate
+
+
+def _lose_volumes(lookup: Lookup, removed: set[str], found: _ByApplication) -> None:
+    """Mark the applications and claims whose data are on the disks of nodes that are removed."""
+    users = {
+        volume.name: pod
+        for node in removed
+        for pod in lookup.pods_on.get(node, ())
+        for volume in lookup.volumes_of(pod)
+    }
+    for volume in lookup.facts.volumes if removed else ():
+        user = users.get(volume.name)
+        # Without node affinity, a directory is on the node of the pod that uses it.
+        loose = user.node if user and volume.directory and volume.node_terms is None and not volume.shared else ""
+        if not volume.claim or (node := lookup.disk_of(volume) or loose) not in removed:
+            continue
+        namespace, _, claim = volume.claim.partition("/")
+        identity = application(user) if user else ApplicationKey(namespace, "PersistentVolumeClaim", claim)
+        why = (
+            f"the data of {f'its claim {claim}' if user else 'this claim'} are on the disk of {node}, which is removed"
+        )
+        remedy = "copy the data to a volume of another node first"
+        fate = Fate(user.key if user else volume.claim, node, Verdict.LOST, why, remedy, stops=Verdict.LOST)
+        found[identity] = [fate, *(each for each in found[identity] if each.name != fate.name or each.refusals)]
+
+
+def _application(identity: ApplicationKey, fates: Iterable[Fate], despite: Sequence[str]) -> ApplicationForecast:
+    """Return the forecast of an application, with the worst fate of each pod: a pod may have to leave several nodes."""
+    by_pod: dict[str, list[Fate]] = defaultdict(list)
+    for fate in fates:
+        by_pod[fate.name].append(fate)
+    every = [fate for own in by_pod.values() for fate in own]
+    named = f"{identity.namespace}/{identity.name}" in despite
+    accepted = named or all(fate.stops in despite for fate in every if fate.stops)
+    each = (replace(worst(own), refusals=own[-1].refusals) for _, own in sorted(by_pod.items()))
+    return ApplicationForecast(identity, tuple(each), accepted)

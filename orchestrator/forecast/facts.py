@@ -1,0 +1,148 @@
+"""What a forecast is made from, and what it says. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Mapping
+from dataclasses import astuple, dataclass, field
+from enum import StrEnum
+from typing import TypeVar
+
+from orchestrator.drain.filters import Reason
+from orchestrator.kube.model import Budget, Deployment, Node, PersistentVolume, Pod, Service, Webhook, Workload
+from orchestrator.kube.workloads import ApplicationKey
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterFacts:
+    """A cluster at one moment."""
+
+    nodes: tuple[Node, ...]
+    pods: tuple[Pod, ...]
+    budgets: tuple[Budget, ...] = ()
+    workloads: tuple[Workload, ...] = ()
+    deployments: tuple[Deployment, ...] = ()
+    services: tuple[Service, ...] = ()
+    volumes: tuple[PersistentVolume, ...] = ()
+    webhooks: tuple[Webhook, ...] = ()
+    namespaces: Mapping[str, Mapping[str, str]] = field(default_factory=dict)  # the labels of each
+    autoscaled: bool = False  # the Cluster Autoscaler runs
+    unread: frozenset[str] = frozenset()  # the fields above that are empty because they could not be read
+    now: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class NodeStage:
+    """What a command does to nodes at the same time, in the order of the fields. Each has names of nodes."""
+
+    replaced: tuple[str, ...] = ()  # a new node like each of these joins
+    cordoned: tuple[str, ...] = ()
+    drained: tuple[str, ...] = ()
+    back: tuple[str, ...] = ()  # in service again
+    removed: tuple[str, ...] = ()
+
+    def among(self, nodes: Container[str]) -> NodeStage:
+        """Return the stage without other nodes than these."""
+        return NodeStage(*(tuple(node for node in names if node in nodes) for names in astuple(self)))
+
+
+class Verdict(StrEnum):
+    """What happens to an application, the worst first."""
+
+    LOST = "lost"
+    NEVER = "never"
+    UNKNOWN = "unknown"
+    WAITS = "waits"
+    DOWN = "down meanwhile"
+    MOVES = "moves"
+    STAYS = "stays"
+
+    @property
+    def rank(self) -> int:
+        """The place in this order."""
+        return _RANKS[self]
+
+
+_RANKS = {verdict: rank for rank, verdict in enumerate(Verdict)}
+
+
+@dataclass(frozen=True, slots=True)
+class Fate:
+    """What happens to one pod, or to a volume that no pod uses."""
+
+    name: str  # `namespace/name`
+    node: str
+    verdict: Verdict
+    why: str
+    remedy: str = ""
+    gap_s: float | None = None  # about how long the pod is missing; 0 if not at all, None if not known
+    rounds: int = 0  # in how many rounds its budget lets the pods of this node go; 0 without a budget
+    stops: Verdict | None = None  # commands stop, unless `--despite` has this verdict or the application
+    refusals: tuple[Reason, ...] = ()  # why a drain refuses the pod by kubectl's rules
+    pending: bool = False  # no node takes its new pod, at least for a while
+    given_up_s: float | None = None  # when Kubernetes deletes the pod of a lost node; None if it never does
+
+
+F = TypeVar("F", bound=Fate)
+
+
+def worst(fates: Iterable[F]) -> F:
+    """Return the fate that speaks for all: the first that stops a command, else the first with the worst verdict."""
+    return min(fates, key=lambda fate: (fate.stops is None, fate.verdict.rank, fate.gap_s == 0, -fate.rounds))
+
+
+@dataclass(frozen=True, slots=True)
+class ApplicationForecast:
+    """What happens to an application."""
+
+    identity: ApplicationKey
+    fates: tuple[Fate, ...]  # of its pods on the nodes
+    accepted: bool = False  # `--despite` covers all that would stop a command
+
+    @property
+    def name(self) -> str:
+        """`namespace/name`, as `--despite` takes it."""
+        return f"{self.identity.namespace}/{self.identity.name}"
+
+    @property
+    def fate(self) -> Fate:
+        """The fate that speaks for the application."""
+        return worst(self.fates)
+
+    @property
+    def stops(self) -> bool:
+        """Whether a command stops without `--despite`."""
+        return not self.accepted and any(fate.stops for fate in self.fates)
+
+    @property
+    def refusals(self) -> tuple[Reason, ...]:
+        """Why a drain refuses its pods by kubectl's rules."""
+        return tuple(dict.fromkeys(reason for fate in self.fates for reason in fate.refusals))
+
+    @property
+    def flags(self) -> tuple[str, ...]:
+        """The flags that a command lacks to go on."""
+        kubectl = dict.fromkeys(reason.flag for reason in self.refusals if reason.flag)
+        return (*kubectl, *([f"--despite {self.name}"] if self.stops else []))
+
+
+@dataclass(frozen=True, slots=True)
+class NodeForecast:
+    """What happens to all applications that have pods or volumes on the nodes, the worst first."""
+
+    nodes: tuple[str, ...]
+    applications: tuple[ApplicationForecast, ...]
+    notes: tuple[str, ...] = ()
+
+    @classmethod
+    def of(
+        cls, nodes: Iterable[str], applications: Iterable[ApplicationForecast], notes: Iterable[str] = ()
+    ) -> NodeForecast:
+        """Return the forecast, with its applications in order."""
+        return cls(
+            tuple(nodes), tuple(sorted(applications, key=lambda a: (a.fate.verdict.rank, a.identity))), (*notes,)
+        )
+
+    @property
+    def refused(self) -> bool:
+        """Whether the command would stop before it changes anything."""
+        return any(application.stops or application.refusals for application in self.applications)

@@ -1,0 +1,16 @@
+"""`forecast`."""
+
+from orchestrator.features import Command, Feature
+from orchestrator.kube import permissions as need
+
+FEATURE = Feature(
+    commands=(Command("forecast", "Show what a drain would do to each application", "forecast.cli:forecast"),),
+    pages={"forecast": "What a drain or the loss of a node does to applications"},
+    permissions={
+        "forecast": need.with_forecast(
+            *need.rules("", "nodes", "list"),
+            *need.rules("", "pods", "list"),
+            *need.rules("policy", "poddisruptionbudgets", "list"),
+        )
+    },
+)

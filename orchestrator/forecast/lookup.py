@@ -1,0 +1,206 @@
+"""Answer questions about the facts of a cluster without reading all its objects each time. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import Generic, TypeVar
+
+from orchestrator.drain.moves.candidates import HASH_LABEL, Namespace, deployment_of
+from orchestrator.forecast.facts import ClusterFacts
+from orchestrator.kube.model import Budget, Deployment, PersistentVolume, Pod, Workload
+from orchestrator.kube.scheduling import NODE_NAME, PodTerm
+from orchestrator.kube.selectors import Selector
+from orchestrator.kube.workloads import LISTED, ApplicationKey, replicated
+
+T = TypeVar("T")
+
+#: The label that the API server gives each namespace.
+NAMESPACE_NAME = "kubernetes.io/metadata.name"
+#: A pod that got ready later than this after its creation was restarted, or failed its probe meanwhile.
+_LONGEST_START_S = 1800.0
+
+
+def _anchors(selector: Selector) -> Iterator[tuple[str, Sequence[str]]]:
+    """Yield each label that the selector requires, with the values that it accepts."""
+    yield from ((key, (value,)) for key, value in selector.labels.items())
+    yield from ((each.key, each.values) for each in selector.expressions if each.operator == "In")
+
+
+class BySelector(Generic[T]):
+    """Things that select pods, found by the labels of a pod."""
+
+    def __init__(self, things: Iterable[tuple[Selector | None, T]]) -> None:
+        self._found: dict[tuple[str, str], list[tuple[Selector, T]]] = defaultdict(list)
+        for selector, thing in things:
+            if selector is not None:
+                key, values = next(_anchors(selector), ("", ("",)))
+                for value in {*values}:
+                    self._found[key, value].append((selector, thing))
+
+    def selecting(self, labels: Mapping[str, str]) -> list[T]:
+        """Return those that select these labels."""
+        lists = (self._found.get(label, ()) for label in (("", ""), *labels.items()))
+        return [thing for found in lists for selector, thing in found if selector.holds(labels)]
+
+
+class ByLabel(Generic[T]):
+    """Things with labels, found by a selector."""
+
+    def __init__(self, things: Iterable[tuple[Mapping[str, str], T]]) -> None:
+        self._all: list[T] = []
+        self._found: dict[tuple[str, str], list[T]] = defaultdict(list)
+        for labels, thing in things:
+            self._all.append(thing)
+            for label in labels.items():
+                self._found[label].append(thing)
+
+    def candidates(self, selector: Selector) -> Sequence[T]:
+        """Return few things, among which are all that the selector selects."""
+        choices = ([self._found.get((key, v), ()) for v in dict.fromkeys(values)] for key, values in _anchors(selector))
+        lists = min(choices, key=lambda found: sum(map(len, found)), default=[self._all])
+        return lists[0] if len(lists) == 1 else [thing for found in lists for thing in found]
+
+
+class Lookup:
+    """The facts of a cluster, with indexes. Pods that have ended or are terminating do not count."""
+
+    def __init__(self, facts: ClusterFacts) -> None:
+        self.facts = facts
+        self.nodes = {node.name: node for node in facts.nodes}
+        self.labels = {node.name: {**node.labels, NODE_NAME: node.name} for node in facts.nodes}
+        self.pods = [pod for pod in facts.pods if not pod.finished and pod.deleting_since is None]
+        self.pods_on: dict[str, list[Pod]] = defaultdict(list)
+        for pod in self.pods:
+            self.pods_on[pod.node].append(pod)
+        self.lowest_priority = min((pod.scheduling.priority for pod in self.pods), default=0)
+        self.volumes = {volume.claim: volume for volume in facts.volumes}
+        self._nodes = ByLabel((labels, name) for name, labels in self.labels.items())
+        self._budgets = BySelector((budget.selector, budget) for budget in facts.budgets)
+        self._repelling = BySelector(
+            (term.selector, (term, pod)) for pod in self.pods for term in pod.scheduling.anti_affinity
+        )
+        self._workloads = {ApplicationKey(w.namespace, w.kind, w.name): w for w in facts.workloads}
+
+    # ---- nodes and volumes -------------------------------------------------------------------------------------------
+
+    def candidates(self, terms: Sequence[Selector]) -> Sequence[str]:
+        """Return few nodes, among which are all that match one of the terms."""
+        lists = [self._nodes.candidates(term) for term in terms]
+        return lists[0] if len(lists) == 1 else [*dict.fromkeys(name for found in lists for name in found)]
+
+    def matches(self, terms: Sequence[Selector] | None, node: str) -> bool:
+        """Return whether the node matches one of the terms. None stands for any node."""
+        return terms is None or any(term.holds(self.labels[node]) for term in terms)
+
+    def selects(self, pod: Pod, node: str) -> bool:
+        """Return whether the pod's node selector and node affinity allow the node."""
+        return pod.node_selector.items() <= self.labels[node].items() and self.matches(pod.scheduling.node_terms, node)
+
+    def volumes_of(self, pod: Pod) -> list[PersistentVolume]:
+        """Return the volumes of the pod's claims, as far as they are known."""
+        return [volume for claim in pod.claims if (volume := self.volumes.get(f"{pod.namespace}/{claim}"))]
+
+    def disk_of(self, volume: PersistentVolume) -> str:
+        """Return the node that has the volume's data on a disk of its own; "" if no node does."""
+        if volume.node_terms is None:
+            return ""
+        # Drivers of local disks bind a volume to its node, too. Those of clouds name a zone, which may have one node.
+        keys = (each.key.lower() for term in volume.node_terms for each in term.expressions)
+        if not volume.directory and any("zone" in key or "region" in key for key in keys):
+            return ""
+        nodes = [name for name in self.candidates(volume.node_terms) if self.matches(volume.node_terms, name)]
+        return nodes[0] if len(nodes) == 1 else ""
+
+    # ---- pods --------------------------------------------------------------------------------------------------------
+
+    @cached_property
+    def _pods(self) -> ByLabel[Pod]:
+        return ByLabel((pod.labels, pod) for pod in self.pods)
+
+    def selected(self, selector: Selector | None, namespace: str = "") -> list[Pod]:
+        """Return the pods that a selector selects in a namespace; "" for all."""
+        if selector is None:
+            return []
+        found = self._pods.candidates(selector)
+        return [pod for pod in found if namespace in ("", pod.namespace) and selector.holds(pod.labels)]
+
+    def namespace(self, name: str) -> Mapping[str, str]:
+        """Return the labels of a namespace."""
+        return {NAMESPACE_NAME: name, **self.facts.namespaces.get(name, {})}
+
+    def in_term(self, term: PodTerm, owner: Pod, pod: Pod) -> bool:
+        """Return whether a term of the pod `owner` is about `pod`."""
+        if term.namespace_selector is None:
+            there = pod.namespace in (term.namespaces or (owner.namespace,))
+        else:
+            there = pod.namespace in term.namespaces or term.namespace_selector.holds(self.namespace(pod.namespace))
+        return there and term.selector is not None and term.selector.holds(pod.labels)
+
+    def repelling(self, pod: Pod) -> list[tuple[str, Pod]]:
+        """Return the pods that do not share a domain with `pod`, by their rules or its own, with the topology key."""
+        theirs = [(t, other) for t, other in self._repelling.selecting(pod.labels) if self.in_term(t, other, pod)]
+        own = [
+            (term, other)
+            for term in pod.scheduling.anti_affinity
+            for other in self.selected(term.selector)
+            if self.in_term(term, pod, other)
+        ]
+        return [(term.topology_key, other) for term, other in (*theirs, *own)]
+
+    def budgets_of(self, pod: Pod) -> list[Budget]:
+        """Return the budgets that cover the pod."""
+        return [budget for budget in self._budgets.selecting(pod.labels) if budget.namespace == pod.namespace]
+
+    # ---- applications ------------------------------------------------------------------------------------------------
+
+    @cached_property
+    def members(self) -> Mapping[ApplicationKey, list[Pod]]:
+        """The pods of each application."""
+        found: dict[ApplicationKey, list[Pod]] = defaultdict(list)
+        for pod in self.pods:
+            found[application(pod)].append(pod)
+        return found
+
+    def workload(self, pod: Pod) -> Workload | None:
+        """Return the Deployment, StatefulSet, Job or the like of the pod; None if there is none, or it was not read."""
+        return self._workloads.get(application(pod))
+
+    def operator(self, pod: Pod) -> str:
+        """Return the object by which an operator manages the pod, as `Kind name`; "" if none does."""
+        workload = self.workload(pod)
+        owner = workload.controller if workload else pod.controller
+        own = owner is None or (owner.kind, owner.api_version.rpartition("/")[0]) in {*LISTED, ("CronJob", "batch")}
+        return "" if own or owner is None else f"{owner.kind} {owner.name}"
+
+    def start_s(self, identity: ApplicationKey) -> float | None:
+        """Return how long the quickest pod of an application took to get ready; None if no pod tells."""
+        times = (pod.ready_since - pod.created for pod in self.members[identity] if pod.ready and pod.ready_since)
+        return min((took for took in times if 0 <= took <= _LONGEST_START_S), default=None)
+
+    @cached_property
+    def moves(self) -> Mapping[str, Namespace]:
+        """What decides in each namespace whether pods move first."""
+        deployments: dict[str, dict[str, Deployment]] = defaultdict(dict)
+        for deployment in self.facts.deployments:
+            deployments[deployment.namespace][deployment.name] = deployment
+        by_hash = [service for service in self.facts.services if HASH_LABEL in service.selector]
+        shared = [volume.claim.partition("/") for volume in self.facts.volumes if volume.shared]
+        return {
+            name: Namespace(
+                found,
+                tuple(service for service in by_hash if service.namespace == name),
+                shared_claims=frozenset(claim for namespace, _, claim in shared if namespace == name),
+            )
+            for name, found in deployments.items()
+        }
+
+
+def application(pod: Pod) -> ApplicationKey:
+    """Return the application of a pod. Each Deployment of an operator is one: their pods do not replace each other."""
+    if pod.move:
+        return ApplicationKey(pod.namespace, "Deployment", deployment_of(pod))
+    if pod.controller is None or pod.mirror:
+        return ApplicationKey(pod.namespace, "Pod", pod.name)
+    return replicated(pod) or ApplicationKey(pod.namespace, pod.controller.kind, pod.controller.name)

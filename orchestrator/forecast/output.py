@@ -1,0 +1,141 @@
+"""A forecast as text and as a document."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from orchestrator.forecast.facts import ApplicationForecast, NodeForecast, Verdict
+from orchestrator.forecast.node_loss import NOTICED_S
+from orchestrator.output.text import columns, count, wrapped
+from orchestrator.text import names
+
+#: So many applications are named in an error, and in a flag.
+_MOST = 10
+
+
+def _why(application: ApplicationForecast) -> str:
+    """Return the reason of the verdict, and further reasons for which a drain refuses pods."""
+    fate = application.fate
+    more = [
+        r.text for r in application.refusals if r.flag and not (r.flag == "--force" and fate.verdict is Verdict.LOST)
+    ]
+    return "; ".join([fate.why, *more])
+
+
+def _despite(stopping: Sequence[ApplicationForecast]) -> str:
+    """Return the flag that accepts these applications: by name, or by verdict if there are many."""
+    verdicts = sorted({fate.stops for each in stopping for fate in each.fates if fate.stops})
+    values = dict.fromkeys(each.name for each in stopping) if len(stopping) <= _MOST // 2 else verdicts
+    return f"--despite {','.join(values)}"
+
+
+def _remedies(applications: Sequence[ApplicationForecast]) -> list[str]:
+    """Return each remedy once, with the applications that it is for."""
+    found: dict[str, list[str]] = defaultdict(list)
+    for each in applications:
+        if each.fate.remedy:
+            found[each.fate.remedy].append(each.name)
+    return [f"{names(whose, 2)}: {remedy}" for remedy, whose in found.items()][:_MOST]
+
+
+def refusal(forecast: NodeForecast) -> tuple[str, str]:
+    """Return the message and the remedy of a command that the forecast stops."""
+    stopping = [each for each in forecast.applications if each.stops]
+    lines = [f"  {each.name}: {each.fate.verdict}: {each.fate.why}" for each in stopping[:_MOST]]
+    lines += [f"  and {len(stopping) - _MOST} more"] if len(stopping) > _MOST else []
+    head = f"{count(len(stopping), 'application')} would not get through the drain of {names(forecast.nodes, 3)}"
+    remedies = [*_remedies(stopping), f"to go on all the same, add {_despite(stopping)}"]
+    return "\n".join([head, *lines]), "\n".join(remedies)
+
+
+def text(forecast: NodeForecast, event: str, *, pods: bool) -> str:
+    """Return the answer first, then a line for each application, then what to do."""
+    counts = Counter(each.fate.verdict for each in forecast.applications)
+    summary = ", ".join(f"{number} {verdict}" for verdict, number in counts.items()) or "no application is there"
+    what = "loss" if event == "lost" else "removal" if event == "remove" else event
+    parts = [
+        wrapped(f"{what} of {names(forecast.nodes, 3)}: {summary}", 2),
+        columns(("VERDICT", "APPLICATION", "PODS", "WHY"), _rows(forecast, pods=pods)) if counts else [],
+        [*_time_line(forecast)] if event == "lost" else [],
+        [f"remedy: {remedy}" for remedy in _remedies(forecast.applications)],
+        [line for note in (*forecast.notes, *_verdict(forecast, what)) for line in wrapped(note, 2)],
+    ]
+    return "\n\n".join("\n".join(lines) for lines in parts if lines)
+
+
+def _rows(forecast: NodeForecast, *, pods: bool) -> Iterator[tuple[str, str, str, str]]:
+    for each in forecast.applications:
+        yield each.fate.verdict, each.name, str(len(each.fates)), _why(each)
+        for fate in each.fates if pods else ():
+            yield f"  {fate.verdict}", f"  {fate.name.partition('/')[2]}", "", f"on {fate.node}: {fate.why}"
+
+
+def _verdict(forecast: NodeForecast, what: str) -> Iterator[str]:
+    """Say whether the command would start, and with which flags it would."""
+    if not forecast.refused:
+        return
+    reasons = [reason for each in forecast.applications for reason in each.refusals]
+    stopping = [each for each in forecast.applications if each.stops]
+    flags = [*sorted({reason.flag for reason in reasons}), *([_despite(stopping)] if stopping else [])]
+    goes_on = "No flag changes that" if "" in flags else f"It would go on with {' '.join(flags)}"
+    yield f"The {what} would stop before it changes anything. {goes_on}"
+
+
+def _time_line(forecast: NodeForecast) -> Iterator[str]:
+    """Say what happens when, if nobody helps."""
+    fates = [(each, fate) for each in forecast.applications for fate in each.fates]
+    given_up: dict[float, dict[str, None]] = defaultdict(dict)
+    for each, fate in fates:
+        if fate.given_up_s is not None:
+            given_up[fate.given_up_s][each.name] = None
+    hanging = [each.name for each in forecast.applications if any(f.why.startswith("hangs") for f in each.fates)]
+    later = [each.name for each, fate in fates if fate.given_up_s is None or fate.why.startswith("its volume is on")]
+    first = min(given_up, default=None)
+    rows = [
+        ("at once", "Kubernetes notices nothing; Services still send requests to the pods"),
+        (_clock(NOTICED_S), "the pods are not ready; Services leave them out"),
+        *((_clock(at), f"given up: {names([*whose])}") for at, whose in sorted(given_up.items())),
+        *([("from then on", f"hanging until the node is back or given up: {names(hanging)}")] if hanging else []),
+        *([("back soon", f"within {_clock(first)}: all pods start again in place")] if first else []),
+        ("back later", f"the node has only {names([*dict.fromkeys(later)])}" if later else "the node is empty"),
+    ]
+    yield from columns(("WITHOUT POWER", "WHAT HAPPENS"), rows)
+
+
+def _clock(seconds: float) -> str:
+    minutes, rest = divmod(round(seconds), 60)
+    return " ".join([*([f"{minutes} min"] if minutes else []), *([f"{rest} s"] if rest or not minutes else [])])
+
+
+def document(forecast: NodeForecast, event: str) -> dict[str, Any]:
+    """Return the document `Forecast`."""
+    return {
+        "kind": "Forecast",
+        "event": event,
+        "nodes": list(forecast.nodes),
+        "stops": forecast.refused,
+        "applications": [_application(each) for each in forecast.applications],
+        "notes": list(forecast.notes),
+    }
+
+
+def _application(each: ApplicationForecast) -> dict[str, Any]:
+    fate = each.fate
+    return {
+        "namespace": each.identity.namespace,
+        "kind": each.identity.kind,
+        "name": each.identity.name,
+        "verdict": fate.verdict.value,
+        "why": _why(each),
+        "remedy": fate.remedy or None,
+        "gapSeconds": fate.gap_s,
+        "rounds": fate.rounds or None,
+        "stops": each.stops or bool(each.refusals),
+        "flags": list(each.flags),
+        "pods": [
+            {"name": f.name, "node": f.node, "verdict": f.verdict.value, "why": f.why, "givenUpSeconds": f.given_up_s}
+            for f in each.fates
+        ],
+    }

@@ -1,0 +1,284 @@
+"""Find a node for a new pod by the filters of kube-scheduler, in a cluster that changes only in memory. Pure.
+
+The filters say where a pod may run. Which of these nodes the real scheduler takes depends on scores and on chance, so
+the caller chooses. A new pod is like the pod that it replaces, and has its key.
+
+Source: kube-scheduler 1.36, `pkg/scheduler/framework/plugins`: nodeunschedulable, nodeaffinity, volumebinding,
+volumezone, tainttoleration, nodeports, noderesources, podtopologyspread and interpodaffinity.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from orchestrator.drain.placement import CORDON, REPELLING
+from orchestrator.forecast.lookup import Lookup
+from orchestrator.kube.model import Pod
+from orchestrator.kube.scheduling import Spread
+from orchestrator.kube.selectors import Selector
+
+#: Why a node does not take a pod.
+CORDONED = "cordoned"
+NOT_READY = "not ready"
+TAINT = "a taint"
+SELECTOR = "its node selector"
+VOLUME = "its volume"
+PORT = "its host port"
+SPREAD = "its topology spread"
+AFFINITY = "its pod affinity"
+ANTI_AFFINITY = "pod anti-affinity"
+TOO_LITTLE = "too little "
+FULL = "too many pods"
+#: The number of pods on a node counts as a resource. Source: `status.allocatable.pods`.
+PODS = "pods"
+
+#: So many nodes that fit are enough to choose from. The real scheduler stops early in large clusters, too.
+_ENOUGH = 8
+#: The part of a request by which sums of floats may be off.
+_ROUNDING = 1e-9
+
+_Filter = Callable[[str], str]
+
+
+@dataclass(frozen=True, slots=True)
+class Unfit:
+    """Why no node takes a pod."""
+
+    reasons: Mapping[str, int]  # the number of nodes for each reason
+    preempts: bool = False  # it would fit in place of pods with a lower priority
+
+
+class Scheduler:
+    """The nodes of a cluster and the places of its pods, as cordons, evictions and new pods change them."""
+
+    def __init__(self, lookup: Lookup, absent: Iterable[str] = ()) -> None:
+        self._lookup = lookup
+        self._absent = set(absent)  # nodes that have yet to join, or were removed
+        self._cordoned = {node.name for node in lookup.facts.nodes if node.unschedulable}
+        self._moved: dict[str, str] = {}  # key of a pod -> its node now; "" for none
+        self._pods: dict[str, dict[str, Pod]] = {}  # of the nodes that were looked at
+        self._free: dict[str, dict[str, float]] = {}
+        self._unfit: dict[object, Unfit] = {}  # of pods that no other pod has a rule about
+        self._domains: dict[object, frozenset[str]] = {}
+        self._next = 0
+
+    # ---- changes -----------------------------------------------------------------------------------------------------
+
+    def set_cordoned(self, node: str, *, cordoned: bool) -> None:
+        """Cordon a node, or put it back as it was found."""
+        if cordoned or self._lookup.nodes[node].unschedulable:
+            self._cordoned.add(node)
+        else:
+            self._cordoned.discard(node)
+        self._forget()
+
+    def set_present(self, node: str, *, present: bool) -> None:
+        """Let a node join, or remove it."""
+        (self._absent.discard if present else self._absent.add)(node)
+        self._forget()
+
+    def _forget(self) -> None:
+        self._unfit.clear()
+        self._domains.clear()
+
+    def move(self, pod: Pod, to: str) -> None:
+        """Take the pod off its node, and put it on another one; "" for none."""
+        if old := self.node_of(pod):
+            _add(self._free_on(old), pod, 1)
+            del self._pods_on(old)[pod.key]
+        if to:
+            _add(self._free_on(to), pod, -1)
+            self._pods_on(to)[pod.key] = pod
+        self._moved[pod.key] = to
+
+    # ---- questions ---------------------------------------------------------------------------------------------------
+
+    def node_of(self, pod: Pod) -> str:
+        """Return where the pod is now; "" for nowhere."""
+        node = self._moved.get(pod.key, pod.node)
+        return node if node in self._lookup.nodes and node not in self._absent else ""
+
+    def pods_on(self, node: str) -> list[Pod]:
+        """Return the pods that are on the node now."""
+        return [*self._pods_on(node).values()]
+
+    def room(self, node: str) -> float:
+        """Return the mean share of the node's CPU and memory that no pod has requested."""
+        total, free = self._lookup.nodes[node].allocatable, self._free_on(node)
+        return sum(free[name] / total[name] for name in ("cpu", "memory") if total.get(name)) / 2
+
+    def find(self, pod: Pod) -> list[str] | Unfit:
+        """Return some of the nodes that take a new pod like this one, or why none does."""
+        among_pods = self._among_pods(pod)
+        shape = (*self._selection(pod), pod.namespace, pod.claims, *pod.requests.items())
+        if not among_pods and shape in self._unfit:
+            return self._unfit[shape]
+        narrowed_by, candidates = self._candidates(pod)
+        found, refused = [], {}
+        for _ in candidates:
+            self._next += 1
+            node = candidates[self._next % len(candidates)]
+            if node in self._absent:
+                continue
+            if why := self._refusal(pod, node) or next(filter(None, (rule(node) for rule in among_pods)), ""):
+                refused[node] = why
+                continue
+            found.append(node)
+            if len(found) == _ENOUGH:
+                break
+        if found:
+            return found
+        others = len(self._lookup.nodes) - len(self._absent) - len(refused)
+        reasons = Counter(refused.values()) + Counter({narrowed_by: others})
+        self._unfit[shape] = Unfit(reasons, self._preempts(pod, refused))
+        return self._unfit.pop(shape) if among_pods else self._unfit[shape]
+
+    def _selection(self, pod: Pod) -> tuple[object, ...]:
+        """Return what is equal in pods that select and tolerate the same nodes. Such pods share their rules."""
+        return id(pod.scheduling), pod.tolerations, *pod.node_selector.items()
+
+    def _candidates(self, pod: Pod) -> tuple[str, Sequence[str]]:
+        """Return few nodes, among which are all that take the pod, and what rules out the others."""
+        choices = [(VOLUME, volume.node_terms) for volume in self._lookup.volumes_of(pod)]
+        choices += [(SELECTOR, (Selector(pod.node_selector),)), (SELECTOR, pod.scheduling.node_terms)]
+        found = ((why, self._lookup.candidates(terms)) for why, terms in choices if terms is not None)
+        return min(found, key=lambda choice: len(choice[1]))
+
+    # ---- filters that look at one node -------------------------------------------------------------------------------
+
+    def _refusal(self, pod: Pod, node: str) -> str:
+        if why := self._kept_off(pod, node):
+            return why
+        if not self._lookup.selects(pod, node):
+            return SELECTOR
+        if pod.claims and not self._mounts(pod, node):
+            return VOLUME
+        if wanted := pod.scheduling.ports:
+            taken = (port for other in self._pods_on(node).values() for port in other.scheduling.ports)
+            if any(port.conflicts(own) for port in taken for own in wanted):
+                return PORT
+        return _short(pod, self._free_on(node))
+
+    def _kept_off(self, pod: Pod, node: str) -> str:
+        """Say which cordon or taint the pod does not tolerate."""
+        known = self._lookup.nodes[node]
+        if node in self._cordoned and not any(toleration.covers(CORDON) for toleration in pod.tolerations):
+            return CORDONED
+        if not known.ready:
+            return NOT_READY
+        repelling = (taint for taint in known.taints if taint.effect in REPELLING)
+        return "" if all(any(t.covers(taint) for t in pod.tolerations) for taint in repelling) else TAINT
+
+    def _mounts(self, pod: Pod, node: str) -> bool:
+        labels = self._lookup.labels[node]
+        return all(
+            self._lookup.matches(volume.node_terms, node)
+            and all(place.key not in labels or place.holds(labels) for place in volume.places)
+            for volume in self._lookup.volumes_of(pod)
+        )
+
+    def _preempts(self, pod: Pod, refused: Mapping[str, str]) -> bool:
+        """Return whether the pod would have room on a node without the pods of a lower priority."""
+        priority = pod.scheduling.priority
+        if not pod.scheduling.preempts or priority <= self._lookup.lowest_priority:
+            return False
+        for node in (name for name, why in refused.items() if why == FULL or why.startswith(TOO_LITTLE)):
+            free = dict(self._free_on(node))
+            for other in self._pods_on(node).values():
+                _add(free, other, other.scheduling.priority < priority)
+            if not _short(pod, free):
+                return True
+        return False
+
+    def _pods_on(self, node: str) -> dict[str, Pod]:
+        if node not in self._pods:
+            self._pods[node] = {pod.key: pod for pod in self._lookup.pods_on.get(node, ())}
+        return self._pods[node]
+
+    def _free_on(self, node: str) -> dict[str, float]:
+        if node not in self._free:
+            self._free[node] = dict(self._lookup.nodes[node].allocatable)
+            for pod in self._lookup.pods_on.get(node, ()):
+                _add(self._free[node], pod, -1)
+        return self._free[node]
+
+    # ---- filters that look at other pods -----------------------------------------------------------------------------
+
+    def _among_pods(self, pod: Pod) -> list[_Filter]:
+        filters = [self._spread(pod, constraint) for constraint in pod.scheduling.spread]
+        if pod.scheduling.affinity:
+            filters.append(self._affinity(pod))
+        if repelling := self._lookup.repelling(pod):
+            filters.append(self._anti_affinity(repelling))
+        return filters
+
+    def _domain(self, key: str, pod: Pod) -> str | None:
+        """Return the value of a label of the pod's node; None without the label, or without a node."""
+        node = self.node_of(pod)
+        return self._lookup.labels[node].get(key) if node else None
+
+    def _anti_affinity(self, repelling: Sequence[tuple[str, Pod]]) -> _Filter:
+        taken = {(key, self._domain(key, other)) for key, other in repelling}
+        return lambda node: "" if taken.isdisjoint(self._lookup.labels[node].items()) else ANTI_AFFINITY
+
+    def _affinity(self, pod: Pod) -> _Filter:
+        terms, lookup = pod.scheduling.affinity, self._lookup
+        # Only pods count that all terms are about. The first of pods that want each other may go anywhere.
+        wanted = [p for p in lookup.selected(terms[0].selector) if all(lookup.in_term(t, pod, p) for t in terms)]
+        keys = [term.topology_key for term in terms]
+        near = {(key, value) for key in keys for other in wanted if (value := self._domain(key, other)) is not None}
+        first = not near and all(lookup.in_term(term, pod, pod) for term in terms)
+
+        def refusal(node: str) -> str:
+            labels = lookup.labels[node]
+            return "" if all(key in labels and (first or (key, labels[key]) in near) for key in keys) else AFFINITY
+
+        return refusal
+
+    def _spread(self, pod: Pod, constraint: Spread) -> _Filter:
+        key, labels, selector = constraint.topology_key, self._lookup.labels, constraint.selector
+        if selector is not None:
+            own = {name: pod.labels[name] for name in constraint.label_keys if name in pod.labels}
+            selector = Selector({**selector.labels, **own}, selector.expressions)
+        others = self._lookup.selected(selector, pod.namespace) if selector != Selector() else ()
+        nodes = filter(None, map(self.node_of, others))
+        counts = Counter(labels[node][key] for node in nodes if self._counts(pod, constraint, node))
+        domains = len(self._spread_domains(pod, constraint))
+        least = min(counts.values()) if len(counts) == domains >= constraint.min_domains else 0
+        most = least + constraint.max_skew - (selector is not None and selector.holds(pod.labels))
+        return lambda node: "" if key in labels[node] and counts[labels[node][key]] <= most else SPREAD
+
+    def _counts(self, pod: Pod, constraint: Spread, node: str) -> bool:
+        """Return whether the node counts for the constraint. By default a cordoned or tainted one does."""
+        return (
+            all(each.topology_key in self._lookup.labels[node] for each in pod.scheduling.spread)
+            and (not constraint.honors_affinity or self._lookup.selects(pod, node))
+            and not (constraint.honors_taints and self._kept_off(pod, node))
+        )
+
+    def _spread_domains(self, pod: Pod, constraint: Spread) -> frozenset[str]:
+        terms, keys = pod.scheduling.node_terms, [each.topology_key for each in pod.scheduling.spread]
+        policies = constraint.honors_affinity, constraint.honors_taints
+        same = constraint.topology_key, *policies, *keys, repr(terms), pod.tolerations, *pod.node_selector.items()
+        if same not in self._domains:
+            nodes = (name for name in self._lookup.nodes if name not in self._absent)
+            counted = (name for name in nodes if self._counts(pod, constraint, name))
+            self._domains[same] = frozenset(self._lookup.labels[name][constraint.topology_key] for name in counted)
+        return self._domains[same]
+
+
+def _add(free: dict[str, float], pod: Pod, times: int) -> None:
+    """Add what the pod requests, so many times."""
+    for name, amount in (*pod.requests.items(), (PODS, 1.0)):
+        if name in free:
+            free[name] += times * amount
+
+
+def _short(pod: Pod, free: Mapping[str, float]) -> str:
+    """Say what is short for the pod. A node has nothing of a resource that it does not report."""
+    if free.get(PODS, 1.0) < 1:
+        return FULL
+    lacks = (name for name, need in pod.requests.items() if need > 0 and need * (1 - _ROUNDING) > free.get(name, 0.0))
+    return next((TOO_LITTLE + name for name in lacks), "")

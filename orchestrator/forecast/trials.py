@@ -1,0 +1,219 @@
+"""Play a command through in memory: evict pods as their budgets allow, and place the new ones. Pure.
+
+The order of the pods and the choice among nodes that fit are not known beforehand. So there are several trials, each
+with another order and another choice. What differs between them is something that only the scheduler knows.
+"""
+
+from __future__ import annotations
+
+import math
+import zlib
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+
+from orchestrator.forecast.facts import ClusterFacts, NodeStage
+from orchestrator.forecast.lookup import Lookup, application
+from orchestrator.forecast.scheduler import Scheduler, Unfit
+from orchestrator.kube.model import Budget, Pod
+
+#: Fewer trials for more evictions: about so many are played in all.
+_EVICTIONS = 2000
+_LEAST_TRIALS, _MOST_TRIALS = 2, 24
+#: The end of the name of a node that takes the place of another.
+_NEW = " (new)"
+
+
+class Way(Enum):
+    """How a pod leaves its node."""
+
+    MOVES_OR_STAYS = auto()  # only after its new pod serves
+    MOVES_FIRST = auto()  # the same if a node takes the new pod, else it is evicted
+    EVICTED = auto()
+    EVICTED_FOR_GOOD = auto()  # without a new pod
+    ENDS = auto()  # by itself
+
+
+@dataclass(slots=True)
+class Departure:
+    """What became of a pod when its node was drained."""
+
+    pod: Pod
+    node: str
+    way: Way
+    budget: Budget | None
+    alone: bool  # no ready pod of its application stays on another node
+    together: int  # the number of ready pods of its application that leave in this stage
+    left: bool = False
+    moved_first: bool = False
+    unfit: Unfit | None = None  # why no node took its new pod, or that of a pod for which its budget waits
+    replaced: bool = False  # its new pod has a node, at the latest at the end of the command
+    rounds: int = 0
+
+
+def with_new_nodes(facts: ClusterFacts, stages: Sequence[NodeStage]) -> ClusterFacts:
+    """Add the nodes that will join. Each is like the node that it replaces, with the pods of its DaemonSets."""
+    old = {name for stage in stages for name in stage.replaced}
+    nodes = [
+        replace(
+            node,
+            name=node.name + _NEW,
+            labels={key: value + _NEW * (value == node.name) for key, value in node.labels.items()},
+            taints=tuple(taint for taint in node.taints if not taint.key.startswith("node.kubernetes.io/")),
+            unschedulable=False,
+            ready=True,
+        )
+        for node in facts.nodes
+        if node.name in old
+    ]
+    daemons = (p for p in facts.pods if p.node in old and p.controller and p.controller.kind == "DaemonSet")
+    pods = [replace(pod, name=pod.name + _NEW, node=pod.node + _NEW) for pod in daemons]
+    return replace(facts, nodes=(*facts.nodes, *nodes), pods=(*facts.pods, *pods))
+
+
+def play(
+    lookup: Lookup, stages: Sequence[NodeStage], ways: Mapping[str, Way], *, budgets: bool
+) -> Iterator[list[Departure]]:
+    """Yield the departures of each trial. `ways` has the pods that leave, by key; `budgets`: these are respected."""
+    for number in range(min(_MOST_TRIALS, max(_LEAST_TRIALS, _EVICTIONS // max(1, len(ways))))):
+        yield _Trial(lookup, stages, ways, number, budgets=budgets).play()
+
+
+class _Trial:
+    """One way in which a command may go."""
+
+    def __init__(
+        self, lookup: Lookup, stages: Sequence[NodeStage], ways: Mapping[str, Way], number: int, *, budgets: bool
+    ) -> None:
+        self._lookup = lookup
+        self._stages = stages
+        self._ways = ways
+        self._number = number
+        self._budgets = budgets
+        self._scheduler = Scheduler(lookup, (name + _NEW for stage in stages for name in stage.replaced))
+        self._missing: Counter[str] = Counter()  # budget -> ready pods that have left, and have no new ones
+        self._pending: list[Departure] = []
+
+    def play(self) -> list[Departure]:
+        departures = []
+        for stage in self._stages:
+            for node in stage.replaced:
+                self._scheduler.set_present(node + _NEW, present=True)
+            for node in stage.cordoned:
+                self._scheduler.set_cordoned(node, cordoned=True)
+            departures += self._drain(stage.drained)
+            for node in stage.back:
+                self._scheduler.set_cordoned(node, cordoned=False)
+            for node in stage.removed:
+                self._scheduler.set_present(node, present=False)
+            while self._place_pending():
+                pass
+        return departures
+
+    def _drain(self, nodes: Sequence[str]) -> list[Departure]:
+        waiting = departures = self._departures(nodes)
+        changed = True
+        while changed:
+            before = len(waiting)
+            waiting = [departure for departure in waiting if not self._leave(departure)]
+            changed = self._place_pending() or len(waiting) < before
+        for departure in departures:
+            if departure.replaced:
+                departure.unfit = None
+        unfit = {each.budget.key: each.unfit for each in self._pending if each.budget and each.pod.ready}
+        for departure in waiting:
+            departure.unfit = unfit.get(departure.budget.key, departure.unfit) if departure.budget else departure.unfit
+        return departures
+
+    def _departures(self, nodes: Sequence[str]) -> list[Departure]:
+        """Return the pods that have to leave these nodes, in the order of this trial."""
+        scheduler, lookup = self._scheduler, self._lookup
+        places = {pod.key: (pod, n) for n in nodes for pod in scheduler.pods_on(n) if pod.key in self._ways}
+        ready = Counter(application(pod) for pod, _ in places.values() if pod.ready)
+        alone = {
+            identity: not any(
+                p.ready and p.key not in places and scheduler.node_of(p) for p in lookup.members[identity]
+            )
+            for identity in ready
+        }
+        found = []
+        for pod, node in places.values():
+            # Source: `pkg/registry/core/pod/storage/eviction.go`: budgets do not keep pods that are pending.
+            budgets = lookup.budgets_of(pod) if self._budgets and pod.phase != "Pending" else []
+            identity = application(pod)
+            way = self._ways[pod.key]
+            found.append(
+                Departure(pod, node, way, next(iter(budgets), None), alone.get(identity, False), ready[identity])
+            )
+        covered = Counter(each.budget.key for each in found if each.budget and each.pod.ready)
+        for each in found:
+            if each.budget:
+                each.rounds = math.ceil(covered[each.budget.key] / max(1, self._spare(each.budget)))
+        return sorted(found, key=lambda each: self._order(each.pod))
+
+    def _leave(self, departure: Departure) -> bool:
+        """Take the pod off its node, if its budget allows that. Return whether it has left."""
+        pod, budget, way = departure.pod, departure.budget, departure.way
+        if way in (Way.MOVES_FIRST, Way.MOVES_OR_STAYS) and (budget is None or self._spare(budget) >= 0):
+            departure.left = departure.moved_first = self._place(departure)
+            if departure.left or way is Way.MOVES_OR_STAYS:
+                return departure.left
+        if budget and way is not Way.ENDS and not self._allows(budget, pod):
+            return False
+        departure.left = True
+        self._scheduler.move(pod, "")
+        self._count(departure, 1)
+        # In half of the trials, each new pod is placed before the next pod is evicted.
+        if way not in (Way.EVICTED_FOR_GOOD, Way.ENDS) and (self._number % 2 or not self._replace(departure)):
+            self._pending.append(departure)
+        return True
+
+    def _spare(self, budget: Budget) -> int:
+        """Return how many ready pods the budget has beyond those that it needs."""
+        counted = budget.observed and budget.expected and not budget.failed
+        return budget.healthy - budget.needed - self._missing[budget.key] if counted else -1
+
+    def _allows(self, budget: Budget, pod: Pod) -> bool:
+        # Source: `pkg/registry/core/pod/storage/eviction.go`: a pod that is not ready may go while enough others are.
+        if not pod.ready and (budget.always_allow_unhealthy or (budget.needed > 0 and self._spare(budget) >= 0)):
+            return True
+        return self._spare(budget) > 0
+
+    def _count(self, departure: Departure, missing: int) -> None:
+        if departure.budget and departure.pod.ready:
+            self._missing[departure.budget.key] += missing
+
+    def _place_pending(self) -> bool:
+        """Find nodes for the new pods that have none. Return whether one has found a node."""
+        before = len(self._pending)
+        self._pending = [departure for departure in self._pending if not self._replace(departure)]
+        return len(self._pending) < before
+
+    def _replace(self, departure: Departure) -> bool:
+        if placed := self._place(departure):
+            self._count(departure, -1)
+        return placed
+
+    def _place(self, departure: Departure) -> bool:
+        pod = departure.pod
+        found = self._scheduler.find(pod)
+        if isinstance(found, Unfit):
+            departure.unfit = found
+            return False
+        self._scheduler.move(pod, min(found, key=lambda node: self._choice(pod, node)))
+        departure.replaced = True
+        return True
+
+    def _order(self, pod: Pod) -> tuple[float, str]:
+        """Large pods first, then small ones first, then at random."""
+        size = pod.requests.get("cpu", 0.0) + pod.requests.get("memory", 0.0) / 2**32
+        return {0: -size, 1: size}.get(self._number, self._chance(pod.key)), pod.key
+
+    def _choice(self, pod: Pod, node: str) -> tuple[float, int]:
+        """The emptiest node, as by default. Each third trial takes any: preferences of pods can outweigh room."""
+        return 0.0 if self._number % 3 == 2 else -self._scheduler.room(node), self._chance(pod.key + node)
+
+    def _chance(self, text: str) -> int:
+        """Return a number that looks random, and is the same in each forecast."""
+        return pow(zlib.crc32(f"{self._number}{text}".encode()), 3, 2**31 - 1)

@@ -1,0 +1,34 @@
+"""Forecasts of clusters that are given as objects, by the names of their applications."""
+
+import msgspec
+
+from orchestrator.forecast import drains, node_loss, plan
+from tests.fakes.manifests import facts
+from tests.fakes.world import FLAGS
+
+#: The defaults of the command line.
+DEFAULTS = msgspec.structs.replace(FLAGS, move_first="auto", replacement_timeout_s=300.0)
+
+
+def by_name(forecast):
+    return {each.identity.name: each for each in forecast.applications}
+
+
+def through(stages, *objects, unread=(), **flags):
+    return drains.forecast(facts(*objects, unread=unread), stages, msgspec.structs.replace(DEFAULTS, **flags))
+
+
+def drain(*objects, nodes=("n1",), **how):
+    return by_name(through(plan.drained([node] for node in nodes), *objects, **how))
+
+
+def reboot(*objects, nodes=("n1",), **how):
+    return by_name(through(plan.rebooted([node] for node in nodes), *objects, **how))
+
+
+def remove(*objects, nodes=("n1",), **how):
+    return by_name(through(plan.drained(([node] for node in nodes), removed=True), *objects, **how))
+
+
+def lose(*objects, nodes=("n1",), fenced=False):
+    return by_name(node_loss.forecast(facts(*objects), nodes, fenced=fenced))

@@ -1,0 +1,486 @@
+"""The verdict of each kind of application in a drain, a reboot, a removal and a replacement."""
+
+import json
+
+import pytest
+
+from orchestrator.forecast import plan
+from orchestrator.forecast.facts import NodeStage, Verdict
+from tests.fakes import manifests as m
+from tests.fakes.forecasts import by_name, drain, reboot, remove, through
+from tests.fakes.manifests import HOSTNAME, ZONE, among, budget, deployment, job, node, stateful_set
+
+NODES = [node("n1", zone="a"), node("n2", zone="b"), m.control_plane("cp")]
+OPERATOR = m.owned_by("Cluster", "main", "postgresql.cnpg.io/v1")
+DISRUPTED = {"onPodConditions": [{"type": "DisruptionTarget"}]}
+
+
+def said(found):
+    return found.fate.verdict, found.fate.why
+
+
+# ---- moves, and down meanwhile --------------------------------------------------------------------------------------
+
+
+def test_the_only_pod_of_a_deployment_moves_unnoticed_even_with_a_budget_that_allows_nothing():
+    found = drain(NODES, deployment("web", "n1"), budget("web", 1, of=1))["web"]
+
+    assert said(found) == (Verdict.MOVES, "unnoticed: a new pod serves first")
+    assert (found.fate.gap_s, found.stops) == (0, False)
+
+
+@pytest.mark.parametrize(
+    ("objects", "flags"),
+    [
+        (deployment("web", "n1", strategy="Recreate"), {}),
+        (deployment("web", "n1"), {"move_first": "never"}),
+        (deployment("web", "n1"), {"move_first_of": ("shop/web=never",)}),
+        (deployment("web", "n1"), {"pod_selector": "app=web"}),
+        ([*deployment("web", "n1", claim="data"), m.volume("data")], {}),
+        ([*deployment("web", "n1"), m.service("web", **{"pod-template-hash": "5d9c"})], {}),
+        (stateful_set("web", "n1"), {}),
+    ],
+)
+def test_an_only_pod_that_cannot_move_first_is_down_for_as_long_as_it_took_to_start(objects, flags):
+    found = drain(NODES, objects, **flags)["web"]
+
+    assert said(found) == (Verdict.DOWN, "it is the only pod: down for about 4 s")
+    assert (found.fate.gap_s, found.stops) == (4, False)
+
+
+def test_a_volume_that_several_nodes_mount_lets_a_pod_move_first():
+    found = drain(NODES, deployment("web", "n1", claim="data"), m.volume("data", accessModes=["ReadWriteMany"]))["web"]
+
+    assert found.fate.gap_s == 0
+
+
+def test_a_pod_that_got_ready_long_after_its_creation_tells_no_time():
+    [controller, restarted] = stateful_set("db", "n1")
+    restarted["status"]["conditions"][0]["lastTransitionTime"] = m.at(60)
+
+    found = drain(NODES, controller, restarted)["db"]
+
+    assert (found.fate.why, found.fate.gap_s) == ("it is the only pod: down until its new pod is ready", None)
+
+
+def test_pods_go_in_rounds_of_their_budget():
+    found = drain(NODES, stateful_set("db", *["n1"] * 5, "n2"), budget("db", 4, of=6))["db"]
+
+    assert said(found) == (Verdict.MOVES, "a pod is missing for about 4 s; 3 rounds of its budget")
+    assert (found.fate.rounds, len(found.fates)) == (3, 5)
+
+
+@pytest.mark.parametrize(
+    ("budgets", "flags", "verdict"),
+    [
+        ([], {}, Verdict.MOVES),
+        ([], {"replacement_timeout_s": 0.0}, Verdict.DOWN),
+        ([budget("db", 1, of=2)], {"replacement_timeout_s": 0.0}, Verdict.MOVES),
+        ([budget("db", 0, of=2)], {}, Verdict.DOWN),
+        ([budget("db", 2, of=2)], {"disable_eviction": True}, Verdict.DOWN),
+    ],
+)
+def test_an_application_that_is_all_on_the_node_is_down_if_nothing_holds_some_pods_back(budgets, flags, verdict):
+    assert drain(NODES, stateful_set("db", "n1", "n1"), budgets, **flags)["db"].fate.verdict is verdict
+
+
+def test_a_database_with_a_local_volume_is_down_meanwhile_and_stops_nothing():
+    volumes = [m.local_volume("db-0", "n1"), m.local_volume("db-1", "n2")]
+
+    found = drain(NODES, stateful_set("db", "n1", "n2", claims=True), volumes, budget("db", 1, of=2))["db"]
+
+    assert said(found) == (Verdict.DOWN, "its volume is on n1; its other pods serve")
+    assert not found.stops
+
+
+def test_a_pod_that_an_operator_keeps_on_its_node_is_down_meanwhile():
+    owner = m.owned_by("CephCluster", "rook", "ceph.rook.io/v1")
+    disks = [deployment(f"osd-{n}", n, owner=owner, nodeSelector={HOSTNAME: n}) for n in ("n1", "n2")]
+
+    found = drain(NODES, *disks)
+
+    assert said(found["osd-n1"]) == (Verdict.DOWN, "CephCluster rook keeps it on n1")
+
+
+def test_the_drain_of_the_only_worker_is_not_stopped():
+    found = drain(node("n1"), m.control_plane("cp"), deployment("web", "n1", "n1"))["web"]
+
+    assert (found.fate.verdict, found.stops) == (Verdict.DOWN, False)
+    assert found.fate.why.startswith("until n1 is back, no node takes")
+
+
+def test_a_pod_that_fits_only_on_its_node_is_never_in_a_drain_and_down_meanwhile_in_a_reboot():
+    objects = [*NODES, *deployment("web", "n1", nodeSelector={HOSTNAME: "n1"})]
+
+    assert (drain(objects)["web"].fate.verdict, reboot(objects)["web"].fate.verdict) == (Verdict.NEVER, Verdict.DOWN)
+
+
+def test_a_node_that_was_cordoned_before_its_reboot_takes_no_pod_afterwards():
+    nodes = [node("n1", unschedulable=True), node("n2")]
+
+    assert reboot(nodes, deployment("web", "n1", nodeSelector={HOSTNAME: "n1"}))["web"].fate.verdict is Verdict.NEVER
+
+
+def test_nobody_misses_a_pod_that_is_not_ready():
+    found = drain(NODES, stateful_set("db", "n1", ready=False))["db"]
+
+    assert said(found) == (Verdict.MOVES, "it is not ready, so nobody notices")
+
+
+def test_a_pod_that_an_earlier_drain_began_to_move_is_not_lost():
+    record = {"replicaSet": "web-5d9c", "labels": {"pod-template-hash": "5d9c"}, "serving": 1, "run": "r", "at": 0}
+    left = m.pod("web-old", "n1", labels={"app": "web"}, annotations={"kube-orchestrator.io/move": json.dumps(record)})
+
+    assert drain(NODES, deployment("web", "n2"), left)["web"].fate.verdict is Verdict.MOVES
+
+
+def test_only_the_selected_pods_are_forecast():
+    assert [*drain(NODES, stateful_set("db", "n1"), deployment("web", "n1"), pod_selector="app in (db)")] == ["db"]
+
+
+# ---- budgets --------------------------------------------------------------------------------------------------------
+
+
+def test_a_budget_that_needs_all_pods_is_never_with_its_way_out():
+    found = drain(NODES, stateful_set("db", "n1", "n2"), budget("db", 2, of=2))["db"]
+
+    assert (found.fate.verdict, found.flags) == (Verdict.NEVER, ("--despite shop/db",))
+    assert found.fate.why == "budget db (minAvailable: 2): needs 2 healthy, has 2 of 2: it can never allow an eviction"
+    assert found.fate.remedy == "run one more replica, or let it allow one of its pods to be away"
+
+
+@pytest.mark.parametrize(
+    ("despite", "stops"), [(("never",), False), (("shop/db",), False), (("lost", "shop/web"), True), ((), True)]
+)
+def test_despite_accepts_a_verdict_or_an_application(despite, stops):
+    found = drain(NODES, stateful_set("db", "n1"), budget("db", 1, of=1), despite=despite)["db"]
+
+    assert (found.fate.verdict, found.stops) == (Verdict.NEVER, stops)
+
+
+def test_a_budget_that_waits_for_a_pod_that_fits_nowhere_is_never_also_in_a_reboot():
+    web = deployment("web", "n1", "n1", "n2", "n2", topologySpreadConstraints=m.spread("web"))
+
+    found = reboot(NODES[:2], web, budget("web", 3, of=4), move_first="never")["web"]
+
+    assert found.fate.verdict is Verdict.NEVER
+    assert found.fate.why.startswith(
+        "budget web (minAvailable: 3) keeps it, and no node takes its new pod: its topology"
+    )
+    assert "nodeTaintsPolicy: Honor" in found.fate.remedy
+
+
+def test_the_second_of_two_nodes_with_local_volumes_is_never_in_a_drain_and_fine_in_a_reboot():
+    volumes = [m.local_volume("db-0", "n1"), m.local_volume("db-1", "n2")]
+    objects = [*NODES, node("n3"), *stateful_set("db", "n1", "n2", claims=True), *volumes, budget("db", 1, of=2)]
+
+    drained, rebooted = drain(objects, nodes=("n1", "n2"))["db"], reboot(objects, nodes=("n1", "n2"))["db"]
+
+    assert [fate.verdict for fate in drained.fates] == [Verdict.DOWN, Verdict.NEVER]
+    assert [fate.verdict for fate in rebooted.fates] == [Verdict.DOWN, Verdict.DOWN]
+
+
+def test_a_budget_that_waits_for_a_pod_of_another_scheduler_is_unknown():
+    db = stateful_set("db", "n1", "n1", cpu="5", schedulerName="volcano")
+
+    assert {f.verdict for f in drain(NODES, db, budget("db", 1, of=2))["db"].fates} == {Verdict.UNKNOWN}
+
+
+def test_a_budget_waits_for_the_pods_that_are_not_ready():
+    [controller, here, there] = stateful_set("db", "n1", "n2")
+    there |= {"status": m.pod("db-1", "n2", ready=False)["status"]}
+
+    found = drain(NODES, controller, here, there, budget("db", 1, of=2, healthy=1))["db"]
+
+    assert (found.fate.verdict, found.stops) == (Verdict.WAITS, False)
+    assert found.fate.why.endswith("opens when more pods are ready; not ready: db-1 (CrashLoopBackOff)")
+
+
+@pytest.mark.parametrize(
+    ("rule", "phase", "verdict"),
+    [
+        (budget("db", 1, of=2, healthy=0), "Running", Verdict.WAITS),
+        (budget("db", 1, of=2, healthy=0), "Pending", Verdict.MOVES),
+        (budget("db", 1, of=2, healthy=1), "Running", Verdict.MOVES),
+        (budget("db", 1, of=2, healthy=0, unhealthyPodEvictionPolicy="AlwaysAllow"), "Running", Verdict.MOVES),
+    ],
+)
+def test_a_pod_that_is_not_ready_goes_as_the_eviction_api_lets_it(rule, phase, verdict):
+    found = drain(NODES, stateful_set("db", "n1", "n2", ready=False, phase=phase), rule)["db"]
+
+    assert found.fate.verdict is verdict
+    assert ("AlwaysAllow" in found.fate.remedy) == (verdict is Verdict.WAITS)
+
+
+@pytest.mark.parametrize(
+    "objects",
+    [
+        [*stateful_set("db", "n1"), budget("db", 1, of=1, owner=OPERATOR)],
+        [*stateful_set("db", "n1", owner=OPERATOR), budget("db", 1, of=1)],
+        [m.pod("db-1", "n1", owner=OPERATOR, labels={"app": "db"}), budget("db", 1, of=1)],
+    ],
+)
+def test_a_closed_budget_of_an_operator_waits_because_the_operator_opens_it_after_the_cordon(objects):
+    [found] = drain(NODES, objects).values()
+
+    assert said(found) == (Verdict.WAITS, "for the operator of Cluster main to open budget db (minAvailable: 1)")
+
+
+def test_a_budget_whose_pods_are_not_all_created_waits_for_them():
+    found = drain(NODES, deployment("web", "n1", strategy="Recreate", wanted=3), budget("web", 1, of=1))["web"]
+
+    assert said(found) == (Verdict.WAITS, "budget web (minAvailable: 1) opens when its 2 missing pods can be created")
+
+
+def test_a_budget_that_is_not_counted_yet_waits_for_its_controller():
+    found = drain(NODES, deployment("web", "n1"), budget("web", 0, of=0, observed=False))["web"]
+
+    assert said(found) == (Verdict.WAITS, "for the controller of budget web (minAvailable: 0) to count its pods")
+
+
+def test_a_budget_over_pods_without_a_controller_lets_only_some_go():
+    pods = [m.pod(f"p{i}", "n1", labels={"app": "p"}) for i in range(2)]
+
+    found = drain(NODES, pods, budget("p", 1, of=2), force=True)
+
+    assert all(each.stops for each in found.values())
+
+
+def test_two_budgets_are_never_whatever_the_flags():
+    budgets = [budget("db", 1, of=2), budget("more", 1, of=2, app="db", selector=among("app", "db"))]
+
+    found = drain(NODES, stateful_set("db", "n1", "n2"), budgets, despite=("never",))["db"]
+
+    assert (found.fate.verdict, found.flags) == (Verdict.NEVER, ())
+    assert found.refusals
+
+
+def test_a_budget_of_another_namespace_or_without_a_selector_keeps_nothing():
+    budgets = [budget("web", 1, of=1), budget("none", 1, of=1, selector=None)]
+
+    found = drain(NODES, deployment("web", "n1", strategy="Recreate", namespace="other"), budgets)["web"]
+
+    assert found.fate.verdict is Verdict.DOWN
+
+
+def test_a_pod_that_has_to_move_first_and_fits_nowhere_is_never_also_in_a_reboot():
+    found = reboot(NODES, deployment("web", "n1", cpu="5"), move_first="always")["web"]
+
+    assert found.fate.why.startswith("--move-first always keeps it, and no node takes")
+
+
+def test_no_drain_is_stopped_because_deployments_cannot_be_read():
+    objects = [*NODES, *deployment("web", "n1"), budget("web", 1, of=1)]
+
+    forecast = through(plan.drained([["n1"]]), objects, unread=("deployments", "workloads"))
+
+    assert not forecast.refused
+    assert forecast.notes == ("not read, so left out of the forecast: Jobs and other controllers, Deployments",)
+
+
+# ---- webhooks -------------------------------------------------------------------------------------------------------
+
+HOOK = deployment("hook", "n1", strategy="Recreate")
+NOT_OWN = {"namespaceSelector": among("kubernetes.io/metadata.name", "shop", operator="NotIn")}
+
+
+def test_the_only_pod_of_a_webhook_that_admits_its_own_pods_is_never():
+    found = reboot(NODES, HOOK, m.webhook("hook"))["hook"]
+
+    assert (found.fate.verdict, found.stops) == (Verdict.NEVER, True)
+    assert "webhook hook.example.com, without which no pod is created, not even its own" in found.fate.why
+
+
+@pytest.mark.parametrize("hook", [NOT_OWN, {"objectSelector": among("app", "hook", operator="NotIn")}])
+def test_a_webhook_that_spares_its_own_pods_is_down_meanwhile_and_so_is_the_creation_of_pods(hook):
+    found = drain(NODES, HOOK, m.webhook("hook", **hook))["hook"]
+
+    assert found.fate.verdict is Verdict.DOWN
+    assert found.fate.why.endswith("meanwhile the webhook hook.example.com admits no new pods")
+
+
+@pytest.mark.parametrize(
+    ("hook", "unread"),
+    [({"matchConditions": [{"name": "x"}]}, ()), ({"namespaceSelector": among("policy", "on")}, ("namespaces",))],
+)
+def test_a_webhook_whose_reach_is_not_known_is_unknown(hook, unread):
+    assert drain(NODES, HOOK, m.webhook("hook", **hook), unread=unread)["hook"].fate.verdict is Verdict.UNKNOWN
+
+
+@pytest.mark.parametrize(
+    "objects",
+    [
+        [*HOOK, *m.webhook("hook", failurePolicy="Ignore")],
+        [*HOOK, *m.webhook("hook", rules=[{"operations": ["CREATE"], "apiGroups": [""], "resources": ["secrets"]}])],
+        [*HOOK, *m.webhook("hook", clientConfig={"url": "https://policy.example.com"})],
+        [*HOOK, m.webhook("hook")[0]],
+        [*HOOK, *m.webhook("hook"), *stateful_set("second", "n2", labels={"app": "hook"})],
+        [*deployment("hook", "n1"), *m.webhook("hook")],
+        [*deployment("hook", "n1", "n2", strategy="Recreate"), *m.webhook("hook")],
+    ],
+)
+def test_a_webhook_that_is_not_needed_or_keeps_answering_is_not_mentioned(objects):
+    found = drain(NODES, objects)["hook"]
+
+    assert "webhook" not in found.fate.why
+
+
+# ---- lost -----------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("force", "flags"), [(False, ("--force",)), (True, ())])
+def test_a_pod_without_a_controller_is_lost_and_needs_kubectls_flag_alone(force, flags):
+    found = drain(NODES, m.pod("shell", "n1"), force=force)["shell"]
+
+    assert (*said(found), found.flags) == (Verdict.LOST, "no controller brings it back", flags)
+
+
+def test_empty_dirs_need_kubectls_flag():
+    found = drain(NODES, deployment("web", "n1", volumes=[{"emptyDir": {}}]))["web"]
+
+    assert (found.fate.verdict, found.flags) == (Verdict.MOVES, ("--delete-emptydir-data",))
+
+
+@pytest.mark.parametrize(
+    ("objects", "flags", "rule"),
+    [
+        (job("import", "n1", backoffLimit=0), {}, "backoffLimit: 0"),
+        (job("import", "n1", backoffLimit=3, failed=3), {}, "backoffLimit: 3"),
+        (job("import", "n1", "n1", backoffLimit=1), {}, "backoffLimit: 1"),
+        (job("import", "n1", backoffLimit=2**31 - 1, backoffLimitPerIndex=0), {}, "backoffLimitPerIndex: 0"),
+        (
+            job("import", "n1", podFailurePolicy={"rules": [{"action": "FailJob", **DISRUPTED}]}),
+            {},
+            "its podFailurePolicy says FailJob",
+        ),
+        (
+            job("import", "n1", backoffLimit=0, podFailurePolicy={"rules": [{"action": "Ignore", **DISRUPTED}]}),
+            {"disable_eviction": True},
+            "backoffLimit: 0",
+        ),
+    ],
+)
+def test_a_job_that_may_not_fail_is_lost_and_force_does_not_accept_that(objects, flags, rule):
+    found = drain(NODES, objects, force=True, **flags)["import"]
+
+    assert said(found) == (Verdict.LOST, f"the Job has run for 3 h, and fails without this pod ({rule})")
+    assert (found.stops, found.fate.remedy) == (True, "let it end first: --wait-for-jobs 2h")
+
+
+@pytest.mark.parametrize(
+    "objects",
+    [
+        job("import", "n1"),
+        job("import", "n1", "n2", backoffLimit=1),
+        job("import", "n1", backoffLimit=0, podFailurePolicy={"rules": [{"action": "Ignore", **DISRUPTED}]}),
+        job("import", "n1")[1:],
+    ],
+)
+def test_another_job_starts_again(objects):
+    found = drain(NODES, objects)["import"]
+
+    assert said(found) == (Verdict.MOVES, "the Job starts again elsewhere; it has run for 3 h")
+
+
+def test_a_job_that_is_waited_for_is_not_lost():
+    found = drain(NODES, job("import", "n1", backoffLimit=0), wait_for_jobs_s=7200.0)["import"]
+
+    assert said(found) == (Verdict.WAITS, "the drain waits up to 2 h for the Job, which has run for 3 h")
+
+
+def test_a_job_that_cannot_be_read_is_unknown():
+    assert drain(NODES, job("import", "n1"), unread=("workloads",))["import"].fate.verdict is Verdict.UNKNOWN
+
+
+def test_a_job_that_may_be_evicted_once_more_is_unknown_where_it_may_be_hit_twice():
+    found = reboot(NODES, node("n3"), job("import", "n1", backoffLimit=1), nodes=("n1", "n2"))["import"]
+
+    assert said(found) == (
+        Verdict.UNKNOWN,
+        "only the scheduler knows whether its new pods land on nodes that are drained later",
+    )
+
+
+@pytest.mark.parametrize(
+    "volume",
+    [
+        m.local_volume("db-0", "n1"),
+        m.volume("db-0", among("topology.topolvm.io/node", "n1"), among(HOSTNAME, "n1")),
+        m.volume("db-0", hostPath={"path": "/data"}),
+    ],
+)
+def test_data_on_the_disk_of_a_node_that_is_removed_are_lost(volume):
+    found = remove(NODES, stateful_set("db", "n1", claims=True), volume)["db"]
+
+    assert said(found) == (Verdict.LOST, "the data of its claim db-0 are on the disk of n1, which is removed")
+    assert (len(found.fates), found.stops) == (1, True)
+
+
+def test_so_are_those_that_no_pod_uses():
+    found = remove(NODES, m.local_volume("archive", "n1"), deployment("web", "n2"))["archive"]
+
+    assert (found.identity.kind, found.fate.verdict) == ("PersistentVolumeClaim", Verdict.LOST)
+
+
+@pytest.mark.parametrize(
+    "volume",
+    [
+        m.local_volume("data", "n2"),
+        m.local_volume("data", "n1", phase="Released"),
+        m.volume("data", among(ZONE, "a")),
+        m.volume("data", among(HOSTNAME, "n1", "n2")),
+    ],
+)
+def test_other_volumes_are_not_lost_with_the_node(volume):
+    assert remove(NODES, volume, deployment("web", "n2")) == {}
+
+
+# ---- stays ----------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("objects", "why"),
+    [
+        (m.daemon_set("logs", "n1", "n2"), "a DaemonSet"),
+        ([m.pod("etcd", "n1", annotations={"kubernetes.io/config.mirror": "1"})], "a static pod"),
+        (
+            deployment("op", "n1", tolerations=[{"operator": "Exists"}]),
+            "it tolerates the cordon, so its new pod may start there",
+        ),
+        (
+            deployment("op", "n1", template={"nodeName": "n1"}),
+            "its template names the node, so its new pod may start there",
+        ),
+    ],
+)
+def test_what_stays_or_comes_back_stops_nothing(objects, why):
+    [found] = drain(NODES, objects).values()
+
+    assert (*said(found), found.flags) == (Verdict.STAYS, why, ())
+
+
+# ---- new nodes in place of old ones ---------------------------------------------------------------------------------
+
+REPLACED = [NodeStage(replaced=("n1",), cordoned=("n1",), drained=("n1",), removed=("n1",))]
+
+
+@pytest.mark.parametrize(
+    ("own", "verdict"),
+    [
+        ({"cpu": "3", "nodeSelector": {ZONE: "a"}}, Verdict.MOVES),
+        ({"cpu": "3500m", "nodeSelector": {ZONE: "a"}}, Verdict.NEVER),
+        ({"nodeSelector": {HOSTNAME: "n1"}}, Verdict.NEVER),
+    ],
+)
+def test_a_new_node_is_like_the_old_one_with_its_daemons_but_has_another_name(own, verdict):
+    objects = [*NODES, *deployment("web", "n1", **own), *m.daemon_set("logs", "n1", cpu="1")]
+
+    assert by_name(through(REPLACED, objects))["web"].fate.verdict is verdict
+
+
+def test_a_node_takes_no_pods_before_it_joins():
+    stages = [NodeStage(cordoned=("n2",), drained=("n2",)), *REPLACED]
+
+    found = by_name(through(stages, node("n1", room={"cpu": "1"}), node("n2"), deployment("web", "n2", cpu="2")))["web"]
+
+    assert found.fate.why == "no node takes its new pod: too little cpu (1 node), cordoned (1 node)"

@@ -1,0 +1,41 @@
+"""Label selectors as people type them."""
+
+import pytest
+
+from orchestrator.errors import BadUsage
+from orchestrator.kube.selectors import Requirement, Selector, parse_selector
+
+LABELS = {"app": "web", "example.com/tier": "front", "empty": "", "size": "8"}
+
+
+@pytest.mark.parametrize(
+    ("text", "holds"),
+    [
+        ("", True),
+        ("app=web", True),
+        (" app == web , example.com/tier=front", True),
+        ("app=web,size=9", False),
+        ("empty=", True),
+        ("app!=web", False),
+        ("other!=web", True),
+        ("app in (db, web),size notin (1,2)", True),
+        ("app", True),
+        ("!app", False),
+    ],
+)
+def test_a_selector_holds_as_in_the_api_and_reads_the_same_when_it_is_written(text, holds):
+    selector = parse_selector("-l", text)
+
+    assert selector.holds(LABELS) is holds
+    assert parse_selector("-l", str(selector)) == selector
+
+
+@pytest.mark.parametrize("text", ["=web", "app=web,", "app in web", "!app=web", "app=a b"])
+def test_other_texts_are_refused(text):
+    with pytest.raises(BadUsage, match="is not a label selector"):
+        parse_selector("-l", text)
+
+
+@pytest.mark.parametrize(("key", "operator"), [("app", "Gt"), ("other", "Lt"), ("size", "Near")])
+def test_what_is_no_number_is_neither_more_nor_less_and_unknown_operators_match_nothing(key, operator):
+    assert not Selector(expressions=(Requirement(key, operator, ("1",)),)).holds(LABELS)
