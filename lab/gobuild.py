@@ -81,7 +81,7 @@ def coredns(version: str) -> Path:
 def volumes() -> Path:
     """Return a directory with volumes, a CSI driver, built with the modules of Kubernetes."""
     source = Path(__file__).parent / "files/volumes.go"
-    return _built(Program("kubernetes", "1.37.2", {"volumes": "volumes"}, (), {}, source))
+    return _built(Program("kubernetes", versions.CSI_DRIVER, {"volumes": "volumes"}, (), {}, source))
 
 
 def pause() -> Path:

@@ -57,5 +57,7 @@ DEFAULT = "1.33.4"
 API_TIER = "1.34.3"
 #: Of control planes without anything to compile: the newest whose programs are ready-made.
 DEMO = "1.34.3"
+#: The Kubernetes whose pinned modules build the lab's CSI driver. The driver runs on nodes of any version.
+CSI_DRIVER = "1.37.2"
 #: `make test` tries the API on each of these, and `make lab-full` on all of KUBERNETES.
 TESTED = ("1.31.4", "1.32.3", "1.33.4", "1.34.3", "1.36.3", "1.37.2")
