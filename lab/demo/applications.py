@@ -9,12 +9,18 @@ if TYPE_CHECKING:
 
 NAMESPACE = "orchestrator-demo"
 SHELL = "debug-shell"
+SEARCH = "search"
 
 
 def all_of_them(node: str, place: Place) -> list[dict[str, Any]]:
-    """Return the objects, with the lonely pod on that node."""
+    """Return the objects, with the lonely pod on that node.
+
+    The budget of search needs all its pods. Its strategy allows no further pod, so none can serve first in a drain.
+    """
     namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}}
-    return [namespace, *_application("shop", 6, 5, place), *_application("search", 3, 2, place), _shell(node, place)]
+    shop = _application("shop", place, replicas=6, needed=5, strategy="RollingUpdate")
+    search = _application(SEARCH, place, replicas=3, needed=3, strategy="Recreate")
+    return [namespace, *shop, *search, _shell(node, place)]
 
 
 def _container(name: str, place: Place) -> dict[str, Any]:
@@ -24,7 +30,7 @@ def _container(name: str, place: Place) -> dict[str, Any]:
     return {"name": name, "image": place.image, "imagePullPolicy": "IfNotPresent", **own}
 
 
-def _application(name: str, replicas: int, needed: int, place: Place) -> list[dict[str, Any]]:
+def _application(name: str, place: Place, *, replicas: int, needed: int, strategy: str) -> list[dict[str, Any]]:
     labels = {"app": name}
     meta = {"name": name, "namespace": NAMESPACE}
     spread = {
@@ -45,6 +51,7 @@ def _application(name: str, replicas: int, needed: int, place: Place) -> list[di
             "metadata": meta,
             "spec": {
                 "replicas": replicas,
+                "strategy": {"type": strategy},
                 "selector": {"matchLabels": labels},
                 "template": {"metadata": {"labels": labels, "annotations": dict(place.annotations)}, "spec": pod},
             },

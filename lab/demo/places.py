@@ -42,7 +42,8 @@ class Place:
         annotations: Of the pods.
         docker: The daemon that has the nodes, where it is not the usual one, as DOCKER_HOST.
         stop: What removes the cluster; "" where it is somebody else's.
-        next: Commands that work on it, to try after the demo. NODE stands for the name of a worker.
+        next: Commands that work on it, to try after the demo. NODE stands for the worker that was drained, OTHER for
+            one that has taken its pods.
     """
 
     kubeconfig: str
@@ -56,6 +57,7 @@ class Place:
     next: tuple[str, ...] = ()
 
 
+_FORECAST = "orchestrator forecast OTHER --lost"
 _DRAIN = "orchestrator drain NODE --ignore-daemonsets --force --dry-run=server"
 _RESOURCES = ("orchestrator resources export ./demo-export", "orchestrator resources diff ./demo-export --live")
 _ETCD = ("orchestrator etcd backup", "orchestrator etcd drill last")
@@ -72,7 +74,7 @@ def existing(context: str) -> Place:
             remedy="name a context that begins with kind- or minikube, or leave CONTEXT out",
         )
     kubeconfig = os.environ.get("KUBECONFIG") or str(Path.home() / ".kube" / "config")
-    return Place(kubeconfig, context, (kubectl, "--context", context), PUBLIC_IMAGE, next=(_DRAIN, *_ETCD))
+    return Place(kubeconfig, context, (kubectl, "--context", context), PUBLIC_IMAGE, next=(_FORECAST, _DRAIN, *_ETCD))
 
 
 def new(chosen: str | None, image: str) -> Place:
@@ -114,7 +116,7 @@ def _docker(image: str) -> Place:
     progress.say("the demo runs on kind in Docker: 1 control plane, 2 workers")
     kubectl = ("docker", "exec", "-i", made.nodes[0], "kubectl", "--kubeconfig=/etc/kubernetes/admin.conf")
     stop = f"docker rm -f {' '.join(made.nodes)}"
-    following = (_DRAIN, *_ETCD, *_RESOURCES)
+    following = (_FORECAST, _DRAIN, *_ETCD, *_RESOURCES)
     return Place(str(made.kubeconfig), f"kind-{NAME}", kubectl, made.pause, serve=(), stop=stop, next=following)
 
 
@@ -132,7 +134,7 @@ def _lab() -> Place:
         images.TEST_IMAGE,
         docker=socket,
         stop="make lab-down",
-        next=(_DRAIN, *_ETCD, *_RESOURCES),
+        next=(_FORECAST, _DRAIN, *_ETCD, *_RESOURCES),
     )
 
 
@@ -147,5 +149,5 @@ def _simulated() -> Place:
         images.TEST_IMAGE,
         annotations={kubelets.GOES_AFTER: "2s", kubelets.READY_AFTER: "2s"},
         stop="make lab-down",
-        next=(_DRAIN, *_RESOURCES),
+        next=(_FORECAST, _DRAIN, *_RESOURCES),
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -11,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from lab.demo import applications
-from lab.demo.applications import NAMESPACE, SHELL
+from lab.demo.applications import NAMESPACE, SEARCH, SHELL
 from lab.errors import LabError
 from lab.processes import wait_for
 
@@ -38,15 +39,17 @@ class Story:
     def tell(self) -> None:
         """From the deployment to the node back in service."""
         self._clear()
-        node = self._a_worker()
+        node, *others = self._workers()
         self._say("Two applications with disruption budgets, and a pod that nothing would bring back:")
         self._deploy(node)
         self._orchestrator("status", codes=(0,))
-        self._say(f"What would be lost for good if {node} went away?")
-        self._orchestrator("unmanaged", node, codes=(0,))
+        self._say(f"What would a drain of {node} do to each application?")
+        self._orchestrator("forecast", node, codes=(REFUSED,))
         self._say("So a drain is refused, before anything changes:")
         self._orchestrator("drain", node, "--ignore-daemonsets", codes=(REFUSED,))
-        self._say("--force accepts the loss. First only the plan. Exit code 3 means: there is something to do.")
+        self._say(f"The remedy for {SEARCH}: its budget lets one of the three pods be away.")
+        self._open_budget()
+        self._say(f"--force accepts the loss of {SHELL}. First only the plan. Exit code 3: there is something to do.")
         drain = ("drain", node, "--ignore-daemonsets", "--force", "--timeout", "2m")
         self._orchestrator(*drain, "--dry-run", codes=(WORK_NEEDED,))
         self._say("Now for real. In the middle of it, the command is killed with kill -9:")
@@ -56,15 +59,15 @@ class Story:
         self._orchestrator("status", codes=(0,))
         self._say("And the way back: the node takes pods again.")
         self._orchestrator("release", "last", codes=(0,))
-        self._end(node)
+        self._end(node, others[0])
 
-    def _end(self, node: str) -> None:
+    def _end(self, node: str, other: str) -> None:
         self._say("The cluster stays up. To try next, in this directory:")
         reached = f" DOCKER_HOST={self._place.docker}" if self._place.docker else ""
         print(f"  export KUBECONFIG={self._place.kubeconfig}{reached} PATH=$PWD/.venv/bin:$PATH")
         for command in self._place.next:
             of = "" if self._place.stop else f" --context {self._place.context}"
-            print(f"  {command.replace('NODE', node)}{of}")
+            print(f"  {command.replace('NODE', node).replace('OTHER', other)}{of}")
         if self._place.stop:
             print(f"`{self._place.stop}` removes it.")
 
@@ -75,7 +78,7 @@ class Story:
         words = ("deployments,pods", "--all", "--cascade=foreground", "--ignore-not-found")
         self._kubectl("-n", NAMESPACE, "delete", *words)
 
-    def _a_worker(self) -> str:
+    def _workers(self) -> list[str]:
         found = json.loads(self._kubectl("get", "nodes", "-o", "json"))["items"]
         workers = [n["metadata"]["name"] for n in found if not n["spec"].get("taints")]
         if len(workers) < 2:
@@ -83,14 +86,21 @@ class Story:
                 f"{self._place.context} has {len(workers)} nodes that take pods, the demo needs 2",
                 remedy="minikube start --nodes 3, or a kind configuration with two workers",
             )
-        return str(min(workers))
+        return sorted(workers)
 
     def _deploy(self, node: str) -> None:
         objects = applications.all_of_them(node, self._place)
         self._kubectl("apply", "-f", "-", stdin=json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}))
-        for name in ("shop", "search"):
+        for name in ("shop", SEARCH):
             self._kubectl("-n", NAMESPACE, "rollout", "status", f"deployment/{name}", "--timeout=120s")
         self._kubectl("-n", NAMESPACE, "wait", f"pod/{SHELL}", "--for=condition=Ready", "--timeout=60s")
+
+    def _open_budget(self) -> None:
+        """Print the command that opens the budget, run it, and wait until the budget's controller has seen that."""
+        words = ("-n", NAMESPACE, "patch", "pdb", SEARCH, "-p", '{"spec":{"minAvailable":2}}')
+        print(f"$ {shlex.join(('kubectl', *words))}", flush=True)
+        print(self._kubectl(*words), end="", flush=True)
+        self._kubectl("-n", NAMESPACE, "wait", f"pdb/{SEARCH}", "--for=condition=DisruptionAllowed", "--timeout=60s")
 
     def _say(self, text: str) -> None:
         print(f"\n# {text}", flush=True)

@@ -28,7 +28,15 @@ def test_it_says_that_its_nodes_are_simulated_and_tells_the_whole_story(told):
     commands = re.findall(r"^\$ orchestrator (\w+)", told.stdout, re.MULTILINE)
 
     assert "its 3 nodes are simulated" in told.stderr
-    assert commands == ["status", "unmanaged", "drain", "drain", "drain", "resume", "status", "release"]
+    assert commands == ["status", "forecast", "drain", "drain", "drain", "resume", "status", "release"]
+
+
+def test_one_application_would_never_get_through_until_the_printed_remedy_is_applied(told):
+    before, _, after = told.stdout.partition("$ kubectl -n orchestrator-demo patch pdb search")
+
+    assert re.findall(r"^never +(\S+)", before, re.MULTILINE) == ["orchestrator-demo/search"]
+    assert "let it allow one of its pods to be away" in before
+    assert "--despite" not in after
 
 
 def test_every_line_to_paste_works_there(told, tmp_path):
@@ -44,4 +52,4 @@ def test_every_line_to_paste_works_there(told, tmp_path):
         )  # fmt: skip
         codes.append((line.split()[1], done.returncode, done.stderr if done.returncode not in (0, 3) else ""))
 
-    assert codes == [("drain", 3, ""), ("resources", 0, ""), ("resources", 0, "")]
+    assert codes == [("forecast", 0, ""), ("drain", 3, ""), ("resources", 0, ""), ("resources", 0, "")]

@@ -46,8 +46,9 @@ def test_the_story_is_true_on_a_cluster_that_the_lab_is_pointed_at(real, deploye
     pods = real.read("pods", "--namespace", deployed)["items"]
     assert [line for line in told.splitlines() if line.startswith("$ ")] == [
         "$ orchestrator status",
-        f"$ orchestrator unmanaged {WORKER}",
+        f"$ orchestrator forecast {WORKER}",
         f"$ orchestrator drain {WORKER} --ignore-daemonsets",
+        """$ kubectl -n orchestrator-demo patch pdb search -p '{"spec":{"minAvailable":2}}'""",
         f"$ orchestrator drain {WORKER} --ignore-daemonsets --force --timeout 2m --dry-run",
         f"$ orchestrator drain {WORKER} --ignore-daemonsets --force --timeout 2m",
         "$ orchestrator resume last",
