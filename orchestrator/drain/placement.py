@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from orchestrator.drain.capacity import moves, takes
 from orchestrator.kube.model import Node, Pod, Taint
 from orchestrator.text import names
 
@@ -84,6 +83,25 @@ def shut_out(node: Node, now: float) -> str:
         for t in node.taints
         if t.key in _TAINTS_OF_KUBERNETES and t.effect in REPELLING
         if t.key == OUT_OF_SERVICE or now - max(ready_since, t.since or 0.0) > SETTLING_S
+    )
+
+
+def moves(pod: Pod) -> bool:
+    """Return whether a drain evicts the pod and a controller replaces it."""
+    return pod.controller is not None and pod.controller.kind != "DaemonSet" and pod.deleting_since is None
+
+
+def takes(node: Node, pod: Pod) -> bool:
+    """Return whether the node accepts the pod, by state, taints and labels. Resources are not checked."""
+    return (
+        node.ready
+        and not node.unschedulable
+        and all(node.labels.get(key) == value for key, value in pod.node_selector.items())
+        and all(
+            any(toleration.covers(taint) for toleration in pod.tolerations)
+            for taint in node.taints
+            if taint.effect in REPELLING
+        )
     )
 
 

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from orchestrator.drain.capacity import moves
-from orchestrator.drain.placement import may_return
+from orchestrator.drain.placement import may_return, moves
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Pod

@@ -62,24 +62,36 @@ def read_facts(
     return ClusterFacts(nodes, pods, budgets, **found, unread=frozenset(readers.keys() - found.keys()), now=now)
 
 
-def of_plan(app: Connection, plan: Plan) -> NodeForecast:
+def read_for_plan(source: FactSource, nodes: tuple[Node, ...], plan: Plan, now: float) -> ClusterFacts:
+    """Read what the forecast of a plan needs."""
+    drained = {step.node for step in plan.steps_of(DrainParams)}
+    return read_facts(source, nodes, now, drained=drained, removed=any(stage.removed for stage in stages_of(plan)))
+
+
+def of_plan(facts: ClusterFacts, plan: Plan) -> NodeForecast:
     """Forecast the drains of a plan."""
-    steps, stages, now = list(plan.steps_of(DrainParams)), stages_of(plan), app.clock.wall()
-    removed = any(stage.removed for stage in stages)
+    if (first := next(plan.steps_of(DrainParams), None)) is None:
+        return NodeForecast((), ())
+    known = {node.name for node in facts.nodes}  # without those that join
+    return drains.forecast(facts, [stage.among(known) for stage in stages_of(plan)], first.params)
+
+
+def _read_and_forecast(app: Connection, plan: Plan) -> NodeForecast:
+    """Forecast a plan. The whole cluster is read only if the plan evicts a pod, or removes a node that it drains."""
+    steps, now = list(plan.steps_of(DrainParams)), app.clock.wall()
+    removed = any(stage.removed for stage in stages_of(plan))
     judged = (v for step in steps for v in judge_pods(app.reader, step.node, step.params, now).verdicts)
     if not steps or not (removed or any(verdict.outcome is not PodAction.LEAVE for verdict in judged)):
         return NodeForecast((), ())
     try:
-        facts = read_facts(app.reader, app.reader.nodes(), now, drained={step.node for step in steps}, removed=removed)
+        return of_plan(read_for_plan(app.reader, app.reader.nodes(), plan, now), plan)
     except ApiForbidden as err:
         return NodeForecast((), (), (f"there is no forecast: {err}",))
-    known = {node.name for node in facts.nodes}  # without those that join
-    return drains.forecast(facts, [stage.among(known) for stage in stages], steps[0].params)
 
 
 def look(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
     """Say what the drains of a plan will do to applications, and return what stops the command."""
-    forecast = of_plan(app, plan)
+    forecast = _read_and_forecast(app, plan)
     _report(app, forecast)
     return (Blocked(*output.refusal(forecast)),) if any(each.stops for each in forecast.applications) else ()
 

@@ -79,6 +79,7 @@ class Fate:
     stops: Verdict | None = None  # commands stop, unless `--despite` has this verdict or the application
     refusals: tuple[Reason, ...] = ()  # why a drain refuses the pod by kubectl's rules
     pending: bool = False  # no node takes its new pod, at least for a while
+    lacks: tuple[str, ...] = ()  # what is short on the nodes that would take it otherwise, such as `too little cpu`
     given_up_s: float | None = None  # when Kubernetes deletes the pod of a lost node; None if it never does
 
 
@@ -87,7 +88,7 @@ F = TypeVar("F", bound=Fate)
 
 def worst(fates: Iterable[F]) -> F:
     """Return the fate that speaks for all: the first that stops a command, else the first with the worst verdict."""
-    return min(fates, key=lambda fate: (fate.stops is None, fate.verdict.rank, fate.gap_s == 0, -fate.rounds))
+    return min(fates, key=lambda f: (f.stops is None, f.verdict.rank, not f.pending, f.gap_s == 0, -f.rounds))
 
 
 @dataclass(frozen=True, slots=True)

@@ -101,7 +101,8 @@ class Fates:
 
     def _fate(self, identity: ApplicationKey, departure: Departure, pods: int, start_s: float | None) -> Fate:
         pod, workload = departure.pod, self._lookup.workload(departure.pod)
-        fate = Fate(pod.key, departure.node, Verdict.MOVES, "", pending=departure.unfit is not None)
+        lacks = departure.unfit.lacks if departure.unfit else ()
+        fate = Fate(pod.key, departure.node, Verdict.MOVES, "", pending=departure.unfit is not None, lacks=lacks)
         if not departure.left:
             return self._blocked(fate, departure)
         if identity.kind == "Job" and (job := self._job(fate, departure, pods)):

@@ -49,6 +49,11 @@ class Unfit:
     reasons: Mapping[str, int]  # the number of nodes for each reason
     preempts: bool = False  # it would fit in place of pods with a lower priority
 
+    @property
+    def lacks(self) -> tuple[str, ...]:
+        """The reasons that are a matter of room."""
+        return tuple(sorted(why for why in self.reasons if why == FULL or why.startswith(TOO_LITTLE)))
+
 
 class Scheduler:
     """The nodes of a cluster and the places of its pods, as cordons, evictions and new pods change them."""

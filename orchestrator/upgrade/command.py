@@ -21,6 +21,7 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage, OrchestratorError, Refused
 from orchestrator.etcd.members import EtcdFacts
 from orchestrator.etcd.quorum import leading_nodes, read_members
+from orchestrator.forecast.command import of_plan, read_for_plan
 from orchestrator.kube.metrics import requested_deprecated_apis
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import UpgradePath, Version, WorkerOrder, downgrade, minor, parse, target, upgrade_path
@@ -142,17 +143,16 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
     leaders = leading_nodes(state.etcd)
     work = read_work(view, hosts, options.hosts, state.control_planes, leaders) if options.hosts else HostWork()
     plan = _plan(options, state, path, work.targets)
-    waves = () if at_once else _waves(state, options.max_unavailable)
     situation = replace(
         _situation(app, plan, state, packages, path),
-        readiness=ready, waves=waves, missing_minor=missing_minor, at_once=at_once, renews=options.renews,
+        readiness=ready, missing_minor=missing_minor, at_once=at_once, renews=options.renews,
     )  # fmt: skip
     findings = all_checks.findings(situation)
     return PreparedUpgrade(
         state.current,
         path,
         findings,
-        all_checks.unaccepted([f for f in findings if path or f.check in all_checks.HIDING], options.accept),
+        all_checks.unaccepted([f for f in findings if path or f.check in all_checks.ALWAYS], options.accept),
         tuple(sorted({f.check for f in findings} & set(options.accept))),
         options.strategy,
         why,
@@ -290,14 +290,6 @@ def _behind(state: _UpgradeFacts) -> tuple[str, ...]:
 # ---- preflight ------------------------------------------------------------------------------------------------------
 
 
-def _waves(state: _UpgradeFacts, size: int) -> tuple[tuple[str, ...], ...]:
-    """Return the nodes that are out of service together: control planes one by one, then workers."""
-    control_planes = [name for name in state.selected if name in state.control_planes]
-    workers = [name for name in state.selected if name not in state.control_planes]
-    groups = (tuple(workers[start : start + size]) for start in range(0, len(workers), size))
-    return (*((name,) for name in control_planes), *groups)
-
-
 def _situation(
     app: Connection, plan: Plan, state: _UpgradeFacts, packages: NodePackages, path: UpgradePath
 ) -> Situation:
@@ -313,6 +305,7 @@ def _situation(
     diffs = run_all(comparable, partial(_diff, view, hosts, patches))
     now = app.clock.wall()
     drains = {step.node: judge_pods(view, step.node, step.params, now) for step in plan.steps_of(DrainParams)}
+    facts = read_for_plan(view, state.nodes, plan, now)
     return Situation(
         nodes=state.nodes,
         hosts=hosts,
@@ -328,9 +321,11 @@ def _situation(
         not_compared={name: problem for name, (_, problem) in diffs.items() if problem},
         misplaced_data=find_misplaced_data(view, {name: hosts[name] for name in control_planes}, state.configuration),
         addons=_addons(view, hosts, patches, comparable),
-        pods=view.pods(),
-        budgets=view.budgets(),
-        workloads=view.workloads(),
+        pods=facts.pods,
+        budgets=facts.budgets,
+        # A forecast does without controllers, the gates do not: so the refusal is raised here.
+        workloads=view.workloads() if "workloads" in facts.unread else facts.workloads,
+        forecast=of_plan(facts, plan),
         refused_pods={
             node: {
                 v.pod.key: tuple(r.text for r in v.reasons)

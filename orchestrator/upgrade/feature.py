@@ -78,7 +78,6 @@ FEATURE = Feature(
     runs={
         "upgrade": Run(
             undo="node.replace.plan:undo",
-            look="forecast.command:look",
             maintenance=True,
             knows_all_nodes=True,
             way_back="upgrade.rollback.plan:way_back",

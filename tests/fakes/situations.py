@@ -9,6 +9,7 @@ from msgspec import structs
 from orchestrator.cluster.facts import host as hostfacts
 from orchestrator.cluster.facts.packages import AvailablePackages
 from orchestrator.etcd.members import EtcdFacts, Member, MemberStatus
+from orchestrator.forecast.facts import NodeForecast
 from orchestrator.kube.model import Budget, Node, OwnerRef, Pod, Taint
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.versions import Stage, parse
@@ -98,6 +99,7 @@ def situation(*hosts, to=(V137,), **changes):
         pods=(),
         budgets=(),
         workloads=(),
+        forecast=NodeForecast((), ()),
         refused_pods={n: {} for n in names},
         deprecated_requests=(),
         configuration=CONFIGURATION,

@@ -5,12 +5,19 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from orchestrator.upgrade.preflight import addons as checks_addons
+from orchestrator.upgrade.preflight import applications as checks_applications
 from orchestrator.upgrade.preflight import cluster as checks_cluster
 from orchestrator.upgrade.preflight import hosts as checks_hosts
 from orchestrator.upgrade.preflight import settings as checks_settings
 from orchestrator.upgrade.preflight.facts import CLUSTER, Finding, Severity, Situation
 
-_CHECKS = (*checks_cluster.CHECKS, *checks_hosts.CHECKS, *checks_settings.CHECKS, *checks_addons.CHECKS)
+_CHECKS = (
+    *checks_cluster.CHECKS,
+    *checks_hosts.CHECKS,
+    *checks_settings.CHECKS,
+    *checks_addons.CHECKS,
+    *checks_applications.CHECKS,
+)
 
 
 def findings(situation: Situation) -> tuple[Finding, ...]:
@@ -22,6 +29,8 @@ def findings(situation: Situation) -> tuple[Finding, ...]:
 
 #: Findings that may hide a newer version: with nothing to do, only these count.
 HIDING = frozenset({"HostUnknown", "NoApt", "Repository"})
+#: Findings that count without a newer version, too: updates and reboots of the hosts still drain nodes.
+ALWAYS = HIDING | {checks_applications.AT_RISK}
 
 
 def unaccepted(findings: Iterable[Finding], accepted: Collection[str]) -> tuple[Finding, ...]:

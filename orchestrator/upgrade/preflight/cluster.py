@@ -7,7 +7,6 @@ from collections.abc import Iterator, Sequence
 
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
-from orchestrator.drain import capacity
 from orchestrator.drain.filters import EMPTY_DIR, NO_CONTROLLER
 from orchestrator.etcd import members
 from orchestrator.kube.model import Pod
@@ -289,7 +288,7 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
 
 
 def pods(situation: Situation) -> Iterator[Finding]:
-    """Find budgets that allow no eviction, pods that a drain refuses, and pods that fit on no other node."""
+    """Find budgets that allow no eviction, pods that a drain refuses, and workloads with one replica."""
     moving = [p for p in situation.pods if p.node in situation.upgrading and not p.finished and not p.mirror]
     blocking = [
         f"{b.key} ({b.healthy} ready, {b.needed} needed)"
@@ -307,18 +306,6 @@ def pods(situation: Situation) -> Iterator[Finding]:
     for node, refused in sorted(situation.refused_pods.items()):
         if refused:
             yield _refused(node, dict(sorted(refused.items())))
-    for name in situation.upgrading:
-        others = [n for n in situation.nodes if n.name != name]
-        stuck = [
-            p.key
-            for p in moving
-            if p.node == name and capacity.moves(p) and not any(capacity.takes(n, p) for n in others)
-        ]
-        if stuck:
-            text = f"{len(stuck)} of its pods can run on no other node: {named(stuck)}"
-            remedy = "add a node; or --strategy all-at-once: they are down during the upgrade of this node"
-            yield Finding("NowhereToGo", Severity.WARNING, name, text, remedy)
-    yield from _capacity(situation)
     single = [
         f"{w.kind} {w.namespace}/{w.name}"
         for w in situation.workloads
@@ -371,23 +358,6 @@ def _refused(node: str, refused: dict[str, tuple[str, ...]]) -> Finding:
         remedies = ["move or delete these pods by hand"]
     text = f"the drain would refuse {len(listed)} of its pods, and the upgrade would stop: {named(listed)}"
     return Finding("PodsRefused", Severity.FORBIDDEN, node, text, "\n".join(remedies), "\n".join(listed))
-
-
-def _capacity(situation: Situation) -> Iterator[Finding]:
-    """Find pods that would stay pending while their node is out of service."""
-
-    def amount(resource: str, value: float) -> str:
-        return size(value) if resource in ("memory", "ephemeral-storage") else f"{value:.3g}"
-
-    by_node: defaultdict[str, list[str]] = defaultdict(list)
-    for unplaced in capacity.unplaced(situation.nodes, situation.pods, situation.waves):
-        resource, pod = unplaced.lacks, unplaced.pod
-        needs, left = amount(resource, unplaced.needs), amount(resource, max(unplaced.left, 0.0))
-        by_node[pod.node].append(f"{pod.key} (requests {resource} {needs}, {left} left)")
-    for node, listed in by_node.items():
-        text = f"{len(listed)} of its pods fit on no other node, and stay pending until it is back: {named(listed)}"
-        remedy = "add a node, lower requests, or upgrade fewer nodes at once (--max-unavailable)"
-        yield Finding("NoRoom", Severity.WARNING, node, text, remedy, "\n".join(listed))
 
 
 #: The checks of this module, for `all_checks`.

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from orchestrator.cluster.facts.kubeadm import PreflightError
     from orchestrator.cluster.facts.packages import AvailablePackages
     from orchestrator.etcd.members import EtcdFacts
+    from orchestrator.forecast.facts import NodeForecast
     from orchestrator.kube.model import Budget, FieldManagerUse, Node, Pod, Workload
     from orchestrator.kube.versions import UpgradePath, Version
     from orchestrator.upgrade.preflight.removed_apis import RemovedFeature
@@ -59,6 +60,7 @@ class Situation:
     pods: tuple[Pod, ...]
     budgets: tuple[Budget, ...]
     workloads: tuple[Workload, ...]
+    forecast: NodeForecast  # what the drains of the plan do to each application
     #: Node -> pod -> why the plan's drain would refuse the pod.
     refused_pods: Mapping[str, Mapping[str, tuple[str, ...]]]
     #: `GROUP/VERSION/RESOURCE@RELEASE` that clients requested, with the release that removes it, if that is known. The
@@ -72,7 +74,6 @@ class Situation:
     needed_images: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     #: Control plane -> why these images could not be listed.
     unlisted_images: Mapping[str, str] = field(default_factory=dict)
-    waves: tuple[tuple[str, ...], ...] = ()  # groups of nodes that are out of service together; none if all workers are
     #: Who wrote objects in API versions that the upgrade removes. None if this user may not read it.
     removed_api_uses: tuple[FieldManagerUse, ...] | None = ()
     #: The cluster's kubelet configuration, as YAML; "" without one, None if this user may not read it.

@@ -245,3 +245,19 @@ def test_what_will_be_lost_is_said_before_it_is_asked(run, apps):
 
     assert re.search(r"this will be lost: .*2026-11-24-10-00-00", found.err)
     assert apps[0].params("kubeadm.rollback")
+
+
+@pytest.mark.parametrize("words", [(), ("--to", "1.36.3", "--reboot", "always")])
+def test_plan_and_apply_stop_for_the_same_application_until_it_is_accepted(run, apps, words):
+    apps.site.add_controller("StatefulSet", "shop", "db", 1, on=("node-1",))
+    apps.site.add_budget("shop", "db", min_available=1, app="db")
+
+    plan, apply = run("plan", *words, make_app=apps), run("apply", *words, make_app=apps)
+    accepted = run("plan", *words, "--despite", "shop/db", make_app=apps)
+    run("apply", *words, "--despite", "shop/db", make_app=apps)
+
+    assert (plan.code, apply.code, accepted.code) == (20, 20, 0)
+    for said in (plan.out, apply.err):
+        assert "FORBIDDEN  ApplicationsAtRisk" in said
+        assert "add --despite shop/db" in said
+    assert [app.plan is not None for app in apps] == [False, False, False, True]

@@ -7,13 +7,12 @@ import pytest
 from orchestrator.cluster.facts.packages import Package
 from orchestrator.drain.filters import DAEMON_SET, EMPTY_DIR, NO_CONTROLLER
 from orchestrator.etcd.members import EtcdFacts, Member
-from orchestrator.kube.model import OwnerRef, Toleration, Workload
+from orchestrator.kube.model import OwnerRef, Workload
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.upgrade.preflight import all_checks
 from orchestrator.upgrade.preflight.facts import Finding, Severity
 from tests.fakes.situations import (
-    TAINT,
     V135,
     V136,
     V137,
@@ -547,37 +546,6 @@ def test_of_many_refused_pods_a_few_are_named_and_all_are_in_the_detail():
     assert "refuse 9 of its pods" in one.text
     assert one.text.endswith("and 4 more")
     assert len(one.detail.split("\n")) == 9
-
-
-def test_pods_of_the_only_worker_have_nowhere_to_go():
-    made = situation(pods=(pod("a"), pod("b")))
-
-    one = only(made, "NowhereToGo")
-
-    assert (one.severity, one.where) == (Severity.WARNING, "w1")
-    assert "2 of its pods can run on no other node: web/a, web/b" in one.text
-
-
-@pytest.mark.parametrize(
-    ("nodes", "pods"),
-    [
-        ((node("cp1"), node("w1"), node("w2")), (pod("a"),)),
-        ((node("cp1"), node("w1")), (pod("a", tolerations=(Toleration("", "Exists", "", ""),)),)),
-        ((node("cp1", taints=(replace(TAINT, effect="PreferNoSchedule"),)), node("w1")), (pod("a"),)),
-        ((node("cp1"), node("w1")), (pod("a", controller=None),)),
-        ((node("cp1"), node("w1")), (pod("a", controller=OwnerRef("DaemonSet", "d", "apps/v1")),)),
-        ((node("cp1"), node("w1")), (pod("a", deleting_since=1.0),)),
-    ],
-)
-def test_pods_that_another_node_takes_or_that_do_not_move_have_a_place(nodes, pods):
-    assert found(situation(nodes=nodes, pods=pods), "NowhereToGo") == []
-
-
-@pytest.mark.parametrize("other", [{"ready": False}, {"unschedulable": True}])
-def test_a_node_that_takes_no_pods_is_no_place_to_go(other):
-    made = situation(nodes=(node("w1"), node("w2", **other)), pods=(pod("a"),))
-
-    assert only(made, "NowhereToGo").where == "w1"
 
 
 def test_workloads_of_one_replica_are_told():

@@ -1,0 +1,141 @@
+"""What the forecast of an upgrade's plan says before the first node is touched."""
+
+from dataclasses import replace
+
+import msgspec
+import pytest
+
+from orchestrator.forecast.command import of_plan
+from orchestrator.kube.versions import Stage, parse
+from orchestrator.node.add.plan import WORKER, NewMachine
+from orchestrator.node.replace.plan import Replacement
+from orchestrator.upgrade.command import UpgradeOptions
+from orchestrator.upgrade.plan import UpgradeNode, upgrade
+from orchestrator.upgrade.preflight import applications
+from orchestrator.upgrade.preflight.facts import Severity
+from tests.fakes import manifests as m
+from tests.fakes.forecasts import DEFAULTS
+from tests.fakes.manifests import budget, control_plane, deployment, job, local_volume, node, stateful_set
+from tests.fakes.situations import situation
+
+ONE, TWO = ("1.37.2",), ("1.37.2", "1.38.1")
+SMALL, THREE = [control_plane("cp"), node("w1")], [control_plane("cp"), node("w1"), node("w2")]
+ON_CONTROL_PLANES = [{"key": "node-role.kubernetes.io/control-plane", "operator": "Exists"}]
+
+
+def findings(*objects, to=ONE, strategy="rolling", unread=(), **flags):
+    """The findings about applications, by name, of an upgrade of all nodes."""
+    facts, at_once = m.facts(*objects, unread=unread), strategy == "all-at-once"
+    workers = [each.name for each in facts.nodes if each.name != "cp"]
+    old = workers if strategy == "replace" else []
+    options = UpgradeOptions(
+        "upgrade-1", "ann", msgspec.structs.replace(DEFAULTS, disable_eviction=at_once, **flags), None,
+        max_unavailable=max(1, len(workers) * at_once),
+        replacements=tuple(Replacement(name, NewMachine(f"{name}b", "", WORKER, f"{name}b")) for name in old),
+    )  # fmt: skip
+    nodes = [UpgradeNode(each.name, each.name == "cp", upgrade=each.name not in old) for each in facts.nodes]
+    plan = upgrade(nodes, [Stage(parse(version), workers=True) for version in to], options)
+    made = replace(situation(), forecast=of_plan(facts, plan), at_once=at_once)
+    return {finding.check: finding for check in applications.CHECKS for finding in check(made)}
+
+
+def usual(*on):
+    """A service, a database with its data on the first node, and a Job."""
+    data = [*stateful_set("db", on[0], claims=True), local_volume("db-0", on[0])]
+    return [*deployment("web", *on, *on, cpu="500m"), *data, *job("import", on[0])]
+
+
+@pytest.mark.parametrize("to", [ONE, TWO])
+@pytest.mark.parametrize("strategy", ["rolling", "all-at-once"])
+@pytest.mark.parametrize(
+    "cluster",
+    [
+        [node("cp"), usual("cp")],
+        [control_plane("cp"), deployment("coredns", "cp", "cp", tolerations=ON_CONTROL_PLANES)],
+        [SMALL, usual("w1"), deployment("coredns", "cp", "cp", tolerations=ON_CONTROL_PLANES)],
+        [THREE, usual("w1", "w2"), budget("web", 3, of=4)],
+        [THREE, deployment("apart", "w1", "w2", affinity=m.away_from("apart")), budget("apart", 1, of=2)],
+        [THREE, deployment("large", "w1", "w2", cpu="3")],
+    ],
+)
+def test_applications_that_are_down_at_most_do_not_stop_an_upgrade(cluster, strategy, to):
+    found = findings(*cluster, strategy=strategy, to=to)
+
+    assert "ApplicationsDown" in found
+    assert "ApplicationsAtRisk" not in found
+
+
+@pytest.mark.parametrize("to", [ONE, TWO])
+def test_new_workers_have_room_for_the_pods_of_those_that_they_replace(to):
+    large = deployment("large", "w1", "w1", cpu="2")
+
+    assert findings(SMALL, large, budget("large", 1, of=2), strategy="replace", to=to) == {}
+
+
+def test_data_on_a_worker_that_is_replaced_forbid_the_upgrade():
+    one = findings(SMALL, usual("w1"), strategy="replace")["ApplicationsAtRisk"]
+
+    assert one.severity is Severity.FORBIDDEN
+    assert one.detail.startswith("shop/db: lost: ")
+
+
+def test_a_budget_that_never_opens_forbids_the_upgrade_until_it_is_accepted_or_ignored():
+    cluster = (THREE, stateful_set("db", "w1"), budget("db", 1, of=1))
+
+    one, accepted = findings(*cluster)["ApplicationsAtRisk"], findings(*cluster, despite=("shop/db",))
+
+    assert (one.severity, one.where) == (Severity.FORBIDDEN, "cluster")
+    assert one.text == "applications that would not get through the drains: shop/db"
+    assert one.detail.startswith("shop/db: never: budget db")
+    assert one.remedy.endswith("add --despite shop/db")
+    assert accepted["ApplicationsAtRisk"].severity is Severity.WARNING
+    assert "ApplicationsAtRisk" not in findings(*cluster, strategy="all-at-once")
+
+
+def test_applications_that_wait_or_that_only_a_scheduler_knows_of_are_warnings():
+    found = findings(THREE, job("import", "w1"), deployment("batch", "w1", schedulerName="other"), wait_for_jobs_s=60.0)
+
+    assert {name: (each.severity, each.text.rpartition(": ")[2]) for name, each in found.items()} == {
+        "ApplicationsWait": (Severity.WARNING, "shop/import"),
+        "ApplicationsUnknown": (Severity.WARNING, "shop/batch"),
+    }
+
+
+def test_pods_that_a_drain_refuses_are_left_to_their_own_finding():
+    assert findings(THREE, m.pod("bare", "w1"), force=False) == {}
+
+
+def test_what_could_not_be_read_is_a_note():
+    assert (
+        findings(THREE, m.daemon_set("logs", "w1"), unread=["webhooks"])["ForecastIncomplete"].severity is Severity.NOTE
+    )
+
+
+def test_pods_of_the_only_worker_have_nowhere_to_go():
+    one = findings(SMALL, deployment("web", "w1", "w1"), m.daemon_set("logs", "w1"))["NowhereToGo"]
+
+    assert (one.severity, one.where) == (Severity.WARNING, "w1")
+    assert one.text == "2 of its pods can run on no other node: shop/web-0, shop/web-1"
+
+
+def test_pods_without_room_are_named_with_what_they_lack():
+    nodes = [control_plane("cp"), node("w1"), node("w2", room={"cpu": "1", "memory": "2Gi"})]
+
+    found = findings(nodes, deployment("a", "w1", requests={"memory": "3Gi"}), deployment("b", "w1", cpu="2"))
+
+    one = found["NoRoom"]
+    assert (one.severity, one.where) == (Severity.WARNING, "w1")
+    assert one.text == "2 of its pods fit on no other node: shop/a-0 (too little memory), shop/b-0 (too little cpu)"
+    assert "NowhereToGo" not in found
+
+
+def test_room_for_one_of_two_pods_is_told_without_saying_for_which():
+    nodes = [control_plane("cp"), node("w1"), node("w2", room={"cpu": "2"})]
+
+    found = findings(nodes, deployment("a", "w1", cpu="2"), deployment("b", "w1", cpu="2"))
+
+    assert found["NoRoom"].text.startswith("up to 2 of its pods fit on no other node")
+
+
+def test_all_at_once_names_applications_and_not_the_pods_of_each_node():
+    assert [*findings(THREE, deployment("web", "w1", "w2"), strategy="all-at-once")] == ["ApplicationsDown"]
