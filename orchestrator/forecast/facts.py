@@ -81,6 +81,8 @@ class Fate:
     pending: bool = False  # no node takes its new pod, at least for a while
     lacks: tuple[str, ...] = ()  # what is short on the nodes that would take it otherwise, such as `too little cpu`
     given_up_s: float | None = None  # when Kubernetes deletes the pod of a lost node; None if it never does
+    hangs: bool = False  # no new pod runs until the lost node is back or `node lost` gives it up
+    returns: bool = False  # the pod, or its new pod, runs on the lost node when that is back
 
 
 F = TypeVar("F", bound=Fate)

@@ -77,6 +77,9 @@ class _Loss:
     def _fate(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> Fate:
         return Fate(pod.key, pod.node, verdict, why, remedy, given_up_s=self._given_up_s(pod))
 
+    def _returning(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> Fate:
+        return replace(self._fate(pod, verdict, why, remedy), returns=True)
+
     def _serves_elsewhere(self, pod: Pod) -> bool:
         return any(other.ready and other.node not in self._lost for other in self._lookup.members[application(pod)])
 
@@ -85,16 +88,17 @@ class _Loss:
         lookup, identity, workload = self._lookup, application(pod), self._lookup.workload(pod)
         if pod.mirror or identity.kind == "DaemonSet":
             what = "a static pod" if pod.mirror else "a DaemonSet"
-            return self._fate(pod, Verdict.STAYS, f"{what}: starts again when the node is back")
+            return self._returning(pod, Verdict.STAYS, f"{what}: starts again when the node is back")
         if self._given_up_s(pod) is None or (workload and workload.node):
-            return self._fate(pod, Verdict.DOWN, "it is bound to the node for good: starts again when the node is back")
+            why = "it is bound to the node for good: starts again when the node is back"
+            return self._returning(pod, Verdict.DOWN, why)
         if identity.kind == "Pod":
             return self._fate(pod, Verdict.LOST, "no controller brings it back")
         together = sum(other.node in self._lost for other in lookup.members[identity])
         if rule := job_fails(lookup, pod, together, disrupted=True):
             return self._fate(pod, Verdict.LOST, f"the Job fails without this pod ({rule})")
         if any(lookup.disk_of(volume) == pod.node for volume in lookup.volumes_of(pod)):
-            return self._fate(pod, Verdict.DOWN, f"its volume is on {pod.node}: down until the node is back")
+            return self._returning(pod, Verdict.DOWN, f"its volume is on {pod.node}: down until the node is back")
         return None if self._fenced else self._hangs(pod)
 
     def _hangs(self, pod: Pod) -> Fate | None:
@@ -112,7 +116,9 @@ class _Loss:
         }
         why = next((why for why, applies in reasons.items() if applies), "")
         verdict = Verdict.WAITS if self._serves_elsewhere(pod) else Verdict.DOWN
-        return self._fate(pod, verdict, f"hangs: {why}", _GIVE_UP.format(pod.node)) if why else None
+        return (
+            replace(self._fate(pod, verdict, f"hangs: {why}", _GIVE_UP.format(pod.node)), hangs=True) if why else None
+        )
 
     def with_new_pod(self, departure: Departure) -> Fate:
         """Return the fate of a pod that its controller replaces."""
@@ -120,7 +126,7 @@ class _Loss:
         if why := only_the_scheduler_knows(self._lookup, pod, departure.unfit):
             return self._fate(pod, Verdict.UNKNOWN, why)
         if departure.unfit:
-            return replace(self._fate(pod, Verdict.NEVER, *no_node(departure.unfit)), pending=True)
+            return replace(self._returning(pod, Verdict.NEVER, *no_node(departure.unfit)), pending=True)
         gap_s = (self._given_up_s(pod) or 0.0) + (self._lookup.start_s(application(pod)) or 0.0)
         when = "at once" if self._fenced else f"after about {ago(round(gap_s / 60) * 60 if gap_s > 120 else gap_s)}"
         if self._serves_elsewhere(pod) or not pod.ready or application(pod).kind == "Job":

@@ -90,16 +90,18 @@ def _time_line(forecast: NodeForecast) -> Iterator[str]:
     for each, fate in fates:
         if fate.given_up_s is not None:
             given_up[fate.given_up_s][each.name] = None
-    hanging = [each.name for each in forecast.applications if any(f.why.startswith("hangs") for f in each.fates)]
-    later = [each.name for each, fate in fates if fate.given_up_s is None or fate.why.startswith("its volume is on")]
+    hanging = [each.name for each in forecast.applications if any(fate.hangs for fate in each.fates)]
+    returning = [each.name for each in forecast.applications if any(fate.returns for fate in each.fates)]
+    later = f"the node has only {names(returning)}" if returning else "the node is empty"
+    soon = "pods start again in place, but fail with restartPolicy: Never"
     first = min(given_up, default=None)
     rows = [
         ("at once", "Kubernetes notices nothing; Services still send requests to the pods"),
         (_clock(NOTICED_S), "the pods are not ready; Services leave them out"),
         *((_clock(at), f"given up: {names([*whose])}") for at, whose in sorted(given_up.items())),
         *([("from then on", f"hanging until the node is back or given up: {names(hanging)}")] if hanging else []),
-        *([("back soon", f"within {_clock(first)}: all pods start again in place")] if first else []),
-        ("back later", f"the node has only {names([*dict.fromkeys(later)])}" if later else "the node is empty"),
+        *([("back soon", f"within {_clock(first)}: {soon}")] if first else []),
+        ("back later", f"{later}; hanging pods end, and their new pods may start there" if hanging else later),
     ]
     yield from columns(("WITHOUT POWER", "WHAT HAPPENS"), rows)
 
@@ -135,7 +137,15 @@ def _application(each: ApplicationForecast) -> dict[str, Any]:
         "stops": each.stops or bool(each.refusals),
         "flags": list(each.flags),
         "pods": [
-            {"name": f.name, "node": f.node, "verdict": f.verdict.value, "why": f.why, "givenUpSeconds": f.given_up_s}
+            {
+                "name": f.name,
+                "node": f.node,
+                "verdict": f.verdict.value,
+                "why": f.why,
+                "givenUpSeconds": f.given_up_s,
+                "hangs": f.hangs,
+                "returns": f.returns,
+            }
             for f in each.fates
         ],
     }

@@ -13,6 +13,8 @@ class PodForecastShape(Shape):
     verdict: str  # As for the application.
     why: str  # The reason, for people.
     given_up_seconds: float | None  # With `--lost`: when Kubernetes deletes the pod. Null if it never does.
+    hangs: bool  # With `--lost`: no new pod runs until the node is back, or `node lost` gives the node up.
+    returns: bool  # With `--lost`: the pod, or its new pod, runs on the node when the node is back.
 
 
 class ApplicationForecastShape(Shape):

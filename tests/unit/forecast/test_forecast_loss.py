@@ -84,6 +84,27 @@ def test_the_time_line_tells_who_is_given_up_when_and_what_the_node_has_afterwar
         "1 min          given up: shop/quick",
         "5 min 50 s     given up: shop/db",
         "from then on   hanging until the node is back or given up: shop/db",
-        "back soon      within 1 min: all pods start again in place",
-        "back later     the node has only shop/logs",
+        "back soon      within 1 min: pods start again in place, but fail with restartPolicy: Never",
+        "back later     the node has only shop/logs; hanging pods end, and their new pods may start there",
     ]
+
+
+@pytest.mark.parametrize(
+    ("objects", "hangs", "returns"),
+    [
+        (deployment("app", "n1"), False, False),
+        (deployment("app", "n1", cpu="5"), False, True),
+        (deployment("app", "n1", template={"nodeName": "n1"}), False, True),
+        (deployment("app", "n1", tolerations=[UNREACHABLE]), False, True),
+        (stateful_set("app", "n1"), True, False),
+        ([*stateful_set("app", "n1", claims=True), m.local_volume("app-0", "n1")], False, True),
+        ([m.pod("app", "n1")], False, False),
+    ],
+)
+def test_a_node_that_is_back_has_the_pods_that_can_run_nowhere_else(objects, hangs, returns):
+    forecast = node_loss.forecast(m.facts(NODES, objects), ["n1"])
+
+    [pod] = output.document(forecast, "lost")["applications"][0]["pods"]
+
+    assert (pod["hangs"], pod["returns"]) == (hangs, returns)
+    assert ("the node has only shop/app" in output.text(forecast, "lost", pods=False)) is returns
