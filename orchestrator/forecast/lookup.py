@@ -177,7 +177,8 @@ class Lookup:
     def start_s(self, identity: ApplicationKey) -> float | None:
         """Return how long the quickest pod of an application took to get ready; None if no pod tells."""
         times = (pod.ready_since - pod.created for pod in self.members[identity] if pod.ready and pod.ready_since)
-        return min((took for took in times if 0 <= took <= _LONGEST_START_S), default=None)
+        # The API has whole seconds, and a gap of 0 would mean that no pod is missing.
+        return min((max(1.0, took) for took in times if 0 <= took <= _LONGEST_START_S), default=None)
 
     @cached_property
     def moves(self) -> Mapping[str, Namespace]:

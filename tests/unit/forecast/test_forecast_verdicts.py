@@ -63,6 +63,15 @@ def test_a_pod_that_got_ready_long_after_its_creation_tells_no_time():
     assert (found.fate.why, found.fate.gap_s) == ("it is the only pod: down until its new pod is ready", None)
 
 
+def test_a_pod_that_got_ready_in_the_second_of_its_creation_is_missed_all_the_same():
+    [controller, quick] = stateful_set("db", "n1")
+    quick["status"]["conditions"][0]["lastTransitionTime"] = quick["metadata"]["creationTimestamp"]
+
+    found = drain(NODES, controller, quick)["db"]
+
+    assert found.fate.gap_s == 1
+
+
 def test_pods_go_in_rounds_of_their_budget():
     found = drain(NODES, stateful_set("db", *["n1"] * 5, "n2"), budget("db", 4, of=6))["db"]
 
