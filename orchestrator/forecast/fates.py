@@ -23,6 +23,8 @@ from orchestrator.text import names
 
 #: Karpenter adds nodes for pods that fit nowhere, and labels its nodes so. Source: Karpenter, "Well-Known Labels".
 _KARPENTER = "karpenter.sh/nodepool"
+#: A Job waits at least so long before it replaces a pod. Source: `pkg/controller/job`, `DefaultJobPodFailureBackOff`.
+_JOB_BACKOFF_S = 10.0
 #: Why nodes take hardly any pods.
 _MEANT = (scheduler.NOT_READY, scheduler.TAINT, scheduler.CORDONED)
 #: The reasons that tell least come last.
@@ -152,7 +154,8 @@ class Fates:
             return replace(fate, why="unnoticed: a new pod serves first", gap_s=0.0)
         if application(pod).kind == "Job":
             age = ago(self._lookup.facts.now - pod.created)
-            return replace(fate, why=f"the Job starts again elsewhere; it has run for {age}", gap_s=start_s)
+            gap_s = start_s and start_s + _JOB_BACKOFF_S
+            return replace(fate, why=f"the Job starts again elsewhere; it has run for {age}", gap_s=gap_s)
         if not pod.ready:
             return replace(fate, why="it is not ready, so nobody notices", gap_s=0.0)
         fate = replace(fate, gap_s=start_s, rounds=departure.rounds)

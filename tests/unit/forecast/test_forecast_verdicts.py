@@ -72,6 +72,12 @@ def test_a_pod_that_got_ready_in_the_second_of_its_creation_is_missed_all_the_sa
     assert found.fate.gap_s == 1
 
 
+def test_the_gap_of_a_job_includes_its_back_off():
+    found = drain(NODES, m.job("import", "n1"))["import"]
+
+    assert found.fate.gap_s == 10 + 4
+
+
 def test_pods_go_in_rounds_of_their_budget():
     found = drain(NODES, stateful_set("db", *["n1"] * 5, "n2"), budget("db", 4, of=6))["db"]
 
