@@ -14,6 +14,7 @@ from orchestrator.decoding import decoder
 from orchestrator.engine import retry
 from orchestrator.engine.events import Sink, report_retries
 from orchestrator.errors import ApiConflict, ApiError, ApiNotFound
+from orchestrator.features import Rule
 from orchestrator.kube import evictions, watch, wire, wirescheduling
 from orchestrator.kube.model import (
     AUTOSCALER_STATUS,
@@ -37,6 +38,7 @@ from orchestrator.kube.model import (
 )
 from orchestrator.kube.protocols import Denied, EvictionAnswer, TryLater
 from orchestrator.kube.selectors import Selector
+from orchestrator.kube.server_info import ServerInfo
 from orchestrator.kube.startup import StartupDetector
 from orchestrator.kube.wirepods import PodObject
 
@@ -186,6 +188,13 @@ class ApiReader:
     def autoscaled(self) -> bool:
         path = f"/api/v1/namespaces/kube-system/configmaps/{AUTOSCALER_STATUS}"
         return self._get(path, {}, f"read the ConfigMap {AUTOSCALER_STATUS}", accepted=404).status != 404
+
+    def may_patch_pods(self, namespace: str) -> bool:
+        info = ServerInfo(self._session, self._clock, patience_s=self._patience_s)
+        try:
+            return not info.denied(Rule("", "pods", "patch", namespace=namespace))
+        except ApiError:
+            return True
 
     def _in(self, namespace: str, api: str, resource: str, kind: type[T]) -> list[T]:
         """List the objects of a namespace; "" for all."""

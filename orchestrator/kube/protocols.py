@@ -122,6 +122,9 @@ class KubeReader(Protocol):
     def autoscaled(self) -> bool:
         """Return whether the Cluster Autoscaler reports its status."""
 
+    def may_patch_pods(self, namespace: str) -> bool:
+        """Return whether this user may patch the pods of a namespace; True if the API server does not tell."""
+
     def warning(self, namespace: str, uid: str) -> str:
         """Return the newest event about an object if the event is a warning, else "".
 

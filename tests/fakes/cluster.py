@@ -639,6 +639,10 @@ class FakeView:
         with self._asked("autoscaled"):
             return self._cluster.autoscaled
 
+    def may_patch_pods(self, namespace):
+        with self._asked("may_patch_pods", namespace):
+            return True
+
     def warning(self, namespace, uid):
         with self._asked("warning", uid):
             return self._cluster.warnings.get(uid, "")
