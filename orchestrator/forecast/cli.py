@@ -31,6 +31,7 @@ from orchestrator.errors import BadUsage, Refused
 from orchestrator.forecast import drains, node_loss, output, plan
 from orchestrator.forecast.command import FactSource, read_facts
 from orchestrator.kube.selectors import parse_selector
+from orchestrator.output.text import room
 
 Drain = Annotated[bool, typer.Option("--drain", help="The nodes are drained, and stay cordoned. The default.")]
 Reboot = Annotated[
@@ -103,7 +104,7 @@ def forecast(
         found = drains.forecast(
             facts, plan.rebooted(groups) if reboot else plan.drained(groups, removed=remove), params
         )
-    show(common.output, output.document(found, event), output.text(found, event, pods=pods))
+    show(common.output, output.document(found, event), output.text(found, event, pods=pods, width=room()))
     if found.refused:
         raise typer.Exit(Refused.exit_code)
 

@@ -13,6 +13,8 @@ from orchestrator.text import names
 
 #: So many applications are named in an error, and in a flag.
 _MOST = 10
+#: The least width of the column of reasons.
+_REASON = 32
 
 
 def _why(application: ApplicationForecast) -> str:
@@ -50,19 +52,37 @@ def refusal(forecast: NodeForecast) -> tuple[str, str]:
     return "\n".join([head, *lines]), "\n".join(remedies)
 
 
-def text(forecast: NodeForecast, event: str, *, pods: bool) -> str:
-    """Return the answer first, then a line for each application, then what to do."""
+def text(forecast: NodeForecast, event: str, *, pods: bool, width: int | None = None) -> str:
+    """Return the answer first, then a line for each application, then what to do. `width` is None for a pipe."""
     counts = Counter(each.fate.verdict for each in forecast.applications)
     summary = ", ".join(f"{number} {verdict}" for verdict, number in counts.items()) or "no application is there"
     what = "loss" if event == "lost" else "removal" if event == "remove" else event
     parts = [
         wrapped(f"{what} of {names(forecast.nodes, 3)}: {summary}", 2),
-        columns(("VERDICT", "APPLICATION", "PODS", "WHY"), _rows(forecast, pods=pods)) if counts else [],
+        _table([*_rows(forecast, pods=pods)], width) if counts else [],
         [*_time_line(forecast)] if event == "lost" else [],
-        [f"remedy: {remedy}" for remedy in _remedies(forecast.applications)],
+        [line for remedy in _remedies(forecast.applications) for line in _lines(f"remedy: {remedy}", 2, width)],
         [line for note in (*forecast.notes, *_verdict(forecast, what)) for line in wrapped(note, 2)],
     ]
     return "\n\n".join("\n".join(lines) for lines in parts if lines)
+
+
+def _table(rows: Sequence[tuple[str, str, str, str]], width: int | None) -> list[str]:
+    """Return the rows as a table. Where long names leave the reasons no room, each reason stands below its name."""
+    header = "VERDICT", "APPLICATION", "PODS", "WHY"
+    taken = sum(max(len(row[column]) for row in (header, *rows)) + 2 for column in range(3))
+    if width is None or taken + _REASON <= width:
+        return columns(header, rows, width)
+    lines = []
+    for verdict, name, pods, why in rows:
+        lines.append(f"{verdict}: {name.strip()}" + (f", {count(int(pods), 'pod')}" if pods else ""))
+        lines += _lines(f"    {why}", 4, width)
+    return lines
+
+
+def _lines(text: str, indent: int, width: int | None) -> list[str]:
+    """Break a text for a terminal. In a pipe it stays one line."""
+    return wrapped(text, indent) if width else [text]
 
 
 def _rows(forecast: NodeForecast, *, pods: bool) -> Iterator[tuple[str, str, str, str]]:

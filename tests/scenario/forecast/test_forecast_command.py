@@ -7,8 +7,11 @@ import pytest
 import yaml
 
 from orchestrator.cli.main import main
+from orchestrator.forecast import output, plan
 from orchestrator.forecast.schema import Forecast
+from orchestrator.output.text import WIDTH
 from tests.fakes import manifests as m
+from tests.fakes.forecasts import through
 from tests.fakes.manifests import budget, deployment, node, stateful_set
 
 POOL = {"pool": "blue"}
@@ -65,6 +68,17 @@ def test_the_flags_that_it_names_let_the_command_go_on(forecast):
 def test_pods_are_shown_on_demand(forecast):
     assert "web-0" not in forecast("n1")[1]
     assert "web-0" in forecast("n1", "--pods")[1]
+
+
+def test_on_a_terminal_the_reasons_stand_below_names_that_leave_them_no_room():
+    long = "kube-prometheus-stack-kube-state-metrics-of-the-shop"
+    objects = [node("n1"), node("n2"), *stateful_set(long, "n1"), budget(long, 1, of=1)]
+
+    lines = output.text(through(plan.drained([["n1"]]), objects), "drain", pods=False, width=80).splitlines()
+
+    assert lines[2] == f"never: shop/{long}, 1 pod"
+    assert lines[3].startswith("    budget ")
+    assert max(map(len, lines)) <= WIDTH
 
 
 def test_an_empty_node_is_one_line(forecast):
