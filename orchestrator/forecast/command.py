@@ -7,6 +7,7 @@ from typing import Any, Protocol
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.drain.filters import PodAction
+from orchestrator.drain.moves.candidates import deployment_of
 from orchestrator.drain.steps import DrainParams, judge_pods
 from orchestrator.engine.events import Event
 from orchestrator.engine.plan import Blocked, Plan
@@ -33,6 +34,7 @@ class FactSource(Protocol):
     def webhooks(self) -> tuple[Webhook, ...]: ...
     def namespaces(self) -> Mapping[str, Mapping[str, str]]: ...
     def autoscaled(self) -> bool: ...
+    def may_patch_pods(self, namespace: str) -> bool: ...
 
 
 def read_facts(
@@ -59,7 +61,12 @@ def read_facts(
             found[name] = read()
         except ApiForbidden:
             continue
-    return ClusterFacts(nodes, pods, budgets, **found, unread=frozenset(readers.keys() - found.keys()), now=now)
+    # Each namespace costs a request. So ask only where pods may get through by moving first, and in no other way.
+    moving = {pod.namespace for pod in pods if pod.node in drained and deployment_of(pod)}
+    needy = {each.namespace for each in (*(b for b in budgets if not b.allowed), *found.get("webhooks", ()))}
+    unpatchable = frozenset(name for name in sorted(moving & needy) if not source.may_patch_pods(name))
+    unread = frozenset(readers.keys() - found.keys())
+    return ClusterFacts(nodes, pods, budgets, **found, unread=unread, now=now, unpatchable=unpatchable)
 
 
 def read_for_plan(source: FactSource, nodes: tuple[Node, ...], plan: Plan, now: float) -> ClusterFacts:

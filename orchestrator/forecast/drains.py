@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from orchestrator.drain.filters import NO_CONTROLLER_LOST, PodAction, PodVerdict, judge
+from orchestrator.drain.filters import PodAction, PodVerdict, judge
 from orchestrator.drain.moves.candidates import Namespace, deployment_of, obstacle
 from orchestrator.drain.moves.survey import MoveFirst, parse_exceptions
 from orchestrator.drain.steps import DrainParams
@@ -17,6 +17,8 @@ from orchestrator.forecast.trials import Departure, Way, play, with_new_nodes
 from orchestrator.kube.model import Pod
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.output.text import ago
+from orchestrator.text import names
 
 #: Fields of `ClusterFacts` -> what the forecast misses without them.
 _WITHOUT = {
@@ -27,6 +29,10 @@ _WITHOUT = {
     "webhooks": "admission webhooks",
     "namespaces": "the labels of namespaces",
 }
+
+#: How long after its grace period a pod is not just slow.
+_LATE_S = 60.0
+_SKIP = "see the kubelet of its node, or do not wait for it: drain --skip-wait-for-delete-timeout 60"
 
 _ByApplication = dict[ApplicationKey, list[Fate]]
 
@@ -40,7 +46,8 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
     judged = {pod.key: _judge(lookup, pod, flags) for pod in pods}
     wishes = parse_exceptions(flags.move_first_of)
     ways = {p.key: _way(lookup, judged[p.key], flags, wishes) for p in pods if not _stays(judged[p.key])}
-    fates = Fates(lookup, flags)
+    removed = {node for stage in stages for node in stage.removed}
+    fates = Fates(lookup, flags, removed)
     trials = [
         _by_application(fates, trial, judged)
         for trial in play(lookup, stages, ways, budgets=not flags.disable_eviction)
@@ -50,15 +57,23 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
         if pod.key not in ways:
             why = "a static pod" if pod.mirror else "a DaemonSet"
             found[application(pod)].append(Fate(pod.key, pod.node, Verdict.STAYS, why, gap_s=0.0))
-    _lose_volumes(lookup, {node for stage in stages for node in stage.removed}, found)
+    for pod in _overdue(lookup, {*nodes}, flags):
+        if selector.holds(pod.labels):
+            why = f"{pod.name} has been terminating for {ago(facts.now - (pod.deleting_since or 0.0))}"
+            found[application(pod)].append(Fate(pod.key, pod.node, Verdict.WAITS, why, _SKIP))
+    # A new node has the labels of the old one, and so seems to have its disks.
+    _lose_volumes(Lookup(facts) if any(stage.replaced for stage in stages) else lookup, removed, found)
     applications = (_application(identity, each, flags.despite) for identity, each in found.items())
     return NodeForecast.of(nodes, applications, unread_notes(facts))
 
 
 def unread_notes(facts: ClusterFacts) -> list[str]:
-    """Say what could not be read."""
+    """Say what could not be read, and what else this user may not do."""
     missed = [text for name, text in _WITHOUT.items() if name in facts.unread]
-    return [f"not read, so left out of the forecast: {', '.join(missed)}"] if missed else []
+    notes = [f"not read, so left out of the forecast: {', '.join(missed)}"] if missed else []
+    if facts.unpatchable:
+        notes.append(f"pods do not move first in {names(sorted(facts.unpatchable))}: this user may not patch them")
+    return notes
 
 
 def _judge(lookup: Lookup, pod: Pod, flags: DrainParams) -> PodVerdict:
@@ -66,6 +81,15 @@ def _judge(lookup: Lookup, pod: Pod, flags: DrainParams) -> PodVerdict:
     missing: Mapping[tuple[str, str], str] = defaultdict(str)
     rules = replace(flags.rules(), ignore_daemonsets=True)
     return judge(pod, rules, missing=missing, budgets=lookup.budgets_of(pod), now=lookup.facts.now)
+
+
+def _overdue(lookup: Lookup, nodes: set[str], flags: DrainParams) -> Iterator[Pod]:
+    """Yield the pods that should have ended a while ago, and for which the drain waits."""
+    for pod in lookup.facts.pods:
+        if pod.deleting_since is not None and pod.node in nodes:
+            late = lookup.facts.now - pod.deleting_since > pod.deletion_grace_s + _LATE_S
+            if late and not _stays(_judge(lookup, pod, flags)):
+                yield pod
 
 
 def _stays(judged: PodVerdict) -> bool:
@@ -77,16 +101,15 @@ def _way(lookup: Lookup, judged: PodVerdict, flags: DrainParams, wishes: Mapping
     pod, workload = judged.pod, lookup.workload(judged.pod)
     if flags.wait_for_jobs_s and application(pod).kind == "Job":
         return Way.ENDS
-    if (
-        NO_CONTROLLER_LOST in judged.reasons
-        or (pod.controller is None and not pod.move)
-        or (workload and workload.node)
-    ):
+    if pod.controller is None and not pod.move:
         return Way.EVICTED_FOR_GOOD
+    # Saved files lack the managedFields that tell of `pinned`.
+    if pod.pinned or (workload and workload.node):
+        return Way.RETURNS
     name = deployment_of(pod)
     wish = wishes.get(f"{pod.namespace}/{name}", flags.move_first)
     wanted = wish == MoveFirst.ALWAYS or (wish == MoveFirst.AUTO and flags.replacement_timeout_s > 0)
-    if not (name and pod.ready and wanted) or flags.pod_selector:
+    if not (name and pod.ready and wanted) or flags.pod_selector or pod.namespace in lookup.facts.unpatchable:
         return Way.EVICTED
     # A Deployment that was not read may allow it: no drain is refused on a guess.
     if "deployments" not in lookup.facts.unread and obstacle(pod, lookup.moves.get(pod.namespace, Namespace())):

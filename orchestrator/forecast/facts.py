@@ -28,6 +28,9 @@ class ClusterFacts:
     autoscaled: bool = False  # the Cluster Autoscaler runs
     unread: frozenset[str] = frozenset()  # the fields above that are empty because they could not be read
     now: float = 0.0
+    unpatchable: frozenset[str] = (
+        frozenset()
+    )  # namespaces whose pods this user may not patch, so they do not move first
 
 
 @dataclass(frozen=True, slots=True)

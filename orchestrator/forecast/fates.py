@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 
@@ -21,10 +21,14 @@ from orchestrator.kube.workloads import ApplicationKey, replicated
 from orchestrator.output.text import ago, count
 from orchestrator.text import names
 
-#: Karpenter adds nodes for pods that fit nowhere, and labels its nodes so. Source: Karpenter, "Well-Known Labels".
+#: Karpenter adds nodes for pods that fit nowhere, and labels them so. Source: Karpenter, `pkg/apis/v1/labels.go`.
 _KARPENTER = "karpenter.sh/nodepool"
 #: A Job waits at least so long before it replaces a pod. Source: `pkg/controller/job`, `DefaultJobPodFailureBackOff`.
 _JOB_BACKOFF_S = 10.0
+#: How the names of their Deployments end. The Cluster Autoscaler's ConfigMap may have another name or namespace.
+_AUTOSCALERS = ("cluster-autoscaler", "karpenter")
+#: Why a node takes no second pod of an application.
+_ONE_EACH = frozenset({scheduler.ANTI_AFFINITY, scheduler.PORT, scheduler.VOLUME})
 #: Why nodes take hardly any pods.
 _MEANT = (scheduler.NOT_READY, scheduler.TAINT, scheduler.CORDONED)
 #: The reasons that tell least come last.
@@ -39,6 +43,7 @@ _REMEDIES = {
     **dict.fromkeys((scheduler.PORT, *_MEANT), "uncordon or add a node"),
 }
 _REPLACE = "let a controller run these pods, or let the budget allow them all to go"
+_SECOND = "run a second instance, or tell its operator that it may be down"
 _AGAIN = "only the scheduler knows whether its new pods land on nodes that are drained later"
 _DEPENDS = "only the scheduler knows whether its pods fit: that depends on their order and on its choice of nodes"
 _SHORT = "there is no room for all pods, and only the scheduler knows whose are left over"
@@ -89,11 +94,16 @@ def about(seconds: float | None) -> str:
     return "until its new pod is ready" if seconds is None else f"for about {ago(max(1.0, seconds))}"
 
 
+def _named(budget: Budget) -> str:
+    return f"budget {budget.name} ({budget.rule})"
+
+
 class Fates:
     """Judges the departures of trials."""
 
-    def __init__(self, lookup: Lookup, flags: DrainParams) -> None:
+    def __init__(self, lookup: Lookup, flags: DrainParams, removed: Container[str]) -> None:
         self._lookup = lookup
+        self._removed = removed  # nodes that do not come back
         self._flags = flags
 
     def of(self, identity: ApplicationKey, departures: Sequence[Departure]) -> list[Fate]:
@@ -102,14 +112,14 @@ class Fates:
         return [self._fate(identity, each, len(departures), start_s) for each in departures]
 
     def _fate(self, identity: ApplicationKey, departure: Departure, pods: int, start_s: float | None) -> Fate:
-        pod, workload = departure.pod, self._lookup.workload(departure.pod)
+        pod = departure.pod
         lacks = departure.unfit.lacks if departure.unfit else ()
         fate = Fate(pod.key, departure.node, Verdict.MOVES, "", pending=departure.unfit is not None, lacks=lacks)
         if not departure.left:
             return self._blocked(fate, departure)
         if identity.kind == "Job" and (job := self._job(fate, departure, pods)):
             return job
-        if (pinned := workload and workload.node) or may_return(pod):
+        if (pinned := departure.way is Way.RETURNS) or may_return(pod):
             why = "its template names the node" if pinned else "it tolerates the cordon"
             return replace(fate, verdict=Verdict.STAYS, why=f"{why}, so its new pod may start there")
         if departure.way is Way.EVICTED_FOR_GOOD:
@@ -176,8 +186,13 @@ class Fates:
             return replace(down, why=f"{lookup.operator(pod)} keeps it on {node}{others}")
         if self._autoscaled(unfit):
             return replace(fate, verdict=Verdict.WAITS, why=f"for a new node of the autoscaler; {why}")
-        if departure.replaced or self._only_worker == node:
+        # An application with one pod on each node, or in each zone, is made to do without one for a while.
+        obstacles = {*unfit.reasons} - {*_MEANT, scheduler.SELECTOR}
+        expected = self._only_worker == node or (others and obstacles and obstacles <= _ONE_EACH)
+        if departure.replaced or (expected and node not in self._removed):
             return replace(down, why=f"until {node} is back, {why}{others}", remedy=remedy)
+        if not pod.ready and node not in self._removed:
+            return replace(down, why=f"it is not ready now, and {why}", remedy=remedy)
         return replace(fate, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
 
     def _autoscaled(self, unfit: Unfit) -> bool:
@@ -186,7 +201,9 @@ class Fates:
 
     @cached_property
     def _autoscaler(self) -> bool:
-        return self._lookup.facts.autoscaled or any(_KARPENTER in node.labels for node in self._lookup.facts.nodes)
+        facts = self._lookup.facts
+        deployed = any(each.replicas and each.name.endswith(_AUTOSCALERS) for each in facts.deployments)
+        return facts.autoscaled or deployed or any(_KARPENTER in node.labels for node in facts.nodes)
 
     @cached_property
     def _only_worker(self) -> str:
@@ -230,27 +247,46 @@ class Fates:
     # ---- pods that cannot leave --------------------------------------------------------------------------------------
 
     def _blocked(self, fate: Fate, departure: Departure) -> Fate:
-        never = replace(fate, verdict=Verdict.NEVER, stops=Verdict.NEVER)
-        budget, unfit = departure.budget, departure.unfit
-        if unfit:
-            why, remedy = no_node(unfit)
-            if unknown := only_the_scheduler_knows(self._lookup, departure.pod, unfit):
-                return replace(fate, verdict=Verdict.UNKNOWN, why=unknown)
-            if self._autoscaled(unfit):
-                return replace(fate, verdict=Verdict.WAITS, why=f"for a new node of the autoscaler; {why}")
-            keeps = f"budget {budget.name} ({budget.rule})" if budget else "--move-first always"
-            return replace(never, why=f"{keeps} keeps it, and {why}", remedy=remedy)
-        assert budget is not None  # noqa: S101  nothing else keeps a pod
-        return self._closed(fate, never, departure.pod, budget)
+        pod, budget, unfit = departure.pod, departure.budget, departure.unfit
+        if budget and (opened := self._opened(replace(fate, verdict=Verdict.WAITS), pod, budget)):
+            return opened
+        if unfit is None:
+            assert budget is not None  # noqa: S101  nothing else keeps a pod
+            return self._closed(fate, pod, budget)
+        why, remedy = no_node(unfit)
+        if unknown := only_the_scheduler_knows(self._lookup, pod, unfit):
+            return replace(fate, verdict=Verdict.UNKNOWN, why=unknown)
+        if self._autoscaled(unfit):
+            return replace(fate, verdict=Verdict.WAITS, why=f"for a new node of the autoscaler; {why}")
+        why = f"{_named(budget) if budget else '--move-first always'} keeps it, and {why}"
+        return replace(fate, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
 
-    def _closed(self, fate: Fate, never: Fate, pod: Pod, budget: Budget) -> Fate:
-        """Return the fate of a pod whose budget has no pod to spare."""
-        waits, named = replace(fate, verdict=Verdict.WAITS), f"budget {budget.name} ({budget.rule})"
-        shut, covered = closed(budget), self._lookup.selected(budget.selector, budget.namespace)
-        # Operators of databases and storage open their budgets when they see the cordon. Source: CloudNativePG, "Node
-        # maintenance"; Rook, `design/ceph/ceph-managed-disruptionbudgets.md`; Longhorn, "Node Drain Policy".
+    def _opened(self, waits: Fate, pod: Pod, budget: Budget) -> Fate | None:
+        """Return for whom the pod waits if its budget is meant to be closed until somebody is ready; else None."""
+        identity, named = application(pod), _named(budget)
+        others = [other for other in self._lookup.members[identity] if other.key != pod.key]
+        if identity.kind == "Job":
+            age = ago(self._lookup.facts.now - pod.created)
+            return replace(waits, why=f"for the Job to end, which has run for {age}: {named}")
+        # Source: CloudNativePG, `docs/src/kubernetes_upgrade.md`: the cordon makes a replica the primary, and a single
+        # instance blocks the drain. Rook, `design/ceph/ceph-managed-disruptionbudgets.md`: the budget of a node's disks
+        # is deleted when the first is down. Longhorn, `controller/instance_manager_controller.go`: only the pod has an
+        # owner, not its budget.
         if operator := f"{budget.owner.kind} {budget.owner.name}" if budget.owner else self._lookup.operator(pod):
-            return replace(waits, why=f"for the operator of {operator} to open {named}")
+            why, volumes = f"for the operator of {operator} to open {named}", self._lookup.volumes_of(pod)
+            if budget.expected > 1 or others or all(volume.shared for volume in volumes):
+                return replace(waits, why=why)
+            return replace(waits, why=f"{why}; it may never, as no other pod can take over", remedy=_SECOND)
+        # Pods of one template differ only in labels that somebody sets while they run, such as that of the primary.
+        # Source: Zalando's postgres-operator, `pkg/controller/node.go`: the cordon moves the label `spilo-role`.
+        if spared := [p.name for p in others if p.controller == pod.controller and p.ready and not budget.covers(p)]:
+            return replace(waits, why=f"for another pod to take its role: {named} spares {names(spared, 2)}")
+        return None
+
+    def _closed(self, fate: Fate, pod: Pod, budget: Budget) -> Fate:
+        """Return the fate of a pod whose budget has no pod to spare."""
+        waits, never = replace(fate, verdict=Verdict.WAITS), replace(fate, verdict=Verdict.NEVER, stops=Verdict.NEVER)
+        named, shut, covered = _named(budget), closed(budget), self._lookup.selected(budget.selector, budget.namespace)
         workload = self._lookup.workload(pod)
         missing = max(0, (workload.wanted or 0) - len(covered)) if workload and not workload.job else 0
         if shut and shut.never and not missing:

@@ -111,3 +111,6 @@ class ClusterFiles:
 
     def autoscaled(self) -> bool:
         return ("kube-system", AUTOSCALER_STATUS) in self._objects["ConfigMap", ""]
+
+    def may_patch_pods(self, namespace: str) -> bool:
+        return True

@@ -127,7 +127,7 @@ class Scheduler:
             node = candidates[self._next % len(candidates)]
             if node in self._absent:
                 continue
-            if why := self._refusal(pod, node) or next(filter(None, (rule(node) for rule in among_pods)), ""):
+            if why := self._refusal(pod, node, among_pods):
                 refused[node] = why
                 continue
             found.append(node)
@@ -153,7 +153,8 @@ class Scheduler:
 
     # ---- filters that look at one node -------------------------------------------------------------------------------
 
-    def _refusal(self, pod: Pod, node: str) -> str:
+    def _refusal(self, pod: Pod, node: str, among_pods: Iterable[_Filter]) -> str:
+        """Say why the node does not take the pod. Room comes last: more of it helps only if no rule objects."""
         if why := self._kept_off(pod, node):
             return why
         if not self._lookup.selects(pod, node):
@@ -164,7 +165,7 @@ class Scheduler:
             taken = (port for other in self._pods_on(node).values() for port in other.scheduling.ports)
             if any(port.conflicts(own) for port in taken for own in wanted):
                 return PORT
-        return _short(pod, self._free_on(node))
+        return next(filter(None, (rule(node) for rule in among_pods)), "") or _short(pod, self._free_on(node))
 
     def _kept_off(self, pod: Pod, node: str) -> str:
         """Say which cordon or taint the pod does not tolerate."""
@@ -212,12 +213,10 @@ class Scheduler:
     # ---- filters that look at other pods -----------------------------------------------------------------------------
 
     def _among_pods(self, pod: Pod) -> list[_Filter]:
-        filters = [self._spread(pod, constraint) for constraint in pod.scheduling.spread]
+        filters = [self._anti_affinity(repelling)] if (repelling := self._lookup.repelling(pod)) else []
         if pod.scheduling.affinity:
             filters.append(self._affinity(pod))
-        if repelling := self._lookup.repelling(pod):
-            filters.append(self._anti_affinity(repelling))
-        return filters
+        return [*filters, *(self._spread(pod, constraint) for constraint in pod.scheduling.spread)]
 
     def _domain(self, key: str, pod: Pod) -> str | None:
         """Return the value of a label of the pod's node; None without the label, or without a node."""

@@ -23,6 +23,7 @@ _EVICTIONS = 2000
 _LEAST_TRIALS, _MOST_TRIALS = 2, 24
 #: The end of the name of a node that takes the place of another.
 _NEW = " (new)"
+_HOSTNAME = "kubernetes.io/hostname"
 
 
 class Way(Enum):
@@ -32,6 +33,7 @@ class Way(Enum):
     MOVES_FIRST = auto()  # the same if a node takes the new pod, else it is evicted
     EVICTED = auto()
     EVICTED_FOR_GOOD = auto()  # without a new pod
+    RETURNS = auto()  # its new pod starts on the same node, without the scheduler
     ENDS = auto()  # by itself
 
 
@@ -59,7 +61,7 @@ def with_new_nodes(facts: ClusterFacts, stages: Sequence[NodeStage]) -> ClusterF
         replace(
             node,
             name=node.name + _NEW,
-            labels={key: value + _NEW * (value == node.name) for key, value in node.labels.items()},
+            labels={key: value + _NEW * (key == _HOSTNAME or value == node.name) for key, value in node.labels.items()},
             taints=tuple(taint for taint in node.taints if not taint.key.startswith("node.kubernetes.io/")),
             unschedulable=False,
             ready=True,
@@ -162,6 +164,8 @@ class _Trial:
         if budget and way is not Way.ENDS and not self._allows(budget, pod):
             return False
         departure.left = True
+        if way is Way.RETURNS:
+            return True
         self._scheduler.move(pod, "")
         self._count(departure, 1)
         # In half of the trials, each new pod is placed before the next pod is evicted.

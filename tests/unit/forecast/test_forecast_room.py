@@ -40,7 +40,7 @@ def db(**of):
         ([N2, db(claims=True), m.volume("db-0", among(ZONE, "a"))], "its volume"),
         ([N2, db(claims=True), m.volume("db-0", labels={ZONE: "a__c"})], "its volume"),
         ([N2, db(port=PORT), m.daemon_set("proxy", "n2", port={**PORT, "hostIP": "10.0.0.1"})], "its host port"),
-        ([N2, stateful_set("db", "n1", "n2", affinity=m.away_from("db"))], "pod anti-affinity"),
+        ([N2, db(affinity=m.away_from("web"), cpu="3"), deployment("web", "n2", cpu="2")], "pod anti-affinity"),
         ([N2, db(), stateful_set("shy", "n2", affinity=m.away_from("db"))], "pod anti-affinity"),
         ([N2, db(affinity=m.near("logs")), m.daemon_set("logs", "n1", labels={"app": "logs"})], "its pod affinity"),
         ([N2, stateful_set("db", "n1", "n2", topologySpreadConstraints=m.spread("db"))], "its topology spread"),

@@ -1,0 +1,234 @@
+"""Drains that people reported as stuck or harmful, and those like them that work and must not be refused."""
+
+from dataclasses import replace
+
+import pytest
+
+from orchestrator.forecast import drains, plan
+from orchestrator.forecast.facts import NodeStage, Verdict
+from tests.fakes import manifests as m
+from tests.fakes.forecasts import DEFAULTS, by_name, drain, reboot, remove, through
+from tests.fakes.manifests import HOSTNAME, ZONE, among, budget, deployment, node, stateful_set
+
+NODES = [node("n1", zone="a"), node("n2", zone="b"), node("n3", zone="c"), m.control_plane("cp")]
+ALL = ("n1", "n2", "n3")
+
+
+def said(found):
+    return found.fate.verdict, found.fate.why
+
+
+def selecting(**labels):
+    return {"selector": {"matchLabels": labels}}
+
+
+# ---- budgets that somebody opens ------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("command", [drain, reboot])
+def test_the_disks_of_a_node_wait_for_their_operator_who_widens_the_budget_when_the_first_is_down(command):
+    # Source: rook/rook#12375
+    ceph = m.owned_by("CephCluster", "rook", "ceph.rook.io/v1")
+    disks = [
+        deployment(f"osd-{i}", on, strategy="Recreate", owner=ceph, labels={"is": "osd"}, nodeSelector={HOSTNAME: on})
+        for i, on in enumerate(("n1", "n1", "n2", "n3"))
+    ]
+
+    found = command(NODES, *disks, budget("osd", 3, of=4, owner=ceph, **selecting(**{"is": "osd"})))
+
+    assert not any(each.stops for each in found.values())
+    assert {each.fate.verdict for each in found.values()} <= {Verdict.DOWN, Verdict.WAITS}
+
+
+def test_the_budget_of_a_role_waits_for_another_pod_to_take_the_role():
+    # Source: zalando/postgres-operator#611, #1400. Neither the budget nor the StatefulSet has an owner.
+    [controller, primary, replica] = stateful_set("db", "n1", "n2")
+    primary["metadata"]["labels"] = {"app": "db", "role": "master"}
+
+    found = drain(NODES, controller, primary, replica, budget("db", 1, of=1, **selecting(role="master")))["db"]
+
+    assert said(found) == (Verdict.WAITS, "for another pod to take its role: budget db (minAvailable: 1) spares db-1")
+    assert not found.stops
+
+
+@pytest.mark.parametrize(("replicas", "warned"), [([], True), (["n2"], False)])
+def test_the_only_pod_of_an_operators_database_is_said_to_have_no_successor(replicas, warned):
+    # Source: cloudnative-pg/cloudnative-pg#2570
+    cluster = m.owned_by("Cluster", "main", "postgresql.cnpg.io/v1")
+    primary = m.pod("main-1", "n1", owner=cluster, labels={"app": "primary"}, claim="main-1")
+    others = [m.pod("main-2", on, owner=cluster) for on in replicas]
+
+    found = drain(NODES, primary, others, m.volume("main-1"), budget("primary", 1, of=1, owner=cluster))["main"]
+
+    assert (found.fate.verdict, found.stops) == (Verdict.WAITS, False)
+    assert ("no other pod can take over" in found.fate.why, "second instance" in found.fate.remedy) == (warned, warned)
+
+
+@pytest.mark.parametrize(
+    ("kind", "api", "on"),
+    [
+        ("StrimziPodSet", "core.strimzi.io/v1beta2", ALL),  # Source: strimzi/drain-cleaner#58
+        ("VirtualMachineInstance", "kubevirt.io/v1", ["n1"]),  # Source: kubevirt/kubevirt#2091
+        ("InstanceManager", "longhorn.io/v1beta2", ["n1"]),  # Source: longhorn/longhorn#5910
+    ],
+)
+def test_pods_that_their_operator_moves_itself_wait_for_it(kind, api, on):
+    pods = [m.pod(f"p-{name}", name, owner=m.owned_by(kind, "own", api), labels={"app": "p"}) for name in on]
+
+    found = drain(NODES, pods, budget("p", len(on), of=len(on)))["own"]
+
+    assert said(found) == (Verdict.WAITS, f"for the operator of {kind} own to open budget p (minAvailable: {len(on)})")
+
+
+def test_a_job_that_its_budget_protects_is_waited_for():
+    [job, pod] = m.job("import", "n1", backoffLimit=0)
+    pod["metadata"]["labels"] = {"app": "import"}
+
+    found = drain(NODES, job, pod, budget("import", 1, of=1))["import"]
+
+    assert said(found) == (Verdict.WAITS, "for the Job to end, which has run for 3 h: budget import (minAvailable: 1)")
+
+
+# ---- pods that wait for their node ----------------------------------------------------------------------------------
+
+ONE_ON_EACH = [
+    stateful_set("db", *ALL, affinity=m.away_from("db")),
+    stateful_set("db", *ALL, affinity=m.away_from("db", ZONE), cpu="3"),
+    deployment("db", *ALL, port={"containerPort": 80, "hostPort": 80}),
+    [*stateful_set("db", *ALL, claims=True), *(m.volume(f"db-{i}", among(ZONE, z)) for i, z in enumerate("abc"))],
+]
+
+
+@pytest.mark.parametrize("objects", ONE_ON_EACH)
+def test_an_application_with_one_pod_on_each_node_serves_without_one_until_the_node_is_back(objects):
+    found = drain(NODES, objects, budget("db", 2, of=3))["db"]
+
+    assert (found.fate.verdict, found.stops) == (Verdict.DOWN, False)
+    assert found.fate.why.startswith("until n1 is back")
+    assert found.fate.why.endswith("its other pods serve")
+
+
+@pytest.mark.parametrize("objects", ONE_ON_EACH)
+def test_it_is_never_if_the_node_does_not_come_back_or_no_pod_is_left_or_its_budget_closes(objects):
+    assert remove(NODES, objects)["db"].stops
+    assert drain(NODES, objects, nodes=ALL)["db"].stops
+    assert drain(NODES, objects, budget("db", 2, of=3), nodes=("n1", "n2"))["db"].stops
+
+
+def test_the_only_worker_is_not_said_to_come_back_from_its_removal():
+    found = remove(node("n1"), m.control_plane("cp"), deployment("web", "n1"))["web"]
+
+    assert (found.fate.verdict, found.stops) == (Verdict.NEVER, True)
+
+
+@pytest.mark.parametrize("command", [drain, reboot])
+def test_a_pod_that_is_down_already_does_not_stop_the_repair_of_its_node(command):
+    broken = deployment("web", "n1", ready=False, nodeSelector={HOSTNAME: "n1"})
+
+    found = command(node("n1", ready=False), NODES[1:], broken)["web"]
+
+    assert (found.fate.verdict, found.stops) == (Verdict.DOWN, False)
+    assert found.fate.why.startswith("it is not ready now, and no node takes")
+
+
+def test_a_pod_that_its_operator_puts_on_the_node_takes_no_room_elsewhere():
+    # Source: longhorn/longhorn#4103
+    manager = m.pod("manager", "n1", owner=m.owned_by("InstanceManager", "im", "longhorn.io/v1beta2"), cpu="2")
+    manager["metadata"]["managedFields"] = [{"fieldsV1": {"f:spec": {"f:nodeName": {}}}}]
+
+    found = drain(node("n1"), node("n2", room={"cpu": "3"}), manager, deployment("web", "n1", cpu="2"))
+
+    assert (found["im"].fate.verdict, found["web"].fate.verdict) == (Verdict.STAYS, Verdict.MOVES)
+
+
+def test_pods_whose_template_names_the_node_come_back_so_their_budget_opens_again():
+    found = drain(NODES, deployment("agent", "n1", "n1", template={"nodeName": "n1"}), budget("agent", 1, of=2))
+
+    assert (found["agent"].fate.verdict, found["agent"].stops) == (Verdict.STAYS, False)
+
+
+def test_pods_do_not_move_first_for_a_user_who_may_not_patch_them():
+    known = replace(m.facts(NODES, deployment("web", "n1"), budget("web", 1, of=1)), unpatchable=frozenset({"shop"}))
+
+    forecast = drains.forecast(known, plan.drained([["n1"]]), DEFAULTS)
+
+    assert by_name(forecast)["web"].fate.verdict is Verdict.NEVER
+    assert forecast.notes == ("pods do not move first in shop: this user may not patch them",)
+
+
+@pytest.mark.parametrize(
+    ("ago_s", "flags", "whys"),
+    [
+        (3600, {}, ["es-0 has been terminating for 60 min"]),
+        (10, {}, []),
+        (3600, {"skip_wait_for_delete_timeout_s": 60}, []),
+        (3600, {"pod_selector": "app=web"}, []),
+    ],
+)
+def test_a_pod_that_does_not_end_is_waited_for(ago_s, flags, whys):
+    # Source: openshift/origin#24379
+    [controller, pod] = stateful_set("es", "n1")
+    pod["metadata"] |= {"deletionTimestamp": m.at(ago_s - 30), "deletionGracePeriodSeconds": 30}
+
+    found = drain(NODES, controller, pod, **flags)
+
+    assert [said(each) for each in found.values()] == [(Verdict.WAITS, why) for why in whys]
+
+
+# ---- new nodes ------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("name", ["my-aws-cluster-autoscaler", "karpenter"])
+def test_an_autoscaler_is_known_by_its_deployment_in_any_namespace(name):
+    found = drain(NODES, deployment(name, "n2", namespace="scaling"), stateful_set("db", "n1", cpu="5"))["db"]
+
+    assert (found.fate.verdict, found.stops) == (Verdict.WAITS, False)
+
+
+@pytest.mark.parametrize("label", [HOSTNAME, "example.com/disk"])
+def test_a_new_node_has_no_disk_of_the_old_one_whatever_label_the_volume_asks_for(label):
+    old = node("n1", labels={label: "one"})
+    stages = [NodeStage(replaced=("n1",), cordoned=("n1",), drained=("n1",), removed=("n1",))]
+    db = [*stateful_set("db", "n1", claims=True), m.volume("db-0", among(label, "one"), local={"path": "/mnt"})]
+
+    assert by_name(through(stages, old, node("n2"), db))["db"].fate.verdict is Verdict.LOST
+
+
+# ---- what was right to expect ---------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("move_first", "verdict"), [("auto", Verdict.MOVES), ("never", Verdict.NEVER)])
+def test_a_control_plane_of_a_mesh_with_one_pod_and_a_budget_gets_through_only_by_moving_first(move_first, verdict):
+    # Source: istio/istio#12602
+    injector = m.webhook("istiod", namespaceSelector={"matchLabels": {"istio-injection": "enabled"}})
+
+    found = drain(NODES, deployment("istiod", "n1"), budget("istiod", 1, of=1), injector, move_first=move_first)
+
+    assert found["istiod"].fate.verdict is verdict
+
+
+def test_a_policy_engine_that_loses_all_its_nodes_and_admits_its_own_pods_is_never_also_with_an_autoscaler():
+    # Source: kyverno/kyverno#4686
+    engine = [*deployment("kyverno", "n1", "n2", cpu="3"), *m.webhook("kyverno")]
+    autoscaler = node("n3", labels={"karpenter.sh/nodepool": "default"}, room={"cpu": "1"})
+
+    found = drain(NODES[:2], autoscaler, engine, nodes=("n1", "n2"))["kyverno"]
+
+    assert (found.fate.verdict, found.stops) == (Verdict.NEVER, True)
+    assert "webhook kyverno.example.com" in found.fate.why
+
+
+def test_a_cordoned_node_counts_as_an_empty_place_for_topology_spread():
+    # Source: kubernetes/kubernetes#106127
+    found = drain(NODES[:3], deployment("web", *ALL, *ALL, topologySpreadConstraints=m.spread("web")))["web"]
+
+    assert found.stops
+    assert "nodeTaintsPolicy: Honor" in found.fate.remedy
+
+
+def test_a_budget_over_the_pods_of_a_workflow_waits_for_the_workflow():
+    # Source: argoproj/argo-workflows#1728
+    workflow = m.owned_by("Workflow", "night", "argoproj.io/v1alpha1")
+    step = m.pod("step", "n1", owner=workflow, labels={"app": "night"})
+
+    assert drain(NODES, step, budget("night", 9999, of=1, owner=workflow))["night"].fate.verdict is Verdict.WAITS
