@@ -21,6 +21,8 @@ from orchestrator.etcd.members import EtcdFacts, Member, quorum
 from orchestrator.etcd.membership import lacks_quorum_after
 from orchestrator.etcd.quorum import read_members
 from orchestrator.etcd.replace_member.command import refuse_own_api_server
+from orchestrator.forecast.facts import Verdict
+from orchestrator.forecast.lookup import application
 from orchestrator.kube.model import Node
 from orchestrator.node.lost.facts import leaving, out_of_service
 from orchestrator.node.remove import plan as planner
@@ -187,12 +189,17 @@ def _refuse_second_start(view: ClusterReader, node: Node) -> None:
 def _refuse_homeless(
     view: ClusterReader, node: Node, staying: Sequence[Node], request: RemoveRequest, now: float
 ) -> None:
-    """Refuse if evicted pods fit on no node that stays."""
-    pods = [verdict.pod for verdict in judge_pods(view, node.name, request.flags, now).having(PodAction.EVICT)]
+    """Refuse if evicted pods fit on no node that stays, unless `--despite` accepts that.
+
+    The forecast does not stop for such pods with an autoscaler or another scheduler, or if it may not read the cluster.
+    """
+    evicted = (verdict.pod for verdict in judge_pods(view, node.name, request.flags, now).having(PodAction.EVICT))
+    despite = {*request.flags.despite}
+    pods = [pod for pod in evicted if despite.isdisjoint((Verdict.NEVER, f"{pod.namespace}/{application(pod).name}"))]
     if left := homeless(pods, [n for n in staying if not n.unschedulable]):
         names = ", ".join(pod.key for pod in left[:5])
         raise Refused(
             f"{node.name} cannot be removed: no other node takes {count(len(left), 'pod')}: {names}"
             f" ({why_homeless(staying)})",
-            remedy="make room first: orchestrator node add HOST --role worker, or uncordon a node",
+            remedy="make room first: orchestrator node add HOST --role worker, or uncordon a node; or --despite never",
         )

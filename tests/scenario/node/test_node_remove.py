@@ -3,6 +3,7 @@
 from contextlib import suppress
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from orchestrator import registry
@@ -26,14 +27,14 @@ def world(tmp_path):
     return ShrinkingWorld(tmp_path, planes=3, workers=3, max_unavailable=9)
 
 
-def prepare(world, *names, unreachable=False, server="https://api.example.org:6443"):
+def prepare(world, *names, unreachable=False, server="https://api.example.org:6443", request=REQUEST):
     app = SimpleNamespace(
         reader=world.site.view(),
         machines=SimpleNamespace(add_nodes=lambda _: None),
         clock=world.clock,
         session=SimpleNamespace(server=server),
     )
-    return removals.prepare(app, names, REQUEST, lambda _: None, unreachable=unreachable)
+    return removals.prepare(app, names, request, lambda _: None, unreachable=unreachable)
 
 
 def test_a_worker_is_drained_reset_and_deleted(world):
@@ -203,6 +204,17 @@ def test_a_node_whose_pods_fit_nowhere_stays(world):
 
     with pytest.raises(Refused, match="no other node takes"):
         prepare(world, "node-1", "node-2", "node-3")
+
+
+@pytest.mark.parametrize("despite", [("never",), ("default/web", "default/db")])
+def test_pods_that_fit_nowhere_can_be_accepted(world, despite):
+    for name in ("cp-1", "cp-2", "cp-3"):
+        world.site.change_node(name, unschedulable=True)
+    request = RemoveRequest("ann@laptop", msgspec.structs.replace(FLAGS, despite=despite), 600.0)
+
+    prepared = prepare(world, "node-1", "node-2", "node-3", request=request)
+
+    assert prepared.plan.nodes() == ("node-1", "node-2", "node-3")
 
 
 def test_a_node_of_another_tool_stays(world):
