@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
-from dataclasses import astuple, dataclass, field
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TypeVar
 
@@ -45,7 +45,8 @@ class NodeStage:
 
     def among(self, nodes: Container[str]) -> NodeStage:
         """Return the stage without other nodes than these."""
-        return NodeStage(*(tuple(node for node in names if node in nodes) for names in astuple(self)))
+        lists = (self.replaced, self.cordoned, self.drained, self.back, self.removed)
+        return NodeStage(*(tuple(node for node in names if node in nodes) for names in lists))
 
 
 class Verdict(StrEnum):

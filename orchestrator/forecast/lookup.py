@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
+from dataclasses import dataclass
 from functools import cached_property
 from typing import Generic, TypeVar
 
 from orchestrator.drain.moves.candidates import HASH_LABEL, Namespace, deployment_of
 from orchestrator.forecast.facts import ClusterFacts
-from orchestrator.kube.model import Budget, Deployment, PersistentVolume, Pod, Workload
+from orchestrator.kube.model import Budget, Deployment, PersistentVolume, Pod, Service, Workload
 from orchestrator.kube.scheduling import NODE_NAME, PodTerm
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.workloads import LISTED, ApplicationKey, replicated
@@ -28,21 +29,33 @@ def _anchors(selector: Selector) -> Iterator[tuple[str, Sequence[str]]]:
     yield from ((each.key, each.values) for each in selector.expressions if each.operator == "In")
 
 
+def _length(lists: Iterable[Sized]) -> int:
+    return sum(map(len, lists))
+
+
+def _namespaces(term: PodTerm, owner: Pod) -> Iterable[str]:
+    """Return the namespaces in which a term of the pod `owner` may select pods; "" stands for all."""
+    return ("",) if term.namespace_selector is not None else dict.fromkeys(term.namespaces or (owner.namespace,))
+
+
 class BySelector(Generic[T]):
-    """Things that select pods, found by the labels of a pod."""
+    """Things that select pods, found by the namespace and the labels of a pod."""
 
-    def __init__(self, things: Iterable[tuple[Selector | None, T]]) -> None:
-        self._found: dict[tuple[str, str], list[tuple[Selector, T]]] = defaultdict(list)
-        for selector, thing in things:
+    def __init__(self, things: Iterable[tuple[str, Selector | None, T]]) -> None:
+        """Take things, each with the namespace in which it selects; "" for all."""
+        self._found: dict[tuple[str, str, str], list[tuple[Selector, T]]] = defaultdict(list)
+        for namespace, selector, thing in things:
             if selector is not None:
-                key, values = next(_anchors(selector), ("", ("",)))
-                for value in {*values}:
-                    self._found[key, value].append((selector, thing))
+                # Many selectors may share a label, such as that of a release: the shortest lists are taken.
+                choices = ([self._found[namespace, key, v] for v in {*values}] for key, values in _anchors(selector))
+                for found in min(choices, key=_length, default=[self._found[namespace, "", ""]]):
+                    found.append((selector, thing))
 
-    def selecting(self, labels: Mapping[str, str]) -> list[T]:
-        """Return those that select these labels."""
-        lists = (self._found.get(label, ()) for label in (("", ""), *labels.items()))
-        return [thing for found in lists for selector, thing in found if selector.holds(labels)]
+    def selecting(self, pod: Pod) -> list[T]:
+        """Return those that select the pod."""
+        labels = (("", ""), *pod.labels.items())
+        lists = (self._found.get((where, key, value), ()) for where in (pod.namespace, "") for key, value in labels)
+        return [thing for found in lists for selector, thing in found if selector.holds(pod.labels)]
 
 
 class ByLabel(Generic[T]):
@@ -59,8 +72,40 @@ class ByLabel(Generic[T]):
     def candidates(self, selector: Selector) -> Sequence[T]:
         """Return few things, among which are all that the selector selects."""
         choices = ([self._found.get((key, v), ()) for v in dict.fromkeys(values)] for key, values in _anchors(selector))
-        lists = min(choices, key=lambda found: sum(map(len, found)), default=[self._all])
+        lists = min(choices, key=_length, default=[self._all])
         return lists[0] if len(lists) == 1 else [thing for found in lists for thing in found]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class PodGroup:
+    """Pods that a rule counts in each domain of a topology. Equal rules share one group."""
+
+    topology_key: str
+    pods: list[Pod]
+
+
+class Tally:
+    """A number for each domain of a topology. It is kept up to date, so that no rule counts its pods again."""
+
+    def __init__(self, domain_of: Callable[[str], str | None], nodes: Iterable[str]) -> None:
+        """Count one for each of the `nodes`. `domain_of` returns None for a node that does not count."""
+        self._domain_of = domain_of
+        self.counts = Counter(domain for domain in map(domain_of, nodes) if domain is not None)  # none is 0
+        self._levels = Counter(self.counts.values())  # how many domains have each number
+
+    def add(self, node: str, times: int) -> None:
+        """Add to the number of the node's domain."""
+        if (domain := self._domain_of(node)) is not None:
+            self._levels[self.counts[domain]] -= 1
+            self.counts[domain] += times
+            self._levels[self.counts[domain]] += 1
+            if not self.counts[domain]:
+                del self.counts[domain]
+
+    @property
+    def least(self) -> int:
+        """The smallest of `counts`."""
+        return min(level for level, domains in self._levels.items() if level and domains)
 
 
 class Lookup:
@@ -77,10 +122,9 @@ class Lookup:
         self.lowest_priority = min((pod.scheduling.priority for pod in self.pods), default=0)
         self.volumes = {volume.claim: volume for volume in facts.volumes}
         self._nodes = ByLabel((labels, name) for name, labels in self.labels.items())
-        self._budgets = BySelector((budget.selector, budget) for budget in facts.budgets)
-        self._repelling = BySelector(
-            (term.selector, (term, pod)) for pod in self.pods for term in pod.scheduling.anti_affinity
-        )
+        self._budgets = BySelector((budget.namespace, budget.selector, budget) for budget in facts.budgets)
+        self._by_label: dict[str, ByLabel[Pod]] = {}  # of the namespaces that were looked at; "" for all
+        self._groups: dict[tuple[str, str, str], PodGroup] = {}
         self._workloads = {ApplicationKey(w.namespace, w.kind, w.name): w for w in facts.workloads}
 
     # ---- nodes and volumes -------------------------------------------------------------------------------------------
@@ -116,15 +160,20 @@ class Lookup:
     # ---- pods --------------------------------------------------------------------------------------------------------
 
     @cached_property
-    def _pods(self) -> ByLabel[Pod]:
-        return ByLabel((pod.labels, pod) for pod in self.pods)
+    def _in_namespace(self) -> Mapping[str, list[Pod]]:
+        found: dict[str, list[Pod]] = defaultdict(list)
+        for pod in self.pods:
+            found[pod.namespace].append(pod)
+        return found
 
     def selected(self, selector: Selector | None, namespace: str = "") -> list[Pod]:
         """Return the pods that a selector selects in a namespace; "" for all."""
         if selector is None:
             return []
-        found = self._pods.candidates(selector)
-        return [pod for pod in found if namespace in ("", pod.namespace) and selector.holds(pod.labels)]
+        if namespace not in self._by_label:
+            pods = self._in_namespace[namespace] if namespace else self.pods
+            self._by_label[namespace] = ByLabel((pod.labels, pod) for pod in pods)
+        return [pod for pod in self._by_label[namespace].candidates(selector) if selector.holds(pod.labels)]
 
     def namespace(self, name: str) -> Mapping[str, str]:
         """Return the labels of a namespace."""
@@ -138,20 +187,38 @@ class Lookup:
             there = pod.namespace in term.namespaces or term.namespace_selector.holds(self.namespace(pod.namespace))
         return there and term.selector is not None and term.selector.holds(pod.labels)
 
-    def repelling(self, pod: Pod) -> list[tuple[str, Pod]]:
-        """Return the pods that do not share a domain with `pod`, by their rules or its own, with the topology key."""
-        theirs = [(t, other) for t, other in self._repelling.selecting(pod.labels) if self.in_term(t, other, pod)]
-        own = [
-            (term, other)
-            for term in pod.scheduling.anti_affinity
-            for other in self.selected(term.selector)
-            if self.in_term(term, pod, other)
-        ]
-        return [(term.topology_key, other) for term, other in (*theirs, *own)]
+    def group(self, topology_key: str, terms: Sequence[PodTerm], owner: Pod) -> PodGroup:
+        """Return the pods that all these terms of the pod `owner` are about."""
+        same = topology_key, repr(terms), owner.namespace
+        if same not in self._groups:
+            found = (pod for where in _namespaces(terms[0], owner) for pod in self.selected(terms[0].selector, where))
+            pods = [pod for pod in found if all(self.in_term(term, owner, pod) for term in terms)]
+            self._groups[same] = PodGroup(topology_key, pods)
+        return self._groups[same]
+
+    @cached_property
+    def _repelling(self) -> BySelector[tuple[PodTerm, PodGroup]]:
+        """Each term of anti-affinity, with the pods that have it."""
+        found: dict[tuple[str, str], tuple[PodTerm, PodGroup]] = {}
+        for pod in self.pods:
+            for term in pod.scheduling.anti_affinity:
+                _, group = found.setdefault((repr(term), pod.namespace), (term, PodGroup(term.topology_key, [])))
+                group.pods.append(pod)
+        return BySelector(
+            (where, term.selector, (term, group))
+            for term, group in found.values()
+            for where in _namespaces(term, group.pods[0])
+        )
+
+    def repelling(self, pod: Pod) -> list[PodGroup]:
+        """Return the pods that do not share a domain with `pod`, by their rules or its own."""
+        theirs = (group for term, group in self._repelling.selecting(pod) if self.in_term(term, group.pods[0], pod))
+        own = (self.group(term.topology_key, (term,), pod) for term in pod.scheduling.anti_affinity)
+        return [group for group in (*theirs, *own) if group.pods]
 
     def budgets_of(self, pod: Pod) -> list[Budget]:
         """Return the budgets that cover the pod."""
-        return [budget for budget in self._budgets.selecting(pod.labels) if budget.namespace == pod.namespace]
+        return self._budgets.selecting(pod)
 
     # ---- applications ------------------------------------------------------------------------------------------------
 
@@ -186,14 +253,15 @@ class Lookup:
         deployments: dict[str, dict[str, Deployment]] = defaultdict(dict)
         for deployment in self.facts.deployments:
             deployments[deployment.namespace][deployment.name] = deployment
-        by_hash = [service for service in self.facts.services if HASH_LABEL in service.selector]
-        shared = [volume.claim.partition("/") for volume in self.facts.volumes if volume.shared]
+        by_hash: dict[str, list[Service]] = defaultdict(list)
+        for service in self.facts.services:
+            if HASH_LABEL in service.selector:
+                by_hash[service.namespace].append(service)
+        shared: dict[str, set[str]] = defaultdict(set)
+        for namespace, _, claim in (volume.claim.partition("/") for volume in self.facts.volumes if volume.shared):
+            shared[namespace].add(claim)
         return {
-            name: Namespace(
-                found,
-                tuple(service for service in by_hash if service.namespace == name),
-                shared_claims=frozenset(claim for namespace, _, claim in shared if namespace == name),
-            )
+            name: Namespace(found, tuple(by_hash[name]), shared_claims=frozenset(shared[name]))
             for name, found in deployments.items()
         }
 

@@ -9,14 +9,15 @@ volumezone, tainttoleration, nodeports, noderesources, podtopologyspread and int
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from orchestrator.drain.placement import CORDON, REPELLING
-from orchestrator.forecast.lookup import Lookup
+from orchestrator.forecast.lookup import Lookup, PodGroup, Tally
 from orchestrator.kube.model import Pod
-from orchestrator.kube.scheduling import Spread
+from orchestrator.kube.scheduling import PodTerm, Spread
 from orchestrator.kube.selectors import Selector
 
 #: Why a node does not take a pod.
@@ -66,36 +67,49 @@ class Scheduler:
         self._pods: dict[str, dict[str, Pod]] = {}  # of the nodes that were looked at
         self._free: dict[str, dict[str, float]] = {}
         self._unfit: dict[object, Unfit] = {}  # of pods that no other pod has a rule about
-        self._domains: dict[object, frozenset[str]] = {}
+        self._domains: dict[object, Tally] = {}  # of nodes, for topology spread
+        self._tallies: dict[tuple[PodGroup, object], Tally] = {}  # of pods
+        self._counted_in: dict[str, list[Tally]] = defaultdict(list)  # key of a pod -> the tallies that have it
         self._next = 0
 
     # ---- changes -----------------------------------------------------------------------------------------------------
 
     def set_cordoned(self, node: str, *, cordoned: bool) -> None:
         """Cordon a node, or put it back as it was found."""
+        self._recount(node, -1)
         if cordoned or self._lookup.nodes[node].unschedulable:
             self._cordoned.add(node)
         else:
             self._cordoned.discard(node)
-        self._forget()
+        self._recount(node, 1)
 
     def set_present(self, node: str, *, present: bool) -> None:
         """Let a node join, or remove it."""
+        self._recount(node, -1)
         (self._absent.discard if present else self._absent.add)(node)
-        self._forget()
+        self._recount(node, 1)
 
-    def _forget(self) -> None:
+    def _recount(self, node: str, times: int) -> None:
+        """Take a node and its pods out of all tallies before it changes (-1), or put them back afterwards (1)."""
         self._unfit.clear()
-        self._domains.clear()
+        if node not in self._absent:
+            of_pods = (tally for key in self._pods_on(node) for tally in self._counted_in.get(key, ()))
+            for tally in (*self._domains.values(), *of_pods):
+                tally.add(node, times)
 
     def move(self, pod: Pod, to: str) -> None:
         """Take the pod off its node, and put it on another one; "" for none."""
+        tallies = self._counted_in.get(pod.key, ())
         if old := self.node_of(pod):
             _add(self._free_on(old), pod, 1)
             del self._pods_on(old)[pod.key]
+            for tally in tallies:
+                tally.add(old, -1)
         if to:
             _add(self._free_on(to), pod, -1)
             self._pods_on(to)[pod.key] = pod
+            for tally in tallies:
+                tally.add(to, 1)
         self._moved[pod.key] = to
 
     # ---- questions ---------------------------------------------------------------------------------------------------
@@ -218,26 +232,32 @@ class Scheduler:
             filters.append(self._affinity(pod))
         return [*filters, *(self._spread(pod, constraint) for constraint in pod.scheduling.spread)]
 
-    def _domain(self, key: str, pod: Pod) -> str | None:
-        """Return the value of a label of the pod's node; None without the label, or without a node."""
-        node = self.node_of(pod)
-        return self._lookup.labels[node].get(key) if node else None
+    def _tally(self, group: PodGroup, rule: object = None, counts: Callable[[str], bool] = bool) -> Tally:
+        """Return the number of the group's pods in each domain. A `rule` may count only some nodes."""
+        if (group, rule) not in self._tallies:
+            tally = self._count(group.topology_key, counts, filter(None, map(self.node_of, group.pods)))
+            self._tallies[group, rule] = tally
+            for pod in group.pods:
+                self._counted_in[pod.key].append(tally)
+        return self._tallies[group, rule]
 
-    def _anti_affinity(self, repelling: Sequence[tuple[str, Pod]]) -> _Filter:
-        taken = {(key, self._domain(key, other)) for key, other in repelling}
-        return lambda node: "" if taken.isdisjoint(self._lookup.labels[node].items()) else ANTI_AFFINITY
+    def _count(self, key: str, counts: Callable[[str], bool], nodes: Iterable[str]) -> Tally:
+        labels = self._lookup.labels
+        return Tally(lambda node: labels[node].get(key) if counts(node) else None, nodes)
+
+    def _anti_affinity(self, repelling: Sequence[PodGroup]) -> _Filter:
+        taken, labels = [(group.topology_key, self._tally(group).counts) for group in repelling], self._lookup.labels
+        return lambda node: ANTI_AFFINITY if any(labels[node].get(key) in domains for key, domains in taken) else ""
 
     def _affinity(self, pod: Pod) -> _Filter:
         terms, lookup = pod.scheduling.affinity, self._lookup
         # Only pods count that all terms are about. The first of pods that want each other may go anywhere.
-        wanted = [p for p in lookup.selected(terms[0].selector) if all(lookup.in_term(t, pod, p) for t in terms)]
-        keys = [term.topology_key for term in terms]
-        near = {(key, value) for key in keys for other in wanted if (value := self._domain(key, other)) is not None}
-        first = not near and all(lookup.in_term(term, pod, pod) for term in terms)
+        near = {term.topology_key: self._tally(lookup.group(term.topology_key, terms, pod)).counts for term in terms}
+        first = not any(near.values()) and all(lookup.in_term(term, pod, pod) for term in terms)
 
         def refusal(node: str) -> str:
             labels = lookup.labels[node]
-            return "" if all(key in labels and (first or (key, labels[key]) in near) for key in keys) else AFFINITY
+            return "" if all(key in labels and (first or labels[key] in near[key]) for key in near) else AFFINITY
 
         return refusal
 
@@ -246,13 +266,14 @@ class Scheduler:
         if selector is not None:
             own = {name: pod.labels[name] for name in constraint.label_keys if name in pod.labels}
             selector = Selector({**selector.labels, **own}, selector.expressions)
-        others = self._lookup.selected(selector, pod.namespace) if selector != Selector() else ()
-        nodes = filter(None, map(self.node_of, others))
-        counts = Counter(labels[node][key] for node in nodes if self._counts(pod, constraint, node))
-        domains = len(self._spread_domains(pod, constraint))
-        least = min(counts.values()) if len(counts) == domains >= constraint.min_domains else 0
+        others = self._lookup.group(key, (PodTerm(key, selector if selector != Selector() else None),), pod)
+        rule, counts = _counted_nodes(pod, constraint), partial(self._counts, pod, constraint)
+        if rule not in self._domains:
+            self._domains[rule] = self._count(key, counts, (n for n in self._lookup.nodes if n not in self._absent))
+        pods, domains = self._tally(others, rule, counts), len(self._domains[rule].counts)
+        least = pods.least if len(pods.counts) == domains >= constraint.min_domains else 0
         most = least + constraint.max_skew - (selector is not None and selector.holds(pod.labels))
-        return lambda node: "" if key in labels[node] and counts[labels[node][key]] <= most else SPREAD
+        return lambda node: "" if key in labels[node] and pods.counts[labels[node][key]] <= most else SPREAD
 
     def _counts(self, pod: Pod, constraint: Spread, node: str) -> bool:
         """Return whether the node counts for the constraint. By default a cordoned or tainted one does."""
@@ -262,15 +283,12 @@ class Scheduler:
             and not (constraint.honors_taints and self._kept_off(pod, node))
         )
 
-    def _spread_domains(self, pod: Pod, constraint: Spread) -> frozenset[str]:
-        terms, keys = pod.scheduling.node_terms, [each.topology_key for each in pod.scheduling.spread]
-        policies = constraint.honors_affinity, constraint.honors_taints
-        same = constraint.topology_key, *policies, *keys, repr(terms), pod.tolerations, *pod.node_selector.items()
-        if same not in self._domains:
-            nodes = (name for name in self._lookup.nodes if name not in self._absent)
-            counted = (name for name in nodes if self._counts(pod, constraint, name))
-            self._domains[same] = frozenset(self._lookup.labels[name][constraint.topology_key] for name in counted)
-        return self._domains[same]
+
+def _counted_nodes(pod: Pod, constraint: Spread) -> tuple[object, ...]:
+    """Return what is equal in constraints for which the same nodes count."""
+    keys = tuple(each.topology_key for each in pod.scheduling.spread)
+    selection = (repr(pod.scheduling.node_terms), *pod.node_selector.items()) if constraint.honors_affinity else None
+    return constraint.topology_key, keys, selection, pod.tolerations if constraint.honors_taints else None
 
 
 def _add(free: dict[str, float], pod: Pod, times: int) -> None:

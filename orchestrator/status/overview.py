@@ -265,10 +265,8 @@ def _budgets(
         if not pod.ready:
             for budget in covering:
                 unready[budget.key].append(pod.key)
-    shut = (
-        _shut(b, tuple(sorted(unready[b.key])), short=any(b.covers(pod) for pod in lacking))
-        for b in sorted(budgets, key=lambda b: b.key)
-    )
+    short = {budget.key for pod in lacking for budget in _covering(pod, index)}
+    shut = (_shut(b, tuple(sorted(unready[b.key])), short=b.key in short) for b in sorted(budgets, key=lambda b: b.key))
     overlapping = (Overlap(ns, names, tuple(sorted(keys))) for (ns, names), keys in sorted(together.items()))
     return tuple(s for s in shut if s), tuple(overlapping)
 

@@ -133,14 +133,14 @@ def maintain(steps: MaintenanceSteps, hosts: Sequence[HostTask], last: str = "",
     While workers are out of service, the next nodes install their updates. While a control plane is, the others do
     not: etcd may need every one of them.
     """
-    rest = hosts
-    while group := _next(steps, rest):
-        rest = rest[len(group) :]
+    done, size = 0, steps.options.max_unavailable
+    while group := _next(steps, hosts[done : done + size]):
+        done += len(group)
         if new and not group[0].control_plane:
             batch = [one for host in group for one in new.replacements if one.old == host.name]
             replace_batch(steps, batch, new.machines, new.request, partial(_update_machine, steps, new))
         else:
-            following = () if group[0].control_plane else _next(steps, rest)
+            following = () if group[0].control_plane else _next(steps, hosts[done : done + size])
             nodes = (_node(steps, host, last) for host in group)
             steps.build.wave(*nodes, *(install_in_service(steps, host) for host in following))
     if updated := [host.name for host in hosts if host.updates and (host.control_plane or not new)]:
