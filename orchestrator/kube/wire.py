@@ -10,6 +10,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Any, Generic, TypeVar
 
 import msgspec
@@ -627,8 +628,9 @@ _FACTOR: Mapping[str, float] = {
 }  # fmt: skip
 
 
+@lru_cache(maxsize=4096)
 def quantity(text: str) -> float:
-    """Parse a resource quantity; NaN if it is not valid."""
+    """Parse a resource quantity; NaN if it is not valid. Cached, since most objects have the same few values."""
     # Source: Kubernetes API reference, `resource.Quantity`: decimal and binary suffixes, or an exponent.
     match = _QUANTITY.match(text)
     if not match or (match[2] or "") not in _FACTOR:

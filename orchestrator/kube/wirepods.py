@@ -27,7 +27,7 @@ class Volume(Wire):
     persistent_volume_claim: ClaimSource | None = None
 
 
-class TolerationObject(Wire):
+class TolerationObject(Wire, frozen=True):
     key: str = ""
     operator: str = ""
     value: str = ""
@@ -90,7 +90,7 @@ class PodSpec(Wire):
     resources: Resources | None = None
     overhead: dict[str, str | float] | None = None
     volumes: list[Volume] | None = None
-    tolerations: list[TolerationObject] | None = None
+    tolerations: tuple[TolerationObject, ...] | None = None
     termination_grace_period_seconds: int | None = None
     host_network: bool = False
     affinity: msgspec.Raw = _NULL
@@ -206,7 +206,7 @@ class PodObject(Wire):
             waiting_reason=reason,
             waiting_message=message,
             created=epoch(meta.creation_timestamp) or 0.0,
-            tolerations=tuple(_toleration(*msgspec.structs.astuple(t)) for t in self.spec.tolerations or ()),
+            tolerations=_tolerations(self.spec.tolerations or ()),
             requests=_requests(self.spec),
             node_selector=self.spec.node_selector or {},
             finalizers=tuple(meta.finalizers or ()),
@@ -253,14 +253,8 @@ class PodObject(Wire):
         return status.reason, status.message
 
 
-@lru_cache(maxsize=4096)
-def _amount(text: str | float) -> float:
-    """Parse a quantity. Cached, since most pods have the same few values."""
-    return quantity(str(text))
-
-
 def _amounts(texts: Mapping[str, str | float] | None) -> dict[str, float]:
-    return {name: _amount(text) for name, text in (texts or {}).items()}
+    return {name: quantity(str(text)) for name, text in (texts or {}).items()}
 
 
 def _requests(spec: PodSpec) -> dict[str, float]:
@@ -292,6 +286,6 @@ def _add(to: dict[str, float], amounts: Mapping[str, float]) -> None:
 
 
 @lru_cache(maxsize=4096)
-def _toleration(key: str, operator: str, value: str, effect: str, seconds: int | None) -> Toleration:
-    """Return a toleration. Cached, since most pods have the same few."""
-    return Toleration(key, operator, value, effect, seconds)
+def _tolerations(found: tuple[TolerationObject, ...]) -> tuple[Toleration, ...]:
+    """Convert tolerations. Cached, since most pods have the same few."""
+    return tuple(Toleration(t.key, t.operator, t.value, t.effect, t.toleration_seconds) for t in found)
