@@ -27,7 +27,7 @@ class Volume(Wire):
     persistent_volume_claim: ClaimSource | None = None
 
 
-class TolerationObject(Wire, frozen=True):
+class TolerationObject(msgspec.Struct, rename="camel", frozen=True):  # a key of a cache
     key: str = ""
     operator: str = ""
     value: str = ""
