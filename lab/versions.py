@@ -53,11 +53,12 @@ GO = "1.26.3 h1a1113d_0"
 #: What nodes are offered unless somebody asks for more.
 USUAL = ("1.33.4", "1.34.3")
 DEFAULT = "1.33.4"
-#: Of control planes without nodes: the newest release.
+#: Of control planes without nodes: the newest whose programs are ready-made.
 API_TIER = "1.34.3"
-#: Of control planes without anything to compile: the newest whose programs are ready-made.
-DEMO = "1.34.3"
+DEMO = API_TIER
+#: For tests that need the newest release.
+NEWEST = "1.37.2"
 #: The Kubernetes whose pinned modules build the lab's CSI driver. The driver runs on nodes of any version.
-CSI_DRIVER = "1.37.2"
+CSI_DRIVER = NEWEST
 #: `make test` tries the API on each of these, and `make lab-full` on all of KUBERNETES.
-TESTED = ("1.31.4", "1.32.3", "1.33.4", "1.34.3", "1.36.3", "1.37.2")
+TESTED = ("1.31.4", "1.32.3", "1.33.4", "1.34.3", "1.36.3", NEWEST)

@@ -18,7 +18,7 @@ from lab.api.client import Client
 from orchestrator.cli import command_line
 from tests.api.command import Command
 
-#: Versions of Kubernetes that tests/api/test_versions.py runs on. All other tests of the API run on the newest one.
+#: Versions of Kubernetes that tests/api/test_versions.py runs on. All other tests of the API run on API_TIER.
 OTHER_VERSIONS = [
     pytest.param(version, marks=() if version in versions.TESTED else pytest.mark.lab_full)
     for version in versions.KUBERNETES
@@ -33,6 +33,8 @@ SHARING = {
         "api/test_credentials", "api/test_drain_order",
     )
 }  # fmt: skip
+#: Modules whose control planes have the newest release.
+ON_NEWEST = ("tests/api/test_resources_restore.py", "tests/api/test_kubectl_parity.py")
 #: Tests of `make test` that start a cluster of their own.
 OWN = "tests/lab/test_upgrade.py"
 
@@ -99,6 +101,8 @@ def pytest_terminal_summary(terminalreporter):
     for report in terminalreporter.stats.get("passed", ()):
         if "tests/api/test_versions.py" in report.nodeid:
             passed[next(version for version in versions.KUBERNETES if version in report.nodeid)] += 1
+        elif report.nodeid.startswith(ON_NEWEST):
+            passed[versions.NEWEST] += 1
         elif report.nodeid.startswith("tests/api/") or "[real" in report.nodeid:
             passed[versions.API_TIER] += 1
     if passed:
@@ -132,11 +136,12 @@ def shared_plane(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def plane(request, tmp_path_factory):
-    """A control plane of the newest version."""
+    """A control plane for the tests of a module."""
     if request.node.nodeid in SHARING:
         yield request.getfixturevalue("shared_plane")
         return
-    with control_plane(tmp_path_factory.mktemp("plane")) as made:
+    version = versions.NEWEST if request.node.nodeid in ON_NEWEST else versions.API_TIER
+    with control_plane(tmp_path_factory.mktemp("plane"), version) as made:
         yield made
 
 

@@ -110,6 +110,12 @@ def world(load):
 
 
 @pytest.fixture
+def despite_never(orchestrator):
+    """Drains start although they can never end: for tests of what they say, and of what stops them."""
+    orchestrator.extra["ORCHESTRATOR_DESPITE"] = "never"
+
+
+@pytest.fixture
 def service(world):
     """Makes a Service for an application. Gives a function that counts the pods to which it sends connections."""
     made = []

@@ -52,6 +52,7 @@ def test_a_dry_run_changes_nothing_and_says_that_there_is_work(world, orchestrat
     assert not orchestrator.runs.exists()
 
 
+@pytest.mark.usefixtures("despite_never")
 def test_a_server_dry_run_asks_for_every_eviction_and_makes_none(world, orchestrator, requests):
     world.deploy("web", 3, budget={"maxUnavailable": 0})
 
@@ -64,6 +65,7 @@ def test_a_server_dry_run_asks_for_every_eviction_and_makes_none(world, orchestr
     assert "web" in said.stderr
 
 
+@pytest.mark.usefixtures("despite_never")
 def test_a_server_dry_run_of_undoing_a_cordon_has_the_server_check_it(world, orchestrator, requests):
     world.deploy("db", 1, budget={"minAvailable": 1})
     orchestrator("drain", "n1", "--timeout", "1s", code=30)
@@ -99,6 +101,7 @@ def test_a_budget_is_kept_all_the_time(world, orchestrator):
     assert seen.least >= 18
 
 
+@pytest.mark.usefixtures("despite_never")
 def test_a_budget_that_never_allows_it_is_explained_when_time_is_up(world, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
 
@@ -121,6 +124,7 @@ def test_the_pods_that_hold_a_budget_up_are_named(world, orchestrator):
     assert "not ready: web-broken on n2" in said.stderr
 
 
+@pytest.mark.usefixtures("despite_never")
 def test_a_stopped_drain_is_resumed_once_the_budget_has_room(world, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
     orchestrator("drain", "n1", "--timeout", "1s", code=30)
@@ -131,6 +135,7 @@ def test_a_stopped_drain_is_resumed_once_the_budget_has_room(world, orchestrator
     assert world.pods("n1") == []
 
 
+@pytest.mark.usefixtures("despite_never")
 def test_a_released_drain_puts_back_its_own_cordon_only(world, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
     world.client.patch("/api/v1/nodes/n2", {"spec": {"unschedulable": True}})
@@ -180,6 +185,7 @@ def _mixed(world, node):
     world.put(f"{node}-kept", node, metadata={"labels": {"keep": "yes"}})
 
 
+@pytest.mark.usefixtures("despite_never")
 def test_a_second_run_is_refused_with_the_holders_name(world, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
     orchestrator.start("drain", "n1", "--owner", "ann@ops", "--timeout", "60s")
@@ -191,6 +197,7 @@ def test_a_second_run_is_refused_with_the_holders_name(world, orchestrator):
     assert not world.cordoned("n2")
 
 
+@pytest.mark.usefixtures("despite_never")
 def test_a_run_that_was_killed_holds_nobody_up_on_its_own_machine(world, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
     run = orchestrator.start("drain", "n1", "--timeout", "60s")
@@ -205,6 +212,7 @@ def test_a_run_that_was_killed_holds_nobody_up_on_its_own_machine(world, orchest
     assert not world.cordoned("n1")
 
 
+@pytest.mark.usefixtures("despite_never")
 def test_a_run_whose_lease_is_deleted_stops_before_its_next_effect(world, orchestrator, requests):
     world.deploy("db", 1, budget={"minAvailable": 1})
     run = orchestrator.start("drain", "n1")
@@ -222,6 +230,7 @@ def test_a_run_whose_lease_is_deleted_stops_before_its_next_effect(world, orches
 
 
 @pytest.mark.parametrize("sign", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.usefixtures("despite_never")
 def test_a_signal_stops_a_drain_within_seconds_and_the_run_goes_on_later(world, orchestrator, sign):
     world.deploy("db", 1, budget={"minAvailable": 1})
     run = orchestrator.start("drain", "n1")
@@ -254,6 +263,7 @@ def test_an_api_server_that_restarts_in_the_middle_is_waited_for(world, plane, o
     assert world.pods("n1") == []
 
 
+@pytest.mark.usefixtures("despite_never")
 def test_an_api_server_that_never_answers_does_not_outlast_the_deadline(world, plane, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
     run = orchestrator.start("drain", "n1", "--timeout", "4s")
@@ -364,6 +374,7 @@ def frozen_node(world):
 
 
 @pytest.mark.parametrize("word", ["release", "resume"])
+@pytest.mark.usefixtures("despite_never")
 def test_a_release_that_stopped_half_way_goes_on(world, orchestrator, frozen_node, word):
     freeze, thaw = frozen_node
     world.deploy("db", 1, budget={"minAvailable": 1})
@@ -412,6 +423,7 @@ def refused_pods(load):
     load.delete([f"{WEBHOOKS}/policy"])
 
 
+@pytest.mark.usefixtures("despite_never")
 def test_a_spread_that_cannot_be_met_is_told_in_the_schedulers_words(world, orchestrator):
     spread = {
         "maxSkew": 1,

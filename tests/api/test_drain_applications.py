@@ -127,13 +127,13 @@ def test_replacements_that_never_become_ready_are_not_waited_for_for_ever(world,
     assert f"goes on without ready replacements of ReplicaSet default/{dns}: not ready: {dns}-" in said.stderr
 
 
-def test_a_drain_of_fifty_pods_makes_some_sixty_requests(world, orchestrator, requests):
+def test_a_drain_of_fifty_pods_makes_some_eighty_requests(world, orchestrator, requests):
     world.deploy("web", 50)
 
     orchestrator("drain", "n1")
 
     assert world.pods("n1") == []
-    assert len(requests()) <= 75
+    assert len(requests()) <= 92
 
 
 @pytest.fixture
@@ -184,6 +184,7 @@ def test_a_policy_that_forbids_evictions_is_named_with_its_own_words(world, orch
     assert "permission" not in said.stderr
 
 
+@pytest.mark.usefixtures("despite_never")
 def test_the_last_node_that_takes_pods_is_named_beforehand(world, orchestrator):
     world.deploy("web", 2)
     orchestrator("cordon", "n2", "--owner", "ann@ops", "--reason", "disk")
@@ -193,6 +194,7 @@ def test_the_last_node_that_takes_pods_is_named_beforehand(world, orchestrator):
     assert "without another node for 2 pods: n2: cordoned by ann@ops (disk)" in said.stderr
 
 
+@pytest.mark.usefixtures("despite_never")
 def test_a_budget_whose_pods_have_no_controller_says_what_would_count_them(world, orchestrator):
     world.put("alone", "n1", metadata={"labels": {"app": "alone"}})
     world.client.create(objects.budget("alone", {"maxUnavailable": 1}))

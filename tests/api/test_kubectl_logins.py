@@ -19,7 +19,7 @@ pytestmark = pytest.mark.api
 
 @pytest.fixture(scope="module")
 def kubectl():
-    return programs.kubectl(versions.API_TIER)
+    return programs.kubectl(versions.NEWEST)
 
 
 @pytest.fixture

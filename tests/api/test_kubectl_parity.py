@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from lab import versions
 from lab.api import objects, tier
 from lab.api.client import Client
 from orchestrator.cluster.connection import ConnectionSettings
@@ -14,7 +15,7 @@ from orchestrator.drain.filters import PodAction
 from orchestrator.drain.steps import DrainParams, judge_pods
 from orchestrator.engine.events import NullSink
 from orchestrator.operations import App
-from tests.api.mixes import ALL, DAEMON, MIXES
+from tests.api.mixes import ALL, DAEMON, HAND_MADE, MIXES
 
 pytestmark = pytest.mark.api
 
@@ -38,7 +39,7 @@ def node_of(name):
 def still(tmp_path_factory):
     """A control plane on which nothing moves by itself, with every mix on a node of its own."""
     directory = tmp_path_factory.mktemp("still") / "api"
-    made = tier.create(directory, tied=True)
+    made = tier.create(directory, version=versions.NEWEST, tied=True)
     try:
         made.start("etcd", "kube-apiserver")
         with Client(made) as client:
@@ -108,7 +109,9 @@ def view(still):
     return App(ConnectionSettings(str(still.kubeconfig)), NullSink()).view
 
 
-@pytest.mark.parametrize("name", MIXES)
+@pytest.mark.parametrize(
+    "name", [name if name in HAND_MADE else pytest.param(name, marks=pytest.mark.lab_full) for name in MIXES]
+)
 def test_verdicts_equal_kubectls(still, view, name):
     for flags in dict.fromkeys(((), ALL, *MIXES[name][1])):
         evicted, refused = kubectl_verdicts(still, node_of(name), flags)

@@ -5,6 +5,7 @@ import pytest
 pytestmark = pytest.mark.api
 
 
+@pytest.mark.usefixtures("despite_never")
 def test_a_playbook_that_was_killed_within_a_drain_goes_on_inside_of_it(world, orchestrator, tmp_path):
     """Neither the drain's own run nor what was finished before is begun anew."""
     world.deploy("db", 1, budget={"minAvailable": 1})
@@ -30,6 +31,7 @@ def test_a_playbook_that_was_killed_within_a_drain_goes_on_inside_of_it(world, o
     assert world.lease() is None
 
 
+@pytest.mark.usefixtures("despite_never")
 def test_right_after_a_playbook_was_killed_another_run_gets_the_cluster_and_nothing_else_works_there(
     world, orchestrator, tmp_path
 ):
@@ -48,6 +50,7 @@ def test_right_after_a_playbook_was_killed_another_run_gets_the_cluster_and_noth
     assert world.lease() is None
 
 
+@pytest.mark.usefixtures("despite_never")
 def test_what_a_playbook_had_under_way_is_released(world, orchestrator, tmp_path):
     world.deploy("db", 1, budget={"minAvailable": 1})
     (tmp_path / "night.yaml").write_text("steps:\n  - cordon: n2\n  - drain: {nodes: n1, timeout: 2s}\n")

@@ -78,7 +78,7 @@ def test_a_command_works_with_its_documented_role(world, user, command):
 def test_a_long_run_and_its_resume_work_with_the_documented_roles(world, user):
     world.deploy("db", 1, budget={"minAvailable": 1})
     command = user(permissions.manifests("drain"))
-    command("drain", "n1", "--timeout", "7s", code=30)  # long enough to watch and to renew the lease
+    command("drain", "n1", "--despite=never", "--timeout", "7s", code=30)  # long enough to watch and to renew the lease
     world.client.delete(["/apis/policy/v1/namespaces/default/poddisruptionbudgets/db"])
 
     resumed = user(permissions.manifests("resume"))
@@ -103,7 +103,7 @@ def test_with_a_role_of_an_older_version_pods_are_evicted_at_once_and_one_warnin
 def test_a_release_works_with_its_documented_role(world, user):
     world.deploy("db", 1, budget={"minAvailable": 1})
     command = user(permissions.manifests("drain"))
-    command("drain", "n1", "--timeout", "1s", code=30)
+    command("drain", "n1", "--despite=never", "--timeout", "1s", code=30)
 
     released = user(permissions.manifests("release"))
     released.home = command.home

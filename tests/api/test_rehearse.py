@@ -86,7 +86,7 @@ def test_a_budget_that_never_opens_is_found(copy, orchestrator, production, tmp_
 
     assert "rehearsal of" in done.stdout
     assert "FAILED" in done.stdout
-    assert "budget default/web" in done.stderr
+    assert "default/web: never: budget web" in done.stderr
     assert copy()[-1] == "kind delete cluster"
 
 

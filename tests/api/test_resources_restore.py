@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from lab import versions
 from lab.api import objects, tier
 from lab.api.client import Client
 from tests.api.command import Command
@@ -96,7 +97,7 @@ def _wait_for_aggregation(plane, client):
 @pytest.fixture
 def empty(tmp_path):
     """Another control plane, which has the same nodes and nothing else."""
-    with tier.running(tmp_path / "api") as plane:
+    with tier.running(tmp_path / "api", version=versions.NEWEST) as plane:
         with Client(plane) as client:
             objects.ensure_nodes(client, ["n1", "n2"])
             objects.ensure_account(client)

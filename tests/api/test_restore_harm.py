@@ -103,6 +103,7 @@ def test_a_claim_gets_back_the_volume_that_was_retained(shop, disks):
     assert shop.bound() == "retained"
 
 
+@pytest.mark.lab_full
 def test_a_claim_whose_volume_is_gone_gets_another_one(shop, disks, load):
     """velero#1418: PVC with reclaim policy Retain got Lost status."""
     disks("first", "second")
@@ -118,6 +119,7 @@ def test_a_claim_whose_volume_is_gone_gets_another_one(shop, disks, load):
     load.wait("another volume", lambda: shop.bound() == other)
 
 
+@pytest.mark.lab_full
 def test_a_claim_without_any_volume_is_no_success(shop, disks, load):
     disks("only")
     shop.claim()
@@ -131,6 +133,7 @@ def test_a_claim_without_any_volume_is_no_success(shop, disks, load):
     assert f"the claim is Pending: the cluster has no storage class {shop.name}" in done.stdout
 
 
+@pytest.mark.lab_full
 def test_a_claim_that_kubectl_restored_is_told_and_can_be_restored(plane, shop, disks):
     """`kubectl apply` of an export leaves the claim Pending: it names a volume that still belongs to the old one."""
     disks("applied")
@@ -225,7 +228,7 @@ def web(shop, **container):
 
 
 @pytest.mark.parametrize("way", [("--server-side", "--field-manager=helm"), ()], ids=["server", "client"])
-@pytest.mark.parametrize("existing", ["skip", "update"])
+@pytest.mark.parametrize("existing", [pytest.param("skip", marks=pytest.mark.lab_full), "update"])
 def test_a_tool_can_still_change_and_remove_its_fields(plane, shop, way, existing):
     """Helm 4, Flux and `kubectl apply`: a variable that was taken out of Git has to go."""
     debug = web(shop, env=[{"name": "DEBUG", "value": "1"}])

@@ -126,7 +126,7 @@ def left(command):
     return list((command.home / "state" / "orchestrator" / "snapshots" / "staging").iterdir())
 
 
-@pytest.mark.parametrize("version", [pytest.param("1.34.3", marks=pytest.mark.lab_full), "1.37.2"])
+@pytest.mark.parametrize("version", ["1.34.3", pytest.param(versions.NEWEST, marks=pytest.mark.lab_full)])
 def test_a_drill_reads_every_object_though_webhooks_are_away(command, snapshot, version):
     found = command.json("etcd", "drill", str(snapshot), "--api-server", *here(version))
 

@@ -80,7 +80,9 @@ def offered(host, minor):
     return parse_available(host.run(OFFERS.script, minor).stdout)
 
 
-@pytest.mark.parametrize("layout", LAYOUTS)
+@pytest.mark.parametrize(
+    "layout", [LAYOUTS[0], *(pytest.param(layout, marks=pytest.mark.lab_full) for layout in LAYOUTS[1:])]
+)
 def test_a_mirror_with_a_path_of_its_own_is_moved_to_another_minor(installed, mirror, layout):
     url = f"{mirror}/{layout}"
     host = installed(url.format("1.36"))

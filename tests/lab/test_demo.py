@@ -39,6 +39,7 @@ def theirs(real):
     return {**os.environ, "KUBECONFIG": str(real.cluster.kubeconfig), "PATH": f"{kubectl}:{os.environ['PATH']}"}
 
 
+@pytest.mark.lab_full
 def test_the_story_is_true_on_a_cluster_that_the_lab_is_pointed_at(real, deployed, public_image, theirs):
     done = lab("demo", "--context", f"kind-{NAME}", env=theirs)
 
@@ -74,6 +75,7 @@ def test_without_kubectl_a_cluster_of_ones_own_is_not_begun_with(theirs, tmp_pat
     assert "remedy: install it" in done.stderr
 
 
+@pytest.mark.lab_full
 def test_a_step_that_does_not_end_as_told_ends_the_story(real):
     kubectl = programs.kubectl(real.cluster.version)
     own = (str(kubectl), "--context", real.cluster.context)

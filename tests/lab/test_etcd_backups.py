@@ -149,6 +149,7 @@ def test_what_is_encrypted_opens_with_its_identity_and_holds_what_new_machines_n
         assert needed in names
 
 
+@pytest.mark.lab_full
 def test_cron_hears_nothing_of_success_and_monitoring_all_of_it(orchestrator, store, tmp_path):
     metrics = tmp_path / "etcd.prom"
 
@@ -199,6 +200,7 @@ def test_a_backup_that_is_killed_goes_on_and_leaves_nothing(real, orchestrator, 
     assert list((orchestrator.home / "state/orchestrator/snapshots/staging").iterdir()) == []
 
 
+@pytest.mark.lab_full
 def test_a_second_run_at_the_same_time_is_refused_with_the_name_of_the_first(real, orchestrator, store):
     now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
     lease = {

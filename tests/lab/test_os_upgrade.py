@@ -96,6 +96,7 @@ def test_a_worker_gets_its_updates_and_boots_anew(real, by_ssh):
     assert f"lab-plain {systempackages.NEWER}" in real.ssh(WORKER, "dpkg-query -W -f '${Package} ${Version}\\n'")
 
 
+@pytest.mark.lab_full
 def test_an_update_that_takes_the_pods_network_does_not_pass_the_gate(real, place, orchestrator):
     """As networkd does, which deletes routes that it did not set when an update of systemd restarts it."""
     (orchestrator.home / ".ssh").mkdir(mode=0o700)

@@ -21,7 +21,7 @@ def story(real, place, tmp_path_factory):
     Pods that take longer to end than they have would be ended by their kubelet, which is gone.
     """
     told = SimpleNamespace()
-    command = Command(real.cluster.kubeconfig, tmp_path_factory.mktemp("home"))
+    command = Command(real.cluster.kubeconfig, tmp_path_factory.mktemp("home"), {"ORCHESTRATOR_DESPITE": "never"})
     place.create(pod("witness", serving("witness"), node=WORKER2))
     slow = serving("slow", ending="/bin/busybox sleep 60;", grace_s=GRACE_S)
     place.create(deployment("slow", 2, {**slow, "nodeSelector": {"kubernetes.io/hostname": WORKER}}))
