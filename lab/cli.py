@@ -109,6 +109,7 @@ def _add_machine_commands(commands: argparse._SubParsersAction[argparse.Argument
     add = actions.add_parser("add", help="start a Debian machine with sshd and apt")
     add.add_argument("name")
     add.add_argument("--cluster", default=DEFAULT_NAME, help="beside this one")
+    add.add_argument("--vm", action="store_true", help="a virtual machine with its own kernel, which joins as a worker")
     add.set_defaults(run=_add_machine)
     remove = actions.add_parser("remove", help="remove a machine")
     remove.add_argument("name")
@@ -211,7 +212,7 @@ def _packages(args: argparse.Namespace) -> int:
 
 def _add_machine(args: argparse.Namespace) -> int:
     host.check_machine()
-    made = machine.add(args.name, args.cluster)
+    made = (machine.add_virtual if args.vm else machine.add)(args.name, args.cluster)
     progress.say(f"{made.name} is up: {made.address}")
     return 0
 

@@ -11,6 +11,7 @@ from lab import aptsite, building, debs, docker, host, kind, network, nodeimage,
 from lab.errors import LabError
 from lab.processes import attempt, wait_for
 from lab.state import Cluster, Node, Shape
+from lab.vm import VirtualMachine
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -98,6 +99,12 @@ def tidy() -> None:
 
 def power(node: Node, cluster: Cluster, action: str) -> None:
     """Press the power button of a node: `off` is a cut of the power, not a shutdown."""
+    if (virtual := VirtualMachine(cluster, node)).exists:
+        if action in ("off", "cycle"):
+            virtual.stop()
+        if action in ("on", "cycle"):
+            virtual.start()
+        return
     runs_on = daemon()
     if action in ("off", "cycle") and node.name in _running(runs_on, cluster):
         runs_on.kill(runs_on.containers(cluster.name)[node.name])
@@ -128,7 +135,20 @@ def cut(node: Node, cluster: Cluster, *, heal: bool) -> None:
             f"{node.name} is off, and its network comes back with its power",
             remedy=f"python -m lab power {node.name} on",
         )
-    (network.heal if heal else network.cut)(runs_on, node.name)
+    (network.heal if heal else network.cut)(_port(runs_on, cluster, node))
+
+
+def _port(runs_on: Docker, cluster: Cluster, node: Node) -> str:
+    virtual = VirtualMachine(cluster, node)
+    return virtual.port if virtual.exists else network.port(runs_on, node.name)
+
+
+def _is_cut(runs_on: Docker, cluster: Cluster, node: Node) -> bool:
+    """Whether a running node is cut off; not, where it is about to stop and has no port any more."""
+    try:
+        return network.is_cut(_port(runs_on, cluster, node))
+    except LabError:
+        return False
 
 
 def find_node(name: str) -> tuple[Cluster, Node]:
@@ -347,8 +367,10 @@ def _strangers(runs_on: Docker, cluster: Cluster) -> set[str]:
 
 
 def _remove(cluster: Cluster) -> None:
-    """Remove the containers of a cluster, and what is remembered of it, in this order."""
+    """Remove the virtual machines and containers of a cluster, and what is remembered of it, in this order."""
     host.check_machine()
+    for machine in cluster.machines():
+        VirtualMachine(cluster, machine).remove()
     runs_on = docker.ensure()
 
     def gone() -> bool:
@@ -397,7 +419,7 @@ def table(clusters: Sequence[Cluster]) -> list[str]:
         running = _running(runs_on, cluster)
         for node in cluster.hosts():
             condition = "on" if node.name in running else "off"
-            if runs_on and condition == "on" and network.is_cut(runs_on, node.name):
+            if runs_on and condition == "on" and _is_cut(runs_on, cluster, node):
                 condition = "on, network cut"
             lines.append(f"  {node.name:<34} {node.address:<16} {node.role:<14} {condition}")
     return lines
@@ -407,4 +429,5 @@ def _running(runs_on: Docker | None, cluster: Cluster) -> frozenset[str]:
     if runs_on is None:
         return frozenset()
     told = runs_on.run("ps", f"--filter=label={docker.LABEL}={cluster.name}", "--format={{.Names}}")
-    return frozenset(told.split())
+    virtual = (machine.name for machine in cluster.machines() if VirtualMachine(cluster, machine).running)
+    return frozenset((*told.split(), *virtual))

@@ -1,4 +1,4 @@
-"""Bare machines beside a cluster: Debian with sshd and apt, which can become nodes."""
+"""Machines beside a cluster: bare ones with sshd and apt, which can become nodes, and virtual ones, which join."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING
 
 from lab import cluster, docker, images, network, progress, ssh, state, systempackages
 from lab.errors import LabError
-from lab.processes import wait_for
+from lab.processes import attempt, wait_for
 from lab.state import Node
+from lab.vm import VirtualMachine
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
     from lab.state import Cluster
 
 _BOOTED_S = 60
+_READY_S = 300
+_EMULATED_CONNECT_S = 30  # a busy emulated machine takes more than the usual 5 s for sshd's banner
 # Source: kind 0.33, `runArgsForNode` and `commonArgs` of its docker provider.
 _OPTIONS = (
     *("--detach", "--tty", "--privileged", "--security-opt=seccomp=unconfined", "--security-opt=apparmor=unconfined"),
@@ -54,6 +57,29 @@ def add(name: str, beside: str) -> Node:
     return machine
 
 
+def add_virtual(name: str, beside: str) -> Node:
+    """Start a virtual machine, join it to a cluster as a worker, and return it when it is Ready."""
+    state.check_name(name)
+    with state.lock(f"cluster-{beside}"):
+        made = _cluster(beside)
+        _refuse_taken(name)
+        machine = Node(name, "machine", made.free_address())
+        runs_on, virtual = cluster.daemon(), VirtualMachine(made, machine)
+        made.save_machines((*made.machines(), machine))
+        with progress.step(f"making the disks of {name}"):
+            ssh.add(made, machine, virtual.create(), connect_timeout_s=_EMULATED_CONNECT_S)
+        with progress.step(f"starting {name}, {machine.address}"):
+            virtual.start()
+        with progress.step(f"joining {name} to {beside}"):
+            ranges, plane = _ranges(made), made.nodes()[0].name
+            virtual.run(cluster.node_script(made, machine, ranges))
+            _route(runs_on, made, ranges)
+            virtual.run(runs_on.run("exec", plane, "kubeadm", "token", "create", "--ttl=15m", "--print-join-command"))
+            wait = ("wait", f"node/{name}", "--for=condition=Ready", f"--timeout={_READY_S}s")
+            runs_on.run("exec", plane, "kubectl", "--kubeconfig=/etc/kubernetes/admin.conf", *wait)
+    return machine
+
+
 def remove(name: str) -> None:
     """Remove a machine, whether it has joined the cluster or not; its Node object stays."""
     beside, machine = cluster.find_node(name)
@@ -66,6 +92,7 @@ def remove(name: str) -> None:
         if container := runs_on.containers(beside.name).get(name):
             runs_on.kill(container)
             runs_on.run("rm", "--force", "--volumes", container)
+        VirtualMachine(beside, machine).remove()
         ssh.forget(beside, machine)
         beside.save_machines([other for other in beside.machines() if other.name != name])
         _route(runs_on, beside, _ranges(beside))
@@ -107,7 +134,7 @@ def _ranges(of: Cluster) -> Mapping[str, str]:
 
 
 def _route(runs_on: Docker, of: Cluster, ranges: Mapping[str, str]) -> None:
-    """Give every host its routes, at once or with its next boot."""
+    """Give every host its routes, at once or with its next boot; a virtual machine only if it answers."""
     containers = runs_on.containers(of.name)
     with tempfile.TemporaryDirectory() as directory:
         for host in of.hosts():
@@ -116,3 +143,6 @@ def _route(runs_on: Docker, of: Cluster, ranges: Mapping[str, str]) -> None:
                 routes.write_text(cluster.pod_routes(of, host, ranges))
                 runs_on.run("cp", str(routes), f"{host.name}:/etc/lab/routes")
                 runs_on.succeeds("exec", host.name, "sh", "/etc/lab/routes")
+            elif VirtualMachine(of, host).running:
+                write = ssh.command(of, host.name, ("cat > /etc/lab/routes && sh /etc/lab/routes",))
+                attempt(write, stdin=cluster.pod_routes(of, host, ranges))

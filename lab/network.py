@@ -49,25 +49,22 @@ def remove(docker: Docker) -> None:
         docker.run("network", "rm", NAME)
 
 
-def cut(docker: Docker, node: str) -> None:
+def cut(interface: str) -> None:
     """Let nothing through to or from a node, until `heal` or its next start; the node sees no change of its link."""
-    run(["ip", "link", "set", "dev", _port(docker, node), "nomaster", "arp", "off"])
+    run(["ip", "link", "set", "dev", interface, "nomaster", "arp", "off"])
 
 
-def heal(docker: Docker, node: str) -> None:
+def heal(interface: str) -> None:
     """Undo `cut`."""
-    run(["ip", "link", "set", "dev", _port(docker, node), "master", BRIDGE, "arp", "on"])
+    run(["ip", "link", "set", "dev", interface, "master", BRIDGE, "arp", "on"])
 
 
-def is_cut(docker: Docker, node: str) -> bool:
-    """Whether a running node is cut off; not, where it is about to stop and has no port any more."""
-    try:
-        return not (Path("/sys/class/net") / _port(docker, node) / "master").exists()
-    except LabError:
-        return False
+def is_cut(interface: str) -> bool:
+    """Whether the node at this port is cut off."""
+    return not (Path("/sys/class/net") / interface / "master").exists()
 
 
-def _port(docker: Docker, node: str) -> str:
+def port(docker: Docker, node: str) -> str:
     """Return the machine's end of a node's network cable."""
     peer = docker.run("exec", node, "cat", "/sys/class/net/eth0/iflink").strip()
     for interface in Path("/sys/class/net").iterdir():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
@@ -62,19 +63,20 @@ def write(cluster: Cluster, host_keys: Mapping[str, str]) -> None:
     config(cluster).write_text("".join(map(_host, nodes)) + everyone)
 
 
-def add(cluster: Cluster, machine: Node, host_keys: str) -> None:
+def add(cluster: Cluster, machine: Node, host_keys: str, *, connect_timeout_s: int | None = None) -> None:
     """Write down what ssh needs for one more machine."""
     forget(cluster, machine)
     with known_hosts(cluster).open("a") as file:
         file.write(_known(machine, host_keys))
-    config(cluster).write_text(_host(machine) + config(cluster).read_text())
+    timeout = f"  ConnectTimeout {connect_timeout_s}\n" if connect_timeout_s else ""
+    config(cluster).write_text(_host(machine) + timeout + config(cluster).read_text())
 
 
 def forget(cluster: Cluster, machine: Node) -> None:
     """Undo `add`."""
     known = known_hosts(cluster).read_text().splitlines(keepends=True)
     known_hosts(cluster).write_text("".join(line for line in known if not line.startswith(f"{machine.name},")))
-    config(cluster).write_text(config(cluster).read_text().replace(_host(machine), ""))
+    config(cluster).write_text(re.sub(rf"{re.escape(_host(machine))}(  .*\n)*", "", config(cluster).read_text()))
 
 
 def _known(node: Node, host_keys: str) -> str:

@@ -7,6 +7,7 @@ import pytest
 from lab import cache, cluster, images, machine, ssh, state, systempackages
 from lab.errors import LabError
 from lab.state import Cluster, Node
+from lab.vm import VirtualMachine
 
 
 @pytest.fixture(autouse=True)
@@ -85,3 +86,30 @@ def test_the_scripts_for_machines_and_packages_are_shell():
     scripts = [(images.FILES / "machine.sh").read_text(), *map(systempackages.script, ("older", "newer"))]
 
     assert [is_shell(script) for script in scripts] == [True] * 3
+
+
+def test_ssh_forgets_the_timeout_of_a_machine_with_the_machine(lab):
+    config, one = ssh.config(lab).read_text(), Node("one", "machine", "198.18.3.64")
+
+    ssh.add(lab, one, "ssh-ed25519 BBBB root@one\n", connect_timeout_s=30)
+    added = ssh.config(lab).read_text()
+    ssh.forget(lab, one)
+
+    assert added == f"Host one 198.18.3.64\n  HostName 198.18.3.64\n  ConnectTimeout 30\n{config}"
+    assert ssh.config(lab).read_text() == config
+
+
+def test_the_tap_device_of_the_last_address_has_a_name_that_linux_accepts(lab):
+    port = VirtualMachine(lab, Node("one", "machine", "198.18.126.126")).port
+
+    assert port == "orch-vm126-126"
+    assert len(port) < 16
+
+
+def test_a_virtual_machine_that_was_left_half_made_is_removed(lab):
+    virtual = VirtualMachine(lab, Node("one", "machine", "198.18.3.64"))
+    (virtual.directory / "tree").mkdir(parents=True)
+
+    virtual.remove()
+
+    assert (virtual.exists, virtual.running) == (False, False)
