@@ -11,7 +11,20 @@ from typing import TYPE_CHECKING
 from lab import host, versions
 from lab.api import tier
 from lab.api.client import Client
-from lab.bench import backup, drains, exports, moves, os_upgrades, report, restores, ssh, startup, strategies, upgrades
+from lab.bench import (
+    backup,
+    drains,
+    exports,
+    moves,
+    os_upgrades,
+    report,
+    restores,
+    scale,
+    ssh,
+    startup,
+    strategies,
+    upgrades,
+)
 from lab.bench.report import Figures
 
 if TYPE_CHECKING:
@@ -37,7 +50,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     bench.add_argument("--json", type=Path, metavar="FILE", help="keep the runs there, beside those of other parts")
     bench.add_argument("--write", action="store_true", help="put the tables into docs/benchmarks.md")
     bench.set_defaults(run=_bench)
-    what = "moves|upgrade|os-upgrade|strategies|restore|backup|export"
+    what = "moves|upgrade|os-upgrade|strategies|restore|backup|export|scale"
     others = bench.add_subparsers(metavar=what, help="something else in place of drains")
     moves.add(others)
     upgrades.add(others)
@@ -46,6 +59,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     restores.add(others)
     backup.add(others)
     exports.add(others)
+    scale.add(others)
 
 
 def _bench(args: argparse.Namespace) -> int:
