@@ -234,6 +234,10 @@ class Lookup:
         """Return the Deployment, StatefulSet, Job or the like of the pod; None if there is none, or it was not read."""
         return self._workloads.get(application(pod))
 
+    def deployment(self, pod: Pod) -> Deployment | None:
+        """Return how the pod's Deployment replaces pods; None if there is none, or it was not read."""
+        return self.moves.get(pod.namespace, Namespace()).deployments.get(deployment_of(pod))
+
     def operator(self, pod: Pod) -> str:
         """Return the object by which an operator manages the pod, as `Kind name`; "" if none does."""
         workload = self.workload(pod)

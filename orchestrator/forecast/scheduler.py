@@ -112,6 +112,17 @@ class Scheduler:
                 tally.add(to, 1)
         self._moved[pod.key] = to
 
+    def linger(self, pod: Pod, node: str) -> Callable[[], None]:
+        """Count a pod that has moved on its old node, too, until the returned function is called."""
+        tallies = tuple(self._counted_in.get(pod.key, ()))
+
+        def add(times: int) -> None:
+            for tally in tallies:
+                tally.add(node, times)
+
+        add(1)
+        return partial(add, -1)
+
     # ---- questions ---------------------------------------------------------------------------------------------------
 
     def node_of(self, pod: Pod) -> str:

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import math
 import zlib
-from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
@@ -17,6 +17,7 @@ from orchestrator.forecast.facts import ClusterFacts, NodeStage
 from orchestrator.forecast.lookup import Lookup, application
 from orchestrator.forecast.scheduler import Scheduler, Unfit
 from orchestrator.kube.model import Budget, Pod
+from orchestrator.kube.workloads import ApplicationKey
 
 #: Fewer trials for more evictions: about so many are played in all.
 _EVICTIONS = 2000
@@ -96,6 +97,7 @@ class _Trial:
         self._scheduler = Scheduler(lookup, (name + _NEW for stage in stages for name in stage.replaced))
         self._missing: Counter[str] = Counter()  # budget -> ready pods that have left, and have no new ones
         self._pending: list[Departure] = []
+        self._lingering: dict[ApplicationKey, list[Callable[[], None]]] = defaultdict(list)  # each ends an old pod
 
     def play(self) -> list[Departure]:
         departures = []
@@ -119,6 +121,9 @@ class _Trial:
         while changed:
             before = len(waiting)
             waiting = [departure for departure in waiting if not self._leave(departure)]
+            for identity in self._lingering:
+                self._end_lingering(identity)
+            self._lingering.clear()
             changed = self._place_pending() or len(waiting) < before
         for departure in departures:
             if departure.replaced:
@@ -158,7 +163,7 @@ class _Trial:
         """Take the pod off its node, if its budget allows that. Return whether it has left."""
         pod, budget, way = departure.pod, departure.budget, departure.way
         if way in (Way.MOVES_FIRST, Way.MOVES_OR_STAYS) and (budget is None or self._spare(budget) >= 0):
-            departure.left = departure.moved_first = self._place(departure)
+            departure.left = departure.moved_first = self._move_first(departure)
             if departure.left or way is Way.MOVES_OR_STAYS:
                 return departure.left
         if budget and way is not Way.ENDS and not self._allows(budget, pod):
@@ -172,6 +177,24 @@ class _Trial:
         if way not in (Way.EVICTED_FOR_GOOD, Way.ENDS) and (self._number % 2 or not self._replace(departure)):
             self._pending.append(departure)
         return True
+
+    def _move_first(self, departure: Departure) -> bool:
+        """Place a new pod while the old one runs. Return whether a node takes it.
+
+        Topology spread counts the old pods of all moves that are under way: as many as `maxSurge` allows.
+        """
+        pod, placed = departure.pod, self._place(departure)
+        if placed and pod.scheduling.spread:
+            identity, deployment = application(pod), self._lookup.deployment(pod)
+            self._lingering[identity].append(self._scheduler.linger(pod, departure.node))
+            if len(self._lingering[identity]) >= (deployment.max_surge if deployment else 1):
+                # In half of the trials, the next move begins before the last old pod has ended.
+                self._end_lingering(identity, but=self._number % 2)
+        return placed
+
+    def _end_lingering(self, identity: ApplicationKey, but: int = 0) -> None:
+        while len(self._lingering[identity]) > but:
+            self._lingering[identity].pop(0)()
 
     def _spare(self, budget: Budget) -> int:
         """Return how many ready pods the budget has beyond those that it needs."""

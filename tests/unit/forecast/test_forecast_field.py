@@ -218,12 +218,26 @@ def test_a_policy_engine_that_loses_all_its_nodes_and_admits_its_own_pods_is_nev
     assert "webhook kyverno.example.com" in found.fate.why
 
 
+SPREAD = deployment("web", *ALL, *ALL, topologySpreadConstraints=m.spread("web"))
+
+
 def test_a_cordoned_node_counts_as_an_empty_place_for_topology_spread():
     # Source: kubernetes/kubernetes#106127
-    found = drain(NODES[:3], deployment("web", *ALL, *ALL, topologySpreadConstraints=m.spread("web")))["web"]
+    found = drain(NODES[:3], SPREAD, move_first="never")["web"]
 
     assert found.stops
     assert "nodeTaintsPolicy: Honor" in found.fate.remedy
+
+
+def test_pods_that_move_first_together_get_through_because_the_old_ones_still_count():
+    assert said(drain(NODES[:3], SPREAD)["web"]) == (Verdict.MOVES, "unnoticed: a new pod serves first")
+
+
+def test_they_do_not_if_their_deployment_allows_too_few_at_once():
+    [controller, *pods] = deployment("web", *ALL * 4, topologySpreadConstraints=m.spread("web"))
+    controller["spec"]["strategy"]["rollingUpdate"] = {"maxSurge": 1}
+
+    assert drain(NODES[:3], controller, pods)["web"].stops
 
 
 def test_a_budget_over_the_pods_of_a_workflow_waits_for_the_workflow():
