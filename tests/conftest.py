@@ -99,7 +99,7 @@ def pytest_terminal_summary(terminalreporter):
     """How many tests passed on a real control plane of each version: what the README says of versions, and no more."""
     passed = Counter()
     for report in terminalreporter.stats.get("passed", ()):
-        if "tests/api/test_versions.py" in report.nodeid:
+        if report.nodeid.startswith(("tests/api/test_versions.py", "tests/api/test_eviction_requests.py")):
             passed[next(version for version in versions.KUBERNETES if version in report.nodeid)] += 1
         elif report.nodeid.startswith(ON_NEWEST):
             passed[versions.NEWEST] += 1
@@ -116,10 +116,10 @@ def pytest_xdist_make_scheduler(config, log):
 
 
 @contextmanager
-def control_plane(scratch, version=versions.API_TIER):
+def control_plane(scratch, version=versions.API_TIER, **features):
     """A fresh control plane with two Ready nodes, n1 and n2, and a namespace that takes pods."""
     directory = scratch / "api"
-    with tier.running(directory, version=version) as made:
+    with tier.running(directory, version=version, **features) as made:
         with Client(made) as client:
             objects.ensure_nodes(client, ["n1", "n2"])
             objects.ensure_account(client)

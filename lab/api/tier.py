@@ -9,7 +9,7 @@ import shutil
 import socket
 import sys
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -73,6 +73,8 @@ class ControlPlane:
         version: Of Kubernetes.
         tied: It ends with the process that started it.
         ready_made: Its etcd is an older one, which need not be compiled.
+        gates: Feature gates that are on, of the API server and the controllers.
+        apis: Versions of APIs that are off by default, and served, such as `lifecycle.k8s.io/v1alpha1`.
     """
 
     directory: Path
@@ -80,6 +82,8 @@ class ControlPlane:
     version: str
     tied: bool
     ready_made: bool = False
+    gates: Sequence[str] = ()
+    apis: Sequence[str] = ()
 
     @property
     def server(self) -> str:
@@ -258,7 +262,12 @@ class ControlPlane:
             # Its cache waits for news of etcd's revision, which this etcd cannot be asked for.
             # Source: k8s.io/apiserver, `pkg/storage/feature/feature_support_checker.go`, RequestWatchProgress.
             flags["watch-cache"] = "false"
-        return [str(self.binaries / "kube-apiserver"), *_flags(flags)]
+        return [
+            str(self.binaries / "kube-apiserver"),
+            *_flags(flags),
+            *_on("feature-gates", self.gates),
+            *_on("runtime-config", self.apis),
+        ]
 
     def _controllers(self) -> list[str]:
         flags = {
@@ -277,7 +286,7 @@ class ControlPlane:
             "concurrent-deployment-syncs": 10,
             "concurrent-replicaset-syncs": 20,
         }
-        return [str(self.binaries / "kube-controller-manager"), *_flags(flags)]
+        return [str(self.binaries / "kube-controller-manager"), *_flags(flags), *_on("feature-gates", self.gates)]
 
     def _scheduler(self) -> list[str]:
         flags = {
@@ -342,9 +351,11 @@ def load(directory: Path) -> ControlPlane | None:
 
 
 @contextmanager
-def running(directory: Path, *, version: str = versions.API_TIER) -> Iterator[ControlPlane]:
+def running(
+    directory: Path, *, version: str = versions.API_TIER, gates: Sequence[str] = (), apis: Sequence[str] = ()
+) -> Iterator[ControlPlane]:
     """Run a fresh control plane while the context lasts; it ends with this process at the latest."""
-    made = create(directory, version=version, tied=True)
+    made = replace(create(directory, version=version, tied=True), gates=gates, apis=apis)
     try:
         made.start()
         yield made
@@ -379,6 +390,10 @@ def _audit_policy() -> dict[str, object]:
 
 def _flags(flags: Mapping[str, object]) -> list[str]:
     return [f"--{name}={value}" for name, value in flags.items()]
+
+
+def _on(flag: str, names: Sequence[str]) -> list[str]:
+    return [f"--{flag}={name}=true" for name in names]
 
 
 def _write_private(path: Path, text: str) -> None:

@@ -10,6 +10,7 @@ from typing import Annotated
 import typer
 
 from orchestrator.cli.context import duration, split
+from orchestrator.drain.eviction_requests import RequestMode
 from orchestrator.drain.moves.survey import MoveFirst, parse_exceptions
 from orchestrator.drain.steps import NO_WAIT, DrainParams
 from orchestrator.errors import BadUsage
@@ -73,6 +74,14 @@ MaxUnavailable = Annotated[
         help="Nodes that are drained at the same time: a number, or a share of the named nodes, such as 10%.",
     ),
 ]
+EvictionRequests = Annotated[
+    RequestMode,
+    typer.Option(
+        "--eviction-requests",
+        envvar="ORCHESTRATOR_EVICTION_REQUESTS",
+        help="auto: ask the responders of pods by EvictionRequests, if the API server serves them (alpha).",
+    ),
+]
 Despite = Annotated[
     list[str] | None,
     typer.Option(
@@ -98,6 +107,7 @@ class DrainFlags:
     move_first_of: MoveFirstOf = None
     wait_for_jobs: WaitForJobs = "0"
     evict_last: EvictLast = None
+    eviction_requests: EvictionRequests = RequestMode.OFF
     despite: Despite = None
 
 
@@ -118,6 +128,7 @@ def drain_params(drains: DrainFlags) -> DrainParams:
         move_first_of=exceptions(drains.move_first_of),
         wait_for_jobs_s=jobs_wait_s(drains.wait_for_jobs),
         evict_last=last_groups(drains.evict_last),
+        eviction_requests=drains.eviction_requests is RequestMode.AUTO,
         despite=accepted(drains.despite),
     )
 

@@ -17,7 +17,7 @@ class StepShape(Shape):
     #: such as `1/node-1/cluster.gate:before`.
     id: str
     #: `node.cordon`, `node.uncordon`, `node.drain`, `node.restore_scheduling`, `node.end_moves`, `node.return`,
-    #: `node.wait_for_jobs`.
+    #: `node.wait_for_jobs`, `node.withdraw_requests`.
     #: Backups: `etcd.snapshot`, `etcd.drill`, `etcd.recovery`, `etcd.store`, `etcd.retain`, `etcd.complete`,
     #: `etcd.unstage`, `etcd.supersede`. Care for etcd: `etcd.compact`, `etcd.defragment`, `etcd.disarm`. Restores:
     #: `restore.stage`, `restore.stop`, `restore.swap`, `restore.start`, `restore.quorum`, `restore.kept`,

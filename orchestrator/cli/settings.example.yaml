@@ -18,6 +18,8 @@
 #wait-for-jobs: 2h
 ## Label selectors of the pods that go after all others of their node, in this order.
 #evict-last: [app=cache, app=db]
+## Whether drains ask by EvictionRequests where the API server serves them: auto or "off", in quotes.
+#eviction-requests: auto
 
 #backup:
 ## Where `etcd backup` stores snapshots, and where the other commands look for them. Put no passwords here.

@@ -17,6 +17,7 @@ import msgspec
 import yaml
 
 from orchestrator.cli.context import duration
+from orchestrator.drain.eviction_requests import RequestMode
 from orchestrator.drain.moves.survey import MoveFirst, parse_exceptions
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.etcd.backup import retention
@@ -51,6 +52,7 @@ class SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rena
     move_first_of: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     wait_for_jobs: str | msgspec.UnsetType = msgspec.UNSET
     evict_last: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    eviction_requests: RequestMode | msgspec.UnsetType = msgspec.UNSET
     backup: Backup = Backup()
 
 
@@ -63,6 +65,7 @@ VARIABLES = {
     "move-first-of": "ORCHESTRATOR_MOVE_FIRST_OF",
     "wait-for-jobs": "ORCHESTRATOR_WAIT_FOR_JOBS",
     "evict-last": "ORCHESTRATOR_EVICT_LAST",
+    "eviction-requests": "ORCHESTRATOR_EVICTION_REQUESTS",
     "backup.to": "ORCHESTRATOR_BACKUP_TO",
     "backup.recipients": "ORCHESTRATOR_BACKUP_RECIPIENTS",
     "backup.keep": "ORCHESTRATOR_BACKUP_KEEP",

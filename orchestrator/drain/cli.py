@@ -11,6 +11,7 @@ from orchestrator.cli.context import application, duration
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import (
     Despite,
+    EvictionRequests,
     EvictLast,
     MaxUnavailable,
     MoveFirstOf,
@@ -26,6 +27,7 @@ from orchestrator.cli.drain_flags import (
 from orchestrator.cli.metrics_file import MetricsFile
 from orchestrator.cli.options import AllowEmpty, Common, Nodes, Quiet, Selector
 from orchestrator.drain import plan as planners
+from orchestrator.drain.eviction_requests import RequestMode
 from orchestrator.drain.moves.give_back import moving_pods
 from orchestrator.drain.moves.survey import MoveFirst
 from orchestrator.drain.steps import DrainParams
@@ -126,6 +128,7 @@ def drain(
     move_first_of: MoveFirstOf = None,
     wait_for_jobs: WaitForJobs = "0",
     evict_last: EvictLast = None,
+    eviction_requests: EvictionRequests = RequestMode.OFF,
     despite: Despite = None,
     max_unavailable: MaxUnavailable = "1",
     chunk_size: ChunkSize = 500,
@@ -167,6 +170,7 @@ def drain(
         move_first_of=exceptions(move_first_of),
         wait_for_jobs_s=jobs_wait_s(wait_for_jobs),
         evict_last=last_groups(evict_last),
+        eviction_requests=eviction_requests is RequestMode.AUTO,
         despite=accepted(despite),
     )
     names = perform.resolve_nodes(app, nodes, selector, allow_empty=allow_empty)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from orchestrator.drain.accounts import Replacing
 from orchestrator.drain.eviction_queue import EvictionQueue, Progress
+from orchestrator.drain.eviction_requests import Requester, withdraw
 from orchestrator.drain.explanations import Explanation, Explanations, unready
 from orchestrator.drain.moves.give_back import give_back
 from orchestrator.drain.moves.mover import Mover
@@ -81,6 +82,7 @@ class NodeDrain:
         )
         self._queue.wants_replacements = bool(judged.moves.pods)
         self.moves = Mover(hands, step, run, workers, self._queue, judged.moves, ends_at=self._replaced_until(now))
+        self._requester = Requester(hands, run, workers, self._queue, self._answered) if judged.by_requests else None
         self._pods = judged.pods
         self._follows_budgets = False
         self._follows_pods: set[str] = set()
@@ -121,15 +123,21 @@ class NodeDrain:
             raise
 
     def _give_back(self) -> None:
-        """Leave no pod without a controller behind: finish the evictions that were sent, and give back the others."""
-        while self._queue.asking and self.moves.begun:
+        """Leave no request and no pod without a controller behind. Evictions that were sent finish first."""
+        if self._requester:
+            self._requester.open = False
+        while self._queue.asking and (self.moves.begun or self._requester):
             self._run.guard()
             now = self._run.clock.now()
             for pod in self.moves.quiet(now):
                 self._send(pod, now)
             self._handle(self._workers.take(max(0.0, min(REPORT_S, (self.moves.quiet_at or math.inf) - now))))
-        if self.moves.begun:
-            give_back(self._hands, self._step.node, self._run)
+        try:
+            if self._requester:
+                withdraw(self._hands, self._step.node, self._run)
+        finally:
+            if self.moves.begun:
+                give_back(self._hands, self._step.node, self._run)
 
     def _evict_all(self) -> tuple[Pod, ...]:
         queue, clock = self._queue, self._run.clock
@@ -159,6 +167,8 @@ class NodeDrain:
 
     def _send_evictions(self, now: float) -> None:
         self.moves.advance(now)
+        if self._requester:
+            self._requester.advance(now)
         for namespace in self._queue.namespaces_to_read(now):
             self._read_namespace(namespace)
         with self._claims.lock:
@@ -182,6 +192,9 @@ class NodeDrain:
             self.moves.leave_services(pod, timeout_s, self._answered)
             return
         self._run.emit("pod.evicting", level="debug", pod=pod.key)
+        if self._requester and self._requester.takes(pod):
+            self._requester.ask(pod, timeout_s)
+            return
 
         def evict() -> Callable[[], None]:
             answer = self._remove(pod, grace_s=self._grace_s, timeout_s=timeout_s)

@@ -38,6 +38,7 @@ class State(StrEnum):
     MOVING = "moving"  # waits for a new pod that serves in its place
     WAITING = "waiting"
     ASKED = "asked"
+    REQUESTED = "requested"  # has an EvictionRequest, and waits for its responders
     QUIET = "quiet"  # out of its Services, until its last requests are answered
     LEAVING = "leaving"
     GONE = "gone"
@@ -167,6 +168,21 @@ class EvictionQueue:
         if self._items[uid].state is State.ASKED:
             self._move(self._items[uid], State.QUIET)
 
+    def request_sent(self, uid: str, now: float) -> None:
+        """Take in that a pod has an EvictionRequest. Its accounts count it as evicted, unless `answered` says no."""
+        item = self._items[uid]
+        if item.state in (State.ASKED, State.QUIET):
+            item.why = ""
+            self._move(item, State.REQUESTED if item.pod.deleting_since is None else State.LEAVING, now)
+
+    def requested(self) -> tuple[Pod, ...]:
+        """Return the pods that wait for their responders."""
+        return tuple(item.pod for item in self._items.values() if item.state is State.REQUESTED)
+
+    def explain(self, uid: str, why: str) -> None:
+        """Take in what a pod with an EvictionRequest waits for."""
+        self._items[uid].why = why
+
     def next_evictions(self, now: float) -> Iterator[Pod]:
         """Yield the pods to evict now. The caller reports each result with `answered`."""
         while self._delayed and self._delayed[0][0] <= now:
@@ -235,14 +251,12 @@ class EvictionQueue:
         item = self._items[uid]
         if not isinstance(answer, Evicted):
             self._uncount(item)
-        if item.state not in (State.ASKED, State.QUIET):
+        if item.state not in (State.ASKED, State.QUIET, State.REQUESTED):
             return
         match answer:
             case Evicted():
                 self._limit = min(self._parallel, self._limit + 1)
-                for account in self._budgets_of(item.covers):
-                    account.granted_at = now
-                self._move(item, State.LEAVING, now)
+                self._granted(item, now)
             case Gone():
                 self._move(item, State.GONE, now)
             case BudgetExhausted():
@@ -267,7 +281,9 @@ class EvictionQueue:
             self._uncount(item)
             self._move(item, State.GONE, now)
             return True
-        if item.state in (State.WAITING, State.MOVING):
+        if item.state is State.REQUESTED and change.pod.deleting_since is not None:
+            self._granted(item, now)
+        elif item.state in (State.WAITING, State.MOVING):
             if change.pod.deleting_since is not None and not self._ask_again:
                 self._move(item, State.LEAVING, now)
             elif item.state is State.WAITING:
@@ -340,7 +356,7 @@ class EvictionQueue:
         groups: dict[tuple[str, str], list[_Item]] = defaultdict(list)
         texts: dict[str, str] = {}
         for item in self._items.values():
-            if item.state in (State.MOVING, State.WAITING, State.ASKED, State.QUIET):
+            if item.state in (State.MOVING, State.WAITING, State.ASKED, State.QUIET, State.REQUESTED):
                 groups[self._reason(item, texts)].append(item)
         return tuple(
             Waiting(
@@ -434,6 +450,11 @@ class EvictionQueue:
     def _uncount(self, item: _Item) -> None:
         for account in self._budgets_of(item.covers):
             account.uncount(item.pod.name)
+
+    def _granted(self, item: _Item, now: float) -> None:
+        for account in self._budgets_of(item.covers):
+            account.granted_at = now
+        self._move(item, State.LEAVING, now)
 
     def _exhausted(self, item: _Item, answer: BudgetExhausted, now: float) -> None:
         item.overlapping_since = None

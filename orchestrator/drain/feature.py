@@ -6,6 +6,7 @@ from orchestrator.kube import permissions as need
 
 def _actions(tools: Tools) -> Actions:
     from orchestrator.drain.cordon import Cordon, RestoreCordonState, RestoreScheduling, Uncordon
+    from orchestrator.drain.eviction_requests import WithdrawRequests
     from orchestrator.drain.jobs import AwaitJobs
     from orchestrator.drain.moves.steps import EndMoves
     from orchestrator.drain.steps import Drain
@@ -16,6 +17,7 @@ def _actions(tools: Tools) -> Actions:
         RestoreScheduling(),
         RestoreCordonState(),
         EndMoves(),
+        WithdrawRequests(),
         AwaitJobs(tools.clock),
         Drain(tools.make_workers, tools.clock),
     )
@@ -40,6 +42,7 @@ FEATURE = Feature(
         "node.drain": "drain",
         "node.restore_scheduling": "put back as found",
         "node.end_moves": "end the moves of pods",
+        "node.withdraw_requests": "withdraw eviction requests",
         "node.return": "back into service",
     },
     doing={

@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from orchestrator.drain.cordon import CordonParams, RestoreSchedulingParams, UncordonParams
+from orchestrator.drain.eviction_requests import WithdrawRequestsParams
 from orchestrator.drain.jobs import AwaitJobsParams
 from orchestrator.drain.moves.steps import EndMovesParams
 from orchestrator.drain.steps import DrainParams
@@ -87,7 +88,9 @@ def undo(run: str, plan: Plan, past: Past) -> Plan:
 
 
 def end_moves(build: PlanBuilder, plan: Plan, past: Past) -> None:
-    """Add a wave that ends the moves which the drains of `plan` began, if there were any."""
+    """Add waves that end what the drains of `plan` began, if there were any: eviction requests, then moves."""
+    if asking := dict.fromkeys(s.node for s in plan.steps_of(DrainParams) if "requests" in past.get(s.id, {})):
+        build.wave(*([build.step(node, WithdrawRequestsParams(), END_MOVES_TIMEOUT_S)] for node in asking))
     _end_moves(build, (step.node for step in plan.steps_of(DrainParams) if past.get(step.id, {}).get("moves")))
 
 

@@ -12,6 +12,7 @@ from orchestrator.drain.budgets import closed
 from orchestrator.drain.conditions import DrainConditions
 from orchestrator.drain.cordon import CordonParams, RestoreSchedulingParams, UncordonParams
 from orchestrator.drain.eviction_loop import Claims, NodeDrain
+from orchestrator.drain.eviction_requests import withdraw
 from orchestrator.drain.explanations import stranded
 from orchestrator.drain.filters import PodAction, PodVerdict, Rules, daemon_sets, judge
 from orchestrator.drain.jobs import runs_job
@@ -23,7 +24,7 @@ from orchestrator.drain.returning import ignores_cordon
 from orchestrator.drain.stopped_applications import report_stopped_applications
 from orchestrator.engine.parallel import Workers
 from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
-from orchestrator.errors import GoalNotReached, Refused
+from orchestrator.errors import ApiForbidden, GoalNotReached, Refused
 from orchestrator.kube.model import Budget, Pod, PodList
 from orchestrator.kube.protocols import EvictionAnswer, KubeDryRun, KubeReader, KubeWriter
 from orchestrator.output.text import count
@@ -48,6 +49,7 @@ class JudgedPods:
     budgets: tuple[Budget, ...]  # all budgets of the cluster; empty if no pod is evicted
     moves: MoveSurvey = NO_MOVES  # which pods move before they end
     jobs: tuple[str, ...] = ()  # the keys of the pods that end before the drain, by `--wait-for-jobs`
+    by_requests: bool = False  # the pods get EvictionRequests
 
     def having(self, outcome: PodAction) -> tuple[PodVerdict, ...]:
         """Return the verdicts with that outcome."""
@@ -80,6 +82,7 @@ class DrainParams(Params, frozen=True):
     despite: tuple[str, ...] = ()
     wait_for_jobs_s: float = NO_WAIT  # how long running Jobs may take to end before any pod is evicted; 0 evicts them
     evict_last: tuple[str, ...] = ()  # label selectors of the pods that go after all others, in this order
+    eviction_requests: bool = False  # ask by EvictionRequests where the API server serves them
 
     def rules(self) -> Rules:
         """Return the flags that decide on pods. Both types have the same names."""
@@ -142,6 +145,7 @@ class Drain:
         node = view.node(step.node)
         unset = step.params.node_conditions and self._conditions.missing(node)
         moves = _find_moves(view, step.params, going, {p.key for p in away})
+        requests, unasked = _read_requests(view, step)
         moving = {pod.uid for pod in moves.pods}
         stay = {pod.key: [why] for pod, why in moves.obstacles if pod.uid in moves.always}
         return {
@@ -159,11 +163,17 @@ class Drain:
             "without": {
                 **({"its kubelet": "pods end once it is back"} if going and node.lost else {}),
                 **({f"another node for {count(len(away), 'pod')}": why_away} if away else {}),
+                **({"eviction requests": unasked} if going and unasked else {}),
             },
             **({"conditions_missing": True} if unset else {}),
             **({"moves": len(moves.pods)} if moves.pods else {}),
             **({"down": down} if (down := moves.down()) else {}),
             **({"pinned": pinned} if (pinned := [p.key for p in going if p.pinned]) else {}),
+            **(
+                {}
+                if requests is None
+                else {"requests": requests, "responders": sorted({name for p in going for name in p.responders})}
+            ),
             **({"stay": stay} if stay else {}),
             **({"jobs": list(judged.jobs)} if judged.jobs else {}),
             **({"last": [len(group) for group in last]} if (last := groups(going, step.params.evict_last)[1:]) else {}),
@@ -188,6 +198,7 @@ class Drain:
             [
                 f"{count(left, 'pod')} to evict",
                 *(_last(step.params.evict_last, now["last"]) if left and "last" in now else ()),
+                *(_asking(now["responders"]) if left and "requests" in now else ()),
                 *_moving(now),
                 *_returning(now, back),
                 *lacks,
@@ -201,7 +212,8 @@ class Drain:
                 until=step.params.cordon,
                 then=what,
             )
-        return Needed(what, again=True) if left or now.get("conditions_missing") else Done(what)
+        unfinished = left or now.get("conditions_missing") or now.get("requests")
+        return Needed(what, again=True) if unfinished else Done(what)
 
     def apply(self, hands: KubeWriter, step: Step[DrainParams], now: Facts, run: StepContext) -> None:
         for what, why in now["without"].items():
@@ -218,11 +230,13 @@ class Drain:
                 if selector:
                     run.emit("drain.group", selector=selector, pods=len(pods))
                 try:
-                    self._evict(hands, step, run, judged, pods, now["away"])
+                    self._evict(hands, step, run, replace(judged, by_requests="requests" in now), pods, now["away"])
                 except (GoalNotReached, Refused) as err:
                     if spared := [pod.key for group in later for pod in group]:
                         err.add_note(f"not evicted yet, by --evict-last: {names(spared)}")
                     raise
+            if "requests" in now:
+                withdraw(hands, step.node, run)
 
     def _evict(
         self,
@@ -258,12 +272,24 @@ def returned(returning: Mapping[str, str], before: Facts | None) -> Mapping[str,
     return {uid: key for uid, key in returning.items() if uid not in known}
 
 
-def _find_moves(view: KubeReader, params: DrainParams, pods: Iterable[Pod], away: Collection[str]) -> MoveSurvey:
+def _read_requests(view: KubeReader, step: Step[DrainParams]) -> tuple[int | None, str]:
+    """Return how many eviction requests the node has; None if the drain makes none. Also say why it may not."""
+    if not step.params.eviction_requests or step.params.disable_eviction:
+        return None, ""
+    try:
+        requests = view.eviction_requests(step.node)
+    except ApiForbidden as err:
+        return None, str(err)
+    return None if requests is None else len(requests), ""
+
+
+def _find_moves(view: KubeReader, params: DrainParams, pods: Collection[Pod], away: Collection[str]) -> MoveSurvey:
     """Find the pods that move before they end. Those that an earlier run left behind do so in any case."""
     exceptions = parse_exceptions(params.move_first_of)
     wishes = {p.uid: exceptions.get(f"{p.namespace}/{deployment_of(p)}", params.move_first) for p in pods}
     always = frozenset(uid for uid, wish in wishes.items() if wish == MoveFirst.ALWAYS)
     auto = {uid for uid, wish in wishes.items() if wish == MoveFirst.AUTO and params.replacement_timeout_s > 0}
+    auto -= {p.uid for p in pods if p.responders and params.eviction_requests}  # these decide how the pod goes
     # With a selector for pods, the drain would lose sight of a pod whose labels change.
     wanted = always | auto if not params.pod_selector else frozenset()
     found = survey(view, [p for p in pods if p.move or p.uid in wanted], away, always)
@@ -276,6 +302,11 @@ def _last(selectors: Iterable[str], sizes: Iterable[int]) -> list[str]:
     """Describe the groups of pods that go after the others."""
     parts = (f"{count(size, 'pod')} with {selector}" for selector, size in zip(selectors, sizes, strict=True))
     return [f"last: {', then '.join(parts)}"]
+
+
+def _asking(responders: list[str]) -> list[str]:
+    """Say that pods get eviction requests, and who is asked."""
+    return ["by eviction requests" + (f", which ask {names(responders)}" if responders else "")]
 
 
 def _moving(now: Facts) -> list[str]:

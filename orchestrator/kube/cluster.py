@@ -15,7 +15,7 @@ from orchestrator.engine import retry
 from orchestrator.engine.events import Sink, report_retries
 from orchestrator.errors import ApiConflict, ApiError, ApiNotFound
 from orchestrator.features import Rule
-from orchestrator.kube import evictions, watch, wire, wirescheduling
+from orchestrator.kube import evictions, watch, wire, wireevictions, wirescheduling
 from orchestrator.kube.model import (
     AUTOSCALER_STATUS,
     CORDON_ANNOTATION,
@@ -24,6 +24,7 @@ from orchestrator.kube.model import (
     Budget,
     CordonRecord,
     Deployment,
+    EvictionRequest,
     MoveRecord,
     Node,
     NodeCondition,
@@ -225,6 +226,15 @@ class ApiReader:
         path = f"/api/v1/namespaces/{quote(budget.namespace)}/pods"
         query = _selecting(str(budget.selector))
         return tuple(p.fact() for p in self._list(path, PodObject, query, f"list the pods of budget {budget.key}")[0])
+
+    def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None:
+        api, kind, ours = wireevictions.API, wireevictions.EvictionObject, wireevictions.REQUESTER
+        try:
+            requests, _ = self._list(f"{api}/evictionrequests", kind, _selecting(ours), "list eviction requests")
+        except ApiNotFound:
+            return None
+        evicting, _ = self._list(f"{api}/evictions", kind, _selecting(ours), "list evictions")
+        return tuple(wireevictions.facts(requests, evicting, node))
 
     def watch_pods(self, node: str, since: PodList, selector: str = "") -> AbstractContextManager[Iterator[PodChange]]:
         query = _on_node(node, selector) if node else _selecting(selector)
@@ -487,6 +497,18 @@ class ApiWriter(_ChangeRequests):
 
     def delete(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
         return self._removal(pod, grace_s=grace_s, timeout_s=timeout_s, evict=False, dry_run=False)
+
+    def request_eviction(self, pod: Pod) -> None:
+        path, body = wireevictions.path(pod.namespace), wireevictions.body(pod)
+        what = f"request the eviction of pod {pod.key}"
+        self._readings.clear()
+        self._retried(retry.API_WRITE, lambda: self._attempt("POST", path, what, body=body, accepted=409))
+
+    def withdraw(self, request: EvictionRequest) -> None:
+        path = wireevictions.path(request.namespace, request.name)
+        what = f"withdraw eviction request {request.namespace}/{request.name}"
+        self._readings.clear()
+        self._retried(retry.API_WRITE, lambda: self._attempt("DELETE", path, what, accepted=404))
 
 
 class ApiDryRun(_ChangeRequests):

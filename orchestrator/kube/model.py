@@ -100,6 +100,7 @@ class Pod:
     claims: tuple[str, ...] = ()  # the names of its PersistentVolumeClaims
     move: MoveRecord | None = None  # how the pod left its ReplicaSet; None unless a run moves it
     pinned: bool = False  # the pod was created with `spec.nodeName`, so no scheduler chose its node
+    responders: tuple[str, ...] = ()  # who wants to be asked before an eviction (`spec.evictionResponders`)
 
     @property
     def key(self) -> str:
@@ -140,6 +141,20 @@ class PodChange:
 
     pod: Pod
     gone: bool
+
+
+@dataclass(frozen=True, slots=True)
+class EvictionRequest:
+    """A request of this program for the eviction of a pod, and what has become of it."""
+
+    namespace: str
+    name: str
+    pod_uid: str
+    evicted: bool = False  # the pod is gone, or has ended
+    failure: str = ""  # why no responder works on it any more, in the controller's words, or ""
+    responder: str = ""  # whose turn it is; "" if nobody's
+    says: str = ""  # the last report of this responder, or ""
+    heard_at: float = 0.0  # its last heartbeat, or when its turn began
 
 
 @dataclass(frozen=True, slots=True)

@@ -52,12 +52,20 @@ FORECAST = (
     *rules("admissionregistration.k8s.io", "validatingwebhookconfigurations", "list", optional=True),
     *rules("", "configmaps", "get", namespace=NAMESPACE, name="cluster-autoscaler-status", optional=True),
 )
+_LIFECYCLE, _BY_REQUESTS = "lifecycle.k8s.io", "--eviction-requests=auto"
+#: To find eviction requests, with what their responders report, and to withdraw them.
+WITHDRAWAL = (
+    *rules(_LIFECYCLE, "evictionrequests", "list delete", flag=_BY_REQUESTS),
+    *rules(_LIFECYCLE, "evictions", "list", flag=_BY_REQUESTS),
+)
 DRAIN = (
     *SCHEDULING,
     *CONDITIONS,
     *rules("", "pods", "list watch"),
     *rules("", "pods/eviction", "create"),
     *rules("", "pods", "delete", flag="--disable-eviction"),
+    *rules(_LIFECYCLE, "evictionrequests", "create", flag=_BY_REQUESTS),
+    *WITHDRAWAL,
     *rules("apps", "daemonsets", "get"),
     *rules("policy", "poddisruptionbudgets", "list watch"),
     *EVENTS,

@@ -16,6 +16,7 @@ from orchestrator.kube.model import (
     Budget,
     CordonRecord,
     Deployment,
+    EvictionRequest,
     MoveRecord,
     Node,
     NodeCondition,
@@ -137,6 +138,9 @@ class KubeReader(Protocol):
     def pods_of(self, budget: Budget) -> tuple[Pod, ...]:
         """List the pods that `budget` covers, on all nodes."""
 
+    def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None:
+        """List this program's requests for pods of `node`; None if the API server does not serve EvictionRequests."""
+
     def watch_pods(self, node: str, since: PodList, selector: str = "") -> AbstractContextManager[Iterator[PodChange]]:
         """Watch the pods on `node`, "" for all nodes, from `since` until the context is left.
 
@@ -201,6 +205,12 @@ class KubeWriter(KubeReader, Protocol):
 
     def delete(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
         """Delete `pod`, and ignore its budgets. Otherwise like `evict`."""
+
+    def request_eviction(self, pod: Pod) -> None:
+        """Create an EvictionRequest for `pod`, unless it has one of this program."""
+
+    def withdraw(self, request: EvictionRequest) -> None:
+        """Delete a request, which withdraws it. Do nothing if it is gone."""
 
 
 class KubeDryRun(KubeReader, Protocol):

@@ -82,6 +82,10 @@ class Container(Wire):
         return _amounts(self.resources.requests if self.resources else None)
 
 
+class EvictionResponder(Wire):
+    name: str
+
+
 class PodSpec(Wire):
     node_name: str = ""
     node_selector: dict[str, str] | None = None
@@ -99,6 +103,7 @@ class PodSpec(Wire):
     priority: int | None = None
     preemption_policy: str | None = None
     resource_claims: list[dict[str, Any]] | None = None
+    eviction_responders: list[EvictionResponder] | None = None
 
     def scheduling(self) -> Scheduling:
         """Return what the pod asks of the scheduler."""
@@ -220,6 +225,7 @@ class PodObject(Wire):
             ),
             move=self._move(),
             pinned=meta.names_node,
+            responders=tuple(responder.name for responder in self.spec.eviction_responders or ()),
         )
 
     def _move(self) -> MoveRecord | None:

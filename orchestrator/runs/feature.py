@@ -11,5 +11,8 @@ FEATURE = Feature(
         Command("release", "Undo what a stopped run changed", "runs.cli:release"),
     ),
     pages={"runs": "Stop, continue and undo runs; reports; the run lock"},
-    permissions={"resume": (*need.DRAIN, *need.DRAIN_MOVES), "release": (*need.SCHEDULING, *need.CONDITIONS)},
+    permissions={
+        "resume": (*need.DRAIN, *need.DRAIN_MOVES),
+        "release": (*need.SCHEDULING, *need.CONDITIONS, *need.WITHDRAWAL),
+    },
 )

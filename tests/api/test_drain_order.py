@@ -48,11 +48,13 @@ def test_a_job_that_may_not_fail_completes_though_its_drain_runs_out_of_time_and
     world.until("the Job to succeed", lambda: world.client.get(f"{JOBS}/night")["status"].get("succeeded") == 1)
 
 
-def test_a_database_is_evicted_when_its_clients_are_gone(world, orchestrator):
+def test_a_database_is_evicted_when_its_clients_are_gone_where_no_eviction_requests_are_served(world, orchestrator):
     world.deploy("db", 1)
     world.deploy("web", 1, annotations={GOES_AFTER: "1s"})
 
-    done = orchestrator("drain", "n1", "--evict-last", "app in (db,queue)", "--log-format", "json")
+    done = orchestrator(
+        "drain", "n1", "--evict-last", "app in (db,queue)", "--eviction-requests", "auto", "--log-format", "json"
+    )
 
     events = [json.loads(line) for line in done.stderr.splitlines()]
     order = [(e["event"], e["pod"].partition("-")[0]) for e in events if e["event"].startswith("pod.")]

@@ -25,6 +25,7 @@ from orchestrator.kube.model import (
 from orchestrator.kube.protocols import BudgetExhausted, Evicted, Gone, TryLater
 from orchestrator.kube.selectors import Selector
 from tests.fakes.crash import Life
+from tests.fakes.eviction_requests import FakeRequests
 
 #: The taint of cordoned nodes.
 CORDON = Taint("node.kubernetes.io/unschedulable", "", "NoSchedule")
@@ -104,6 +105,7 @@ class FakeCluster:
         self.webhooks = []
         self.namespaces = {}
         self.autoscaled = False
+        self.lifecycle = FakeRequests(self)
         self._endpoints = None
         self._uncounted = set()  # budgets whose pods have changed without their controller's notice
         self._controllers = {}
@@ -657,6 +659,10 @@ class FakeView:
         with self._asked("pods_of", budget.key):
             return tuple(p for _, p in sorted(self._cluster.pods.items()) if budget.covers(p))
 
+    def eviction_requests(self, node):
+        with self._asked("eviction_requests", node):
+            return self._cluster.lifecycle.of(node)
+
     def watch_pods(self, node, since, selector=""):
         def wanted(change):
             on_node = isinstance(change, PodChange) and node in ("", change.pod.node)
@@ -756,6 +762,14 @@ class FakeHands(FakeView):
 
     def delete(self, pod, *, grace_s, timeout_s):
         return self._removal("delete", pod, grace_s)
+
+    def request_eviction(self, pod):
+        with self._asked("request_eviction", pod.key):
+            self._life.effect(("request_eviction", pod.key), lambda: self._cluster.lifecycle.create(pod))
+
+    def withdraw(self, request):
+        with self._asked("withdraw", request.name):
+            self._life.effect(("withdraw", request.name), lambda: self._cluster.lifecycle.delete(request))
 
     def _removal(self, verb, pod, grace_s):
         evict = verb == "evict"

@@ -5,6 +5,7 @@ import msgspec
 from orchestrator import registry
 from orchestrator.drain import plan as planners
 from orchestrator.drain.cordon import Cordon, RestoreScheduling, Uncordon
+from orchestrator.drain.eviction_requests import WithdrawRequests
 from orchestrator.drain.jobs import AwaitJobs
 from orchestrator.drain.moves.steps import EndMoves
 from orchestrator.drain.steps import Drain, DrainParams
@@ -60,7 +61,15 @@ class World:
             self.crews.append(FakeCrew(self.clock, self.cluster.next_at))
             return self.crews[-1]
 
-        every = Cordon(), Uncordon(), RestoreScheduling(), EndMoves(), AwaitJobs(self.clock), Drain(crew, self.clock)
+        every = (
+            Cordon(),
+            Uncordon(),
+            RestoreScheduling(),
+            EndMoves(),
+            WithdrawRequests(),
+            AwaitJobs(self.clock),
+            Drain(crew, self.clock),
+        )
         return {action.params.ACTION: action for action in every}
 
     def place(self, run):

@@ -201,7 +201,7 @@ def test_the_variables_of_the_page_are_those_of_the_flags():
     named = set(re.findall(r"\bORCHESTRATOR_[A-Z_]+", ETCD + PAGES["docs/settings.md"]))
 
     others = {"ORCHESTRATOR_ON_END", "ORCHESTRATOR_MOVE_FIRST", "ORCHESTRATOR_MOVE_FIRST_OF"}  # not of `etcd`
-    others |= {"ORCHESTRATOR_WAIT_FOR_JOBS", "ORCHESTRATOR_EVICT_LAST"}
+    others |= {"ORCHESTRATOR_WAIT_FOR_JOBS", "ORCHESTRATOR_EVICT_LAST", "ORCHESTRATOR_EVICTION_REQUESTS"}
     assert {str(parameter.envvar) for parameter in options().values()} == named - others
 
 

@@ -107,6 +107,12 @@ def test_a_release_undoes_cordons_and_moves_only():
     assert [(step.node, step.action) for step in plan.steps()] == [("n2", "node.end_moves")]
 
 
+def test_a_release_withdraws_eviction_requests_before_it_ends_moves():
+    plan = nodes.undo("run-7", drain("n1"), {"1/n1/node.drain": {"requests": 0, "moves": 1}})
+
+    assert [step.action for step in plan.steps()] == ["node.withdraw_requests", "node.end_moves"]
+
+
 @pytest.mark.parametrize(("names", "title"), [(["n1"], "cordon n1"), (["n1", "n2"], "cordon 2 nodes")])
 def test_a_title_names_one_node_and_counts_several(names, title):
     assert nodes.cordon(names, **OWNER).title == title
