@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from orchestrator.drain.filters import PodAction, PodVerdict, judge
+from orchestrator.drain.jobs import runs_job
 from orchestrator.drain.moves.candidates import Namespace, deployment_of, obstacle
 from orchestrator.drain.moves.survey import MoveFirst, parse_exceptions
 from orchestrator.drain.steps import DrainParams
@@ -99,13 +100,15 @@ def _stays(judged: PodVerdict) -> bool:
 def _way(lookup: Lookup, judged: PodVerdict, flags: DrainParams, wishes: Mapping[str, MoveFirst]) -> Way:
     """Return how the drain makes the pod leave."""
     pod, workload = judged.pod, lookup.workload(judged.pod)
-    if flags.wait_for_jobs_s and application(pod).kind == "Job":
+    if flags.wait_for_jobs_s and runs_job(pod):
         return Way.ENDS
     if pod.controller is None and not pod.move:
         return Way.EVICTED_FOR_GOOD
     # Saved files lack the managedFields that tell of `pinned`.
     if pod.pinned or (workload and workload.node):
         return Way.RETURNS
+    if pod.responders and flags.eviction_requests and not flags.disable_eviction:
+        return Way.ASKED
     name = deployment_of(pod)
     wish = wishes.get(f"{pod.namespace}/{name}", flags.move_first)
     wanted = wish == MoveFirst.ALWAYS or (wish == MoveFirst.AUTO and flags.replacement_timeout_s > 0)

@@ -160,6 +160,8 @@ class Fates:
 
     def _placed(self, fate: Fate, departure: Departure, start_s: float | None) -> Fate:
         pod = departure.pod
+        if departure.way is Way.ASKED:
+            return replace(fate, verdict=Verdict.WAITS, why=f"for its responders: {names(pod.responders)}")
         if departure.moved_first:
             return replace(fate, why="unnoticed: a new pod serves first", gap_s=0.0)
         if application(pod).kind == "Job":

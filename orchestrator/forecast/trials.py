@@ -36,6 +36,7 @@ class Way(Enum):
     EVICTED_FOR_GOOD = auto()  # without a new pod
     RETURNS = auto()  # its new pod starts on the same node, without the scheduler
     ENDS = auto()  # by itself
+    ASKED = auto()  # as its responders see fit, whatever its budget says
 
 
 @dataclass(slots=True)
@@ -166,7 +167,7 @@ class _Trial:
             departure.left = departure.moved_first = self._move_first(departure)
             if departure.left or way is Way.MOVES_OR_STAYS:
                 return departure.left
-        if budget and way is not Way.ENDS and not self._allows(budget, pod):
+        if budget and way not in (Way.ENDS, Way.ASKED) and not self._allows(budget, pod):
             return False
         departure.left = True
         if way is Way.RETURNS:

@@ -241,6 +241,16 @@ def test_a_closed_budget_of_an_operator_waits_because_the_operator_opens_it_afte
     assert said(found) == (Verdict.WAITS, "for the operator of Cluster main to open budget db (minAvailable: 1)")
 
 
+@pytest.mark.parametrize(("asks", "verdict"), [(True, Verdict.WAITS), (False, Verdict.NEVER)])
+def test_responders_that_are_asked_may_move_a_pod_past_its_closed_budget(asks, verdict):
+    db = stateful_set("db", "n1", evictionResponders=[{"name": "example.com/switchover"}])
+
+    found = drain(NODES, db, budget("db", 1, of=1), eviction_requests=asks)["db"]
+
+    assert found.fate.verdict is verdict
+    assert ("example.com/switchover" in found.fate.why) is asks
+
+
 def test_a_budget_whose_pods_are_not_all_created_waits_for_them():
     found = drain(NODES, deployment("web", "n1", strategy="Recreate", wanted=3), budget("web", 1, of=1))["web"]
 
