@@ -102,6 +102,33 @@ def pod(
     }
 
 
+def local_volume(name: str, node: str, claim: str, *, namespace: str = NAMESPACE) -> dict[str, Any]:
+    """Return a volume for a claim, in a directory of a node."""
+    here = {"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}
+    spec = {
+        "accessModes": ["ReadWriteOnce"],
+        "capacity": {"storage": "1Gi"},
+        "claimRef": {"namespace": namespace, "name": claim},
+        "local": {"path": "/mnt/data"},
+        "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [here]}]}},
+    }
+    return {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec}
+
+
+def webhook(app: str, *, namespace: str = NAMESPACE) -> dict[str, Any]:
+    """Return a webhook that has to admit the pods of an application, and that the Service of this name answers."""
+    hook = {
+        "name": f"{app}.example.com",
+        "clientConfig": {"service": {"namespace": namespace, "name": app}},
+        "rules": [{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"]}],
+        "objectSelector": {"matchLabels": {"app": app}},
+        "sideEffects": "None",
+        "admissionReviewVersions": ["v1"],
+    }
+    kind = {"apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration"}
+    return {**kind, "metadata": {"name": app}, "webhooks": [hook]}
+
+
 def namespace(name: str) -> dict[str, Any]:
     """Return a namespace."""
     return {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}

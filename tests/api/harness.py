@@ -5,7 +5,7 @@ import threading
 from contextlib import contextmanager
 
 from lab.api import kubelets, objects
-from lab.api.client import Client
+from lab.api.client import Client, collection
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.events import NullSink
 from orchestrator.kube.cluster import ApiReader, ApiWriter
@@ -36,6 +36,7 @@ class RealHarness:
         self._session = connect(kubeconfig, None)
         self._clock = SystemClock()
         self._nodes = []
+        self._outside = []  # the paths of other objects that do not go with the namespace
         self.hands = ApiWriter(self._session, self._clock, NullSink())
         self.leases = KubeLeases(self._session)
         self.namespace = f"contract-{next(NUMBERS)}"
@@ -49,7 +50,7 @@ class RealHarness:
         self._client.ask("DELETE", f"/apis/policy/v1/namespaces/{self.namespace}/poddisruptionbudgets")
         self._client.ask("DELETE", f"/api/v1/namespaces/{self.namespace}/pods?gracePeriodSeconds=0")
         self._client.delete([f"/api/v1/nodes/{name}" for name in self._nodes])
-        self._client.delete([f"/api/v1/namespaces/{self.namespace}", LEASE])
+        self._client.delete([f"/api/v1/namespaces/{self.namespace}", LEASE, *self._outside])
 
     @property
     def view(self):
@@ -136,6 +137,20 @@ class RealHarness:
         modes, size = ["ReadWriteMany" if shared else "ReadWriteOnce"], {"requests": {"storage": "1Mi"}}
         metadata, spec = {"name": name, "namespace": self.namespace}, {"accessModes": modes, "resources": size}
         self._client.create({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec})
+
+    def local_volume(self, claim, node):
+        self._create_outside(objects.local_volume(self.namespace, node, claim, namespace=self.namespace))
+
+    def webhook(self, service):
+        self._create_outside(objects.webhook(service, namespace=self.namespace))
+
+    def autoscaler(self):
+        metadata = {"name": "cluster-autoscaler-status", "namespace": "kube-system"}
+        self._create_outside({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata})
+
+    def _create_outside(self, made):
+        self._outside.append(f"{collection(made)}/{made['metadata']['name']}")
+        self._client.create(made)
 
     def _ready(self, app):
         mine = [p for p in self.view.pods() if (p.namespace, p.labels.get("app")) == (self.namespace, app)]

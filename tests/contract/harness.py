@@ -10,6 +10,8 @@ from typing import Protocol
 import pytest
 
 from orchestrator.engine.parallel import TaskFailed, Workers
+from orchestrator.kube.model import PersistentVolume, Webhook
+from orchestrator.kube.selectors import Requirement, Selector
 from tests.api.harness import real
 from tests.fakes.cluster import FakeCluster
 from tests.fakes.lease import FakeLeases
@@ -91,6 +93,18 @@ class Harness(Protocol):
         """A PersistentVolumeClaim that several nodes can mount at once, or only one."""
         ...
 
+    def local_volume(self, claim, node):
+        """A PersistentVolume for a claim, called like the namespace, in a directory of the node."""
+        ...
+
+    def webhook(self, service):
+        """A webhook, called `SERVICE.example.com`, without which no pod with the label `app=SERVICE` is created."""
+        ...
+
+    def autoscaler(self):
+        """The status of a Cluster Autoscaler."""
+        ...
+
     def budget(self, name, *, min_available=None, max_unavailable=None, **labels):
         """A budget that its controller has counted."""
         ...
@@ -136,6 +150,7 @@ class FakeHarness:
         self.hands = self.cluster.hands()
         self.leases = FakeLeases(self.clock)
         self.namespace = "contract"
+        self.cluster.namespaces[self.namespace] = {"kubernetes.io/metadata.name": self.namespace}
         self._numbers = itertools.count(1)
 
     @property
@@ -192,6 +207,19 @@ class FakeHarness:
     def claim(self, name, *, shared):
         if shared:
             self.cluster.add_shared_claim(self.namespace, name)
+
+    def local_volume(self, claim, node):
+        terms = (Selector(expressions=(Requirement("kubernetes.io/hostname", "In", (node,)),)),)
+        self.cluster.volumes.append(
+            PersistentVolume(self.namespace, f"{self.namespace}/{claim}", terms, directory=True)
+        )
+
+    def webhook(self, service):
+        pods = Selector({"app": service})
+        self.cluster.webhooks.append(Webhook(f"{service}.example.com", self.namespace, service, pods=pods))
+
+    def autoscaler(self):
+        self.cluster.autoscaled = True
 
     def budget(self, name, *, min_available=None, max_unavailable=None, **labels):
         self.cluster.add_budget(

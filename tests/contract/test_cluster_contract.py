@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.errors import ApiConflict, ApiNotFound
-from orchestrator.kube.model import CordonRecord, Deployment, MoveRecord, NodeCondition, Service, Taint
+from orchestrator.kube.model import CordonRecord, Deployment, MoveRecord, NodeCondition, Service, Taint, Webhook
 from orchestrator.kube.protocols import BudgetExhausted, Evicted, Gone, TryLater
 from orchestrator.kube.selectors import Selector
 from tests.contract.harness import first
@@ -724,3 +724,24 @@ def test_a_watch_that_was_left_ends(harness):
         pass
 
     assert list(changes) == []
+
+
+# ---- what a forecast reads ------------------------------------------------------------------------------------------
+
+
+def test_volumes_webhooks_namespaces_the_autoscaler_and_a_permission_are_read(harness):
+    autoscaled_before, own = harness.view.autoscaled(), harness.namespace
+    harness.local_volume("data", "node-7")
+    harness.webhook("policy")
+    harness.autoscaler()
+
+    view = harness.view
+
+    [volume] = [each for each in view.volumes() if each.claim == f"{own}/data"]
+    assert (volume.directory, volume.shared) == (True, False)
+    assert [term.holds({"kubernetes.io/hostname": "node-7"}) and not term.holds({}) for term in volume.node_terms] == [
+        True
+    ]
+    assert Webhook("policy.example.com", own, "policy", pods=Selector({"app": "policy"})) in view.webhooks()
+    assert view.namespaces()[own] == {"kubernetes.io/metadata.name": own}
+    assert (autoscaled_before, view.autoscaled(), view.may_patch_pods(own)) == (False, True, True)
