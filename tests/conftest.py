@@ -30,7 +30,7 @@ SHARING = {
     for name in (
         "contract/test_cluster_contract", "contract/test_leases_contract", "api/test_drain",
         "api/test_drain_applications", "api/test_kill", "api/test_play", "api/test_written", "api/test_leadership",
-        "api/test_credentials", "api/test_drain_order",
+        "api/test_credentials", "api/test_drain_order", "api/test_forecast",
     )
 }  # fmt: skip
 #: Modules whose control planes have the newest release.

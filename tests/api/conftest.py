@@ -161,7 +161,8 @@ class Requests:
         ]
 
     def changing(self):
-        return [asked for asked in self() if asked[0] not in ("get", "list", "watch")]
+        """Questions about permissions are created, too, but nothing is stored."""
+        return [asked for asked in self() if asked[0] not in ("get", "list", "watch") and "reviews" not in asked[1]]
 
 
 class Observer(threading.Thread):

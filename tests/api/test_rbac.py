@@ -100,6 +100,18 @@ def test_with_a_role_of_an_older_version_pods_are_evicted_at_once_and_one_warnin
     assert said.stderr.count("without new pods that serve before the old ones end") == 1
 
 
+def test_a_pod_that_gets_through_only_by_moving_first_stops_the_drain_of_a_user_who_may_not_patch_it(world, user):
+    world.deploy("web", 1, budget={"minAvailable": 1}, moves=True)
+    roles = permissions.manifests("drain")
+    for rule in roles[0]["rules"]:
+        rule["verbs"] = [verb for verb in rule["verbs"] if verb != "patch" or "pods" not in rule["resources"]]
+
+    refused = user(roles)("drain", "n1", code=20)
+
+    assert "pods do not move first in default: this user may not patch them" in refused.stderr
+    assert not world.cordoned("n1")
+
+
 def test_a_release_works_with_its_documented_role(world, user):
     world.deploy("db", 1, budget={"minAvailable": 1})
     command = user(permissions.manifests("drain"))
