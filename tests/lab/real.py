@@ -226,6 +226,55 @@ def deployment(name, replicas, spec):
     }
 
 
+def controller(kind, name, spec, **more):
+    labels = {"app": name}
+    template = {"metadata": {"labels": labels}, "spec": spec}
+    wanted = {"selector": {"matchLabels": labels}, "template": template, **more}
+    return {"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": name}, "spec": wanted}
+
+
+def claimed(namespace, name, source):
+    """A volume that one node at a time may mount, and its claim."""
+    common = {"accessModes": ["ReadWriteOnce"], "storageClassName": ""}
+    volume = {**common, "capacity": {"storage": "1Mi"}, "claimRef": {"namespace": namespace, "name": name}, **source}
+    claim = {**common, "volumeName": name, "resources": {"requests": {"storage": "1Mi"}}}
+    for kind, spec in (("PersistentVolume", volume), ("PersistentVolumeClaim", claim)):
+        yield {"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "spec": spec}
+
+
+def on_node(node):
+    """A term of a node affinity."""
+    return {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]}
+
+
+def rather_on(node):
+    """A pod's affinity: on this node, if the node takes the pod."""
+    wishes = [{"weight": 100, "preference": on_node(node)}]
+    return {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": wishes}}
+
+
+def disk_of(node):
+    """The source of a volume on a node's own disk."""
+    return {"local": {"path": "/var/tmp"}, "nodeAffinity": {"required": {"nodeSelectorTerms": [on_node(node)]}}}
+
+
+def mounting(spec, claim):
+    """A pod's specification with the volume of a claim."""
+    container = {**spec["containers"][0], "volumeMounts": [{"name": "data", "mountPath": "/data"}]}
+    volume = {"name": "data", "persistentVolumeClaim": {"claimName": claim}}
+    return {**spec, "containers": [container], "volumes": [volume]}
+
+
+def job(name, spec, **more):
+    template = {"metadata": {"labels": {"app": name}}, "spec": {**spec, "restartPolicy": "Never"}}
+    return {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name}, "spec": {"template": template, **more}}
+
+
+def has_failed(found):
+    """Whether a Job has failed, or will as soon as its pods have ended."""
+    return any(each["type"] in ("Failed", "FailureTarget") for each in found["status"].get("conditions", ()))
+
+
 def budget(name, needed):
     spec = {"minAvailable": needed, "selector": {"matchLabels": {"app": name}}}
     return {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": name}, "spec": spec}

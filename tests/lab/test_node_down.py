@@ -14,7 +14,23 @@ import pytest
 from lab import gobuild, progress, ssh
 from lab.processes import wait_for
 from tests.api.command import Command
-from tests.lab.real import WORKER, WORKER2, Place, lab, pod, ready, service, serving
+from tests.lab.real import (
+    WORKER,
+    WORKER2,
+    Place,
+    claimed,
+    controller,
+    disk_of,
+    has_failed,
+    job,
+    lab,
+    mounting,
+    pod,
+    rather_on,
+    ready,
+    service,
+    serving,
+)
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 DRIVER = "volumes.lab"
@@ -37,6 +53,8 @@ KINDS = (
     "bare",
     "static",
 )
+#: Pods with rules of their own, which only the outage without help has.
+SPECIAL = ("tolerates-20s", "tolerates-always", "selects-node", "names-node", "job-without-retry", "job-that-waits")
 #: What Kubernetes moves away after some time.
 MOVED = tuple(kind for kind in KINDS if kind not in ("daemonset", "static"))
 SETS = ("statefulset", "statefulset-volume", "statefulset-disk")
@@ -50,35 +68,11 @@ LOST, FOUND = ("node", "lost", WORKER, "--yes"), ("node", "found", WORKER, "--ye
 
 def here(name, *, volume=False):
     """A pod's specification: rather on the first worker than on the other."""
-    wish = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [WORKER]}]}
-    affinity = {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "preference": wish}]}
-    spec = {**serving(name), "affinity": {"nodeAffinity": affinity}}
-    if volume:
-        spec["volumes"] = [{"name": "data", "persistentVolumeClaim": {"claimName": name}}]
-        spec["containers"][0]["volumeMounts"] = [{"name": "data", "mountPath": "/data"}]
-    return spec
-
-
-def controller(kind, name, spec, **more):
-    labels = {"app": name}
-    template = {"metadata": {"labels": labels}, "spec": spec}
-    wanted = {"selector": {"matchLabels": labels}, "template": template, **more}
-    return {"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": name}, "spec": wanted}
-
-
-def claimed(namespace, name, source):
-    """A volume that one node at a time may mount, and its claim."""
-    common = {"accessModes": ["ReadWriteOnce"], "storageClassName": ""}
-    volume = {**common, "capacity": {"storage": "1Mi"}, "claimRef": {"namespace": namespace, "name": name}, **source}
-    claim = {**common, "volumeName": name, "resources": {"requests": {"storage": "1Mi"}}}
-    for kind, spec in (("PersistentVolume", volume), ("PersistentVolumeClaim", claim)):
-        yield {"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "spec": spec}
+    spec = {**serving(name), "affinity": rather_on(WORKER)}
+    return mounting(spec, name) if volume else spec
 
 
 def objects(namespace):
-    only_here = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [WORKER]}]}
-    disk = {"local": {"path": "/var/tmp"}, "nodeAffinity": {"required": {"nodeSelectorTerms": [only_here]}}}
-    job = {"spec": {**here("job"), "restartPolicy": "Never"}}
     return [
         {
             "apiVersion": "storage.k8s.io/v1",
@@ -88,7 +82,7 @@ def objects(namespace):
         },
         *claimed(namespace, "deployment-volume", {"csi": {"driver": DRIVER, "volumeHandle": "one"}}),
         *claimed(namespace, "statefulset-volume", {"csi": {"driver": DRIVER, "volumeHandle": "two"}}),
-        *claimed(namespace, "statefulset-disk", disk),
+        *claimed(namespace, "statefulset-disk", disk_of(WORKER)),
         service("deployment"),
         controller("Deployment", "deployment", here("deployment")),
         controller("Deployment", "deployment-volume", here("deployment-volume", volume=True)),
@@ -96,8 +90,23 @@ def objects(namespace):
         controller("StatefulSet", "statefulset-volume", here("statefulset-volume", volume=True), serviceName="none"),
         controller("StatefulSet", "statefulset-disk", here("statefulset-disk", volume=True), serviceName="none"),
         controller("DaemonSet", "daemonset", serving("daemonset")),
-        {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "job"}, "spec": {"template": job}},
+        job("job", here("job")),
         pod("bare", here("bare")),
+    ]
+
+
+def special_objects():
+    def deployment(name, **more):
+        return controller("Deployment", name, {**here(name), **more})
+
+    silence = {"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute"}
+    return [
+        deployment("tolerates-20s", tolerations=[{**silence, "tolerationSeconds": 20}]),
+        deployment("tolerates-always", tolerations=[silence]),
+        deployment("selects-node", nodeSelector={"kubernetes.io/hostname": WORKER}),
+        deployment("names-node", nodeName=WORKER),
+        job("job-without-retry", here("job"), backoffLimit=0),
+        job("job-that-waits", here("job"), podReplacementPolicy="Failed"),
     ]
 
 
@@ -181,7 +190,7 @@ class Timeline:
     def table(self):
         rows = (
             f"| {kind} | {'; '.join(f'{seconds} s: {state}' for seconds, state in self.events.get(kind, ()))} |"
-            for kind in ("node", "service", *KINDS)
+            for kind in ("node", "service", *KINDS, *(kind for kind in SPECIAL if kind in self.events))
         )
         return "\n".join((f"\n{self.title}", "| kind | seen |", "|---|---|", *rows))
 
@@ -196,8 +205,17 @@ def restarts(each):
 
 
 def kind_of(each):
-    name = each["metadata"]["name"]
-    return max((kind for kind in KINDS if name.startswith(kind)), key=len)
+    return kind_named(each["metadata"]["name"])
+
+
+def kind_named(name):
+    return max((kind for kind in (*KINDS, *SPECIAL) if name.startswith(kind)), key=len)
+
+
+def ready_on(place, node):
+    """The kinds of the pods that are ready on a node."""
+    staying = (each for each in place.pods().values() if "deletionTimestamp" not in each["metadata"])
+    return {kind_of(each) for each in staying if ready(each) and each["spec"]["nodeName"] == node}
 
 
 def new_pod(line, kind):
@@ -223,17 +241,14 @@ def equipped(real, place):
     real.kubectl("delete", "pv", "deployment-volume", "statefulset-volume", "statefulset-disk")
 
 
-def settle(place):
+def settle(place, *more):
     """Every kind of pod is ready on the first worker, new."""
     place.kubectl("delete", "deployments,statefulsets,jobs", "--all", "--cascade=foreground")
     place.kubectl("delete", "pod", "bare", "--ignore-not-found")
-    place.create(*objects(place.name))
+    place.create(*objects(place.name), *more)
     line = Timeline(place, "")
-
-    def settled():
-        return {kind_of(p) for p in place.pods().values() if ready(p) and p["spec"]["nodeName"] == WORKER} == {*KINDS}
-
-    line.until("every kind of pod to be ready", settled)
+    kinds = {*KINDS, *map(kind_of, more)}
+    line.until("every kind of pod to be ready", lambda: ready_on(place, WORKER) == kinds)
 
 
 @pytest.fixture(scope="module")
@@ -251,17 +266,25 @@ def early(equipped):
 
 
 @pytest.fixture(scope="module")
-def alone(equipped):
+def alone(real, equipped, tmp_path_factory):
     """Nobody does anything for more than six minutes. Then the node returns."""
-    settle(equipped)
+    settle(equipped, *special_objects())
+    forecast = Command(real.cluster.kubeconfig, tmp_path_factory.mktemp("home")).json("forecast", WORKER, "--lost")
+    pods = (each for found in forecast["applications"] if found["namespace"] == equipped.name for each in found["pods"])
+    said = {kind_named(each["name"].partition("/")[2]): each for each in pods}
     away = Timeline(equipped, "Nobody does anything")
     lab("power", WORKER, "off")
+    away.began = time.monotonic()
     away.until("six and a half minutes", lambda: time.monotonic() - away.began > AWAY_S, timeout_s=AWAY_S + 30)
     back = Timeline(equipped, "The machine returns after six and a half minutes")
     lab("power", WORKER, "on")
     back.until("its old pods to end", lambda: all(back.at(kind, "gone") for kind in MOVED))
     back.until("applications to be whole", lambda: all(new_pod(back, kind) for kind in (*SETS, "deployment-volume")))
-    return SimpleNamespace(away=away, back=back)
+    returning = {kind for kind, each in said.items() if each["returns"]}
+    back.until("pods to return", lambda: returning <= ready_on(equipped, WORKER) and new_pod(back, "job-that-waits"))
+    failed = {kind_of(each) for each in equipped.read("jobs")["items"] if has_failed(each)}
+    there, elsewhere = ready_on(equipped, WORKER), ready_on(equipped, WORKER2)
+    return SimpleNamespace(away=away, back=back, said=said, failed=failed, there=there, elsewhere=elsewhere)
 
 
 @pytest.fixture(scope="module")
@@ -321,6 +344,38 @@ def test_a_machine_that_returns_late_ends_its_old_pods_and_the_rest_moves(alone)
     assert all(new_pod(line, kind) for kind in (*SETS, "deployment-volume"))
     assert new_pod(line, "bare") is None
     assert all(line.at(kind, "restarted") for kind in ("daemonset", "static"))
+
+
+def test_the_forecast_tells_when_each_pod_is_given_up(alone):
+    said = {kind: each["givenUpSeconds"] for kind, each in alone.said.items()}
+
+    seen = {kind: alone.away.at(kind, "told to end") for kind in (*KINDS, *SPECIAL)}
+
+    progress.say("\n".join(f"{kind}: said {said[kind]}, seen {seconds}" for kind, seconds in seen.items()))
+    # The last heartbeat is up to 10 s older than the power cut, and the controller looks every 5 s.
+    assert seen == {kind: seconds and pytest.approx(seconds, abs=15) for kind, seconds in said.items()}
+
+
+def test_the_forecast_tells_what_runs_elsewhere_what_hangs_and_what_is_lost(alone):
+    said = alone.said
+
+    replaced = {kind for kind in said if new_pod(alone.away, kind)}
+    gone = said.keys() - alone.there - alone.elsewhere
+    waited = said.keys() - replaced - gone
+
+    assert gone == {kind for kind in said if said[kind]["verdict"] == "lost"} == {"bare", *alone.failed}
+    assert waited == {kind for kind in said if said[kind]["hangs"] or said[kind]["returns"]}
+    assert replaced == {kind for kind in said if "starts" in said[kind]["why"] and "elsewhere" in said[kind]["why"]}
+
+
+def test_the_forecast_tells_what_the_node_has_when_it_is_back(alone):
+    returning = {kind for kind, each in alone.said.items() if each["returns"]}
+    hanging = {kind for kind, each in alone.said.items() if each["hangs"]}
+
+    progress.say(f"on the node again: {sorted(alone.there)}; of them had hung: {sorted(alone.there & hanging)}")
+
+    assert alone.there - hanging == returning
+    assert returning & alone.elsewhere == {"daemonset"}
 
 
 def test_a_machine_that_runs_or_may_run_is_not_given_up(given_up):
