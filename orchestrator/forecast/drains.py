@@ -109,6 +109,10 @@ def _way(lookup: Lookup, judged: PodVerdict, flags: DrainParams, wishes: Mapping
         return Way.RETURNS
     if pod.responders and flags.eviction_requests and not flags.disable_eviction:
         return Way.ASKED
+    return _move_or_eviction(lookup, pod, flags, wishes)
+
+
+def _move_or_eviction(lookup: Lookup, pod: Pod, flags: DrainParams, wishes: Mapping[str, MoveFirst]) -> Way:
     name = deployment_of(pod)
     wish = wishes.get(f"{pod.namespace}/{name}", flags.move_first)
     wanted = wish == MoveFirst.ALWAYS or (wish == MoveFirst.AUTO and flags.replacement_timeout_s > 0)
