@@ -275,6 +275,9 @@ def _notable_first(
 # ---- unmanaged ------------------------------------------------------------------------------------------------
 
 
+_FORECAST = "Jobs and local data can still be lost: see `orchestrator forecast NODE`"
+
+
 def unmanaged(result: UnmanagedResult) -> str:
     """Format the result of `unmanaged`. Static pods are only counted."""
     where = f" on {names(result.nodes)}" if result.nodes else ""
@@ -290,7 +293,7 @@ def _without_controller(pods: Sequence[Unmanaged], looked_at: int, where: str) -
     """List the `pods` without a controller. `looked_at` is the number of checked pods, without static ones."""
     if not pods:
         subject = "the only pod" if looked_at == 1 else f"each of the {looked_at} pods"
-        return f"{subject}{where} has a controller that brings it back, or has ended"
+        return f"{subject}{where} has a controller, or has ended\n{_FORECAST}"
     them = "it" if len(pods) == 1 else "them"
     title = f"{len(pods)} of {count(looked_at, 'pod')}{where}: no controller brings {them} back"
     header = ("NODE", "POD", "WHY", "DRAIN", "--FORCE", "NODE LOST", "A DRAIN NEEDS")

@@ -26,6 +26,7 @@ TAINT = Taint("node-role.kubernetes.io/control-plane", "", "NoSchedule")
 WEB = Workload("Deployment", "shop", "web", "d1", None, wanted=3, ready=2)
 WEB_SET = Workload("ReplicaSet", "shop", "web-7d", "r1", OwnerRef("Deployment", "web", "apps/v1", "d1"), 3, 2)
 OF_WEB = OwnerRef("ReplicaSet", "web-7d", "apps/v1", "r1")
+HINT = "\nJobs and local data can still be lost: see `orchestrator forecast NODE`"
 
 
 def node(name="w1", **fields):
@@ -343,7 +344,7 @@ def test_static_pods_are_no_alarm():
     assert mixed.startswith("1 of 2 pods: no controller brings it back\n")
     assert mixed.endswith(static)
     assert "etcd-cp1" not in mixed
-    assert managed == f"each of the 2 pods has a controller that brings it back, or has ended{static}"
+    assert managed == f"each of the 2 pods has a controller, or has ended{HINT}{static}"
     assert alone == f"there are no pods on cp1 but static ones{static}"
 
 
@@ -351,8 +352,8 @@ def test_static_pods_are_no_alarm():
     ("nodes", "looked_at", "text"),
     [
         (("w1",), 0, "there are no pods on w1"),
-        ((), 1, "the only pod has a controller that brings it back, or has ended"),
-        (("w1", "w2"), 3, "each of the 3 pods on w1, w2 has a controller that brings it back, or has ended"),
+        ((), 1, f"the only pod has a controller, or has ended{HINT}"),
+        (("w1", "w2"), 3, f"each of the 3 pods on w1, w2 has a controller, or has ended{HINT}"),
     ],
 )
 def test_no_pods_without_a_controller_is_good_news(nodes, looked_at, text):
