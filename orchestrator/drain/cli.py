@@ -140,7 +140,7 @@ def drain(
     *,
     common: Common,
 ) -> None:
-    """Cordon nodes and move their pods away, one node after another.
+    """Cordon nodes and move their pods away: one node after another, or --max-unavailable at a time.
 
     If pods prevent the drain, or an application would not get through it (see `orchestrator forecast`), all of them are
     named and nothing is changed. If a node fails, the run stops and the node stays cordoned. The last lines then name

@@ -89,8 +89,8 @@ class AwaitJobs:
             head = f"{step.node}: {late} in {ago(step.timeout_s or 0)}; no pod of the node was evicted"
             raise GoalNotReached(
                 "\n".join([head, *(f"  {job}" for job in jobs)]),
-                remedy=f"`orchestrator resume {run.run}` waits as long again; with --wait-for-jobs 0, a new run "
-                "evicts the Jobs. The node stays cordoned",
+                remedy=f"`orchestrator resume {run.run}` waits as long again; with --wait-for-jobs 0 and "
+                "--despite lost, a new run evicts the Jobs. The node stays cordoned",
             )
 
     def _read_jobs(self, view: KubeReader, step: Step[AwaitJobsParams]) -> list[str]:

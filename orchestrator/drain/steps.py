@@ -144,8 +144,8 @@ class Drain:
         away, why_away = stranded(view, step.node, [p for p in going if p.uid not in returning])
         node = view.node(step.node)
         unset = step.params.node_conditions and self._conditions.missing(node)
-        moves = _find_moves(view, step.params, going, {p.key for p in away})
         requests, unasked = _read_requests(view, step)
+        moves = _find_moves(view, step.params, going, {p.key for p in away}, by_requests=requests is not None)
         moving = {pod.uid for pod in moves.pods}
         stay = {pod.key: [why] for pod, why in moves.obstacles if pod.uid in moves.always}
         return {
@@ -249,7 +249,7 @@ class Drain:
     ) -> None:
         """Move or evict `pods`, and wait until they are gone."""
         if not self._moves_refused:
-            moves = _find_moves(hands, step.params, pods, away)
+            moves = _find_moves(hands, step.params, pods, away, by_requests=judged.by_requests)
             judged = replace(judged, moves=moves)
             self._moves_refused = bool(moves.forbidden)
             if moves.forbidden:
@@ -283,13 +283,15 @@ def _read_requests(view: KubeReader, step: Step[DrainParams]) -> tuple[int | Non
     return None if requests is None else len(requests), ""
 
 
-def _find_moves(view: KubeReader, params: DrainParams, pods: Collection[Pod], away: Collection[str]) -> MoveSurvey:
+def _find_moves(
+    view: KubeReader, params: DrainParams, pods: Collection[Pod], away: Collection[str], *, by_requests: bool
+) -> MoveSurvey:
     """Find the pods that move before they end. Those that an earlier run left behind do so in any case."""
     exceptions = parse_exceptions(params.move_first_of)
     wishes = {p.uid: exceptions.get(f"{p.namespace}/{deployment_of(p)}", params.move_first) for p in pods}
     always = frozenset(uid for uid, wish in wishes.items() if wish == MoveFirst.ALWAYS)
     auto = {uid for uid, wish in wishes.items() if wish == MoveFirst.AUTO and params.replacement_timeout_s > 0}
-    auto -= {p.uid for p in pods if p.responders and params.eviction_requests}  # these decide how the pod goes
+    auto -= {p.uid for p in pods if p.responders and by_requests}  # these decide how the pod goes
     # With a selector for pods, the drain would lose sight of a pod whose labels change.
     wanted = always | auto if not params.pod_selector else frozenset()
     found = survey(view, [p for p in pods if p.move or p.uid in wanted], away, always)

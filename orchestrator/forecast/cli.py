@@ -15,18 +15,21 @@ from orchestrator.cli.drain_flags import (
     Despite,
     DrainFlags,
     EmptyDir,
+    EvictionRequests,
     Force,
     MaxUnavailable,
     MoveFirstOf,
     MoveFirstOption,
+    ReplacementTimeout,
     WaitForJobs,
     drain_params,
 )
 from orchestrator.cli.options import PATIENCE_S, Common, Nodes, Selector
 from orchestrator.cli.output import show
 from orchestrator.cluster.connection import DryRun
+from orchestrator.drain.eviction_requests import RequestMode
 from orchestrator.drain.moves.survey import MoveFirst
-from orchestrator.drain.waves import parse_size, waves
+from orchestrator.drain.waves import WaveSize, parse_size, waves
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.forecast import drains, node_loss, output, plan
 from orchestrator.forecast.command import FactSource, read_facts
@@ -48,7 +51,7 @@ Files = Annotated[
 
 @command(
     "orchestrator forecast node-1",
-    "orchestrator forecast -l pool=blue --reboot --max-unavailable 10%",
+    "orchestrator forecast -l pool=blue --reboot --max-unavailable 2",
     "orchestrator forecast node-1 --lost --from cluster.json",
 )
 def forecast(
@@ -66,6 +69,8 @@ def forecast(
     move_first: MoveFirstOption = MoveFirst.AUTO,
     move_first_of: MoveFirstOf = None,
     wait_for_jobs: WaitForJobs = "0",
+    eviction_requests: EvictionRequests = RequestMode.OFF,
+    replacement_timeout: ReplacementTimeout = "5m",
     despite: Despite = None,
     *,
     common: Common,
@@ -82,12 +87,16 @@ def forecast(
     if len(events) > 1:
         raise BadUsage(f"--{events[0]} and --{events[1]} exclude each other", remedy="leave one of them out")
     event, size = next(iter(events), "drain"), parse_size(max_unavailable)
+    if event in ("remove", "lost") and size != WaveSize(1):
+        raise BadUsage(f"--{event} has no --max-unavailable", remedy="leave it out")
     flags = DrainFlags(
         force=force,
         delete_emptydir_data=delete_emptydir_data,
         move_first=move_first,
         move_first_of=move_first_of,
         wait_for_jobs=wait_for_jobs,
+        eviction_requests=eviction_requests,
+        replacement_timeout=replacement_timeout,
         despite=despite,
     )
     params, source = drain_params(flags), _source(files, common)
@@ -99,11 +108,13 @@ def forecast(
     facts = read_facts(source, known, time.time(), drained={*names}, removed=remove)
     if lost:
         found = node_loss.forecast(facts, names)
+    elif reboot:
+        planes = {node.name for node in known if node.control_plane}
+        workers = [name for name in names if name not in planes]
+        stages = plan.rebooted(workers, size.of(len(names)), [name for name in names if name in planes])
+        found = drains.forecast(facts, stages, params)
     else:
-        groups = waves(names, size, facts.pods)
-        found = drains.forecast(
-            facts, plan.rebooted(groups) if reboot else plan.drained(groups, removed=remove), params
-        )
+        found = drains.forecast(facts, plan.drained(waves(names, size, facts.pods), removed=remove), params)
     show(common.output, output.document(found, event), output.text(found, event, pods=pods, width=room()))
     if found.refused:
         raise typer.Exit(Refused.exit_code)

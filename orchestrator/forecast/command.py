@@ -127,6 +127,10 @@ def _report(app: Connection, forecast: NodeForecast) -> None:
                 "forecast.application", {"application": name, "node": node, "verdict": verdict, "why": why}, "warning"
             )
         )
-    more = [f"{len(noticed) - SHOWN} more: `orchestrator forecast` shows all"] if len(noticed) > SHOWN else []
+    more = (
+        [f"and {len(noticed) - SHOWN} more: `orchestrator help forecast` says how to list them"]
+        if len(noticed) > SHOWN
+        else []
+    )
     for note in (*more, *forecast.notes):
         app.sink.emit(Event("forecast.note", {"why": note}))

@@ -33,7 +33,7 @@ _WITHOUT = {
 
 #: How long after its grace period a pod is not just slow.
 _LATE_S = 60.0
-_SKIP = "see the kubelet of its node, or do not wait for it: drain --skip-wait-for-delete-timeout 60"
+_SKIP = "see its kubelet, or first run: orchestrator drain {} --ignore-daemonsets --skip-wait-for-delete-timeout 60"
 
 _ByApplication = dict[ApplicationKey, list[Fate]]
 
@@ -48,6 +48,8 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
     wishes = parse_exceptions(flags.move_first_of)
     ways = {p.key: _way(lookup, judged[p.key], flags, wishes) for p in pods if not _stays(judged[p.key])}
     removed = {node for stage in stages for node in stage.removed}
+    # A pod that ends by itself needs none of kubectl's flags.
+    judged |= {key: PodVerdict(judged[key].pod, PodAction.EVICT) for key, way in ways.items() if way is Way.ENDS}
     fates = Fates(lookup, flags, removed)
     trials = [
         _by_application(fates, trial, judged)
@@ -61,7 +63,7 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
     for pod in _overdue(lookup, {*nodes}, flags):
         if selector.holds(pod.labels):
             why = f"{pod.name} has been terminating for {ago(facts.now - (pod.deleting_since or 0.0))}"
-            found[application(pod)].append(Fate(pod.key, pod.node, Verdict.WAITS, why, _SKIP))
+            found[application(pod)].append(Fate(pod.key, pod.node, Verdict.WAITS, why, _SKIP.format(pod.node)))
     # A new node has the labels of the old one, and so seems to have its disks.
     _lose_volumes(Lookup(facts) if any(stage.replaced for stage in stages) else lookup, removed, found)
     applications = (_application(identity, each, flags.despite) for identity, each in found.items())

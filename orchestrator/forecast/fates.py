@@ -30,9 +30,9 @@ _AUTOSCALERS = ("cluster-autoscaler", "karpenter")
 #: Why a node takes no second pod of an application.
 _ONE_EACH = frozenset({scheduler.ANTI_AFFINITY, scheduler.PORT, scheduler.VOLUME})
 #: Why nodes take hardly any pods.
-_MEANT = (scheduler.NOT_READY, scheduler.TAINT, scheduler.CORDONED)
+_CLOSED_NODES = (scheduler.NOT_READY, scheduler.TAINT, scheduler.CORDONED)
 #: The reasons that tell least come last.
-_LAST = {why: place for place, why in enumerate((scheduler.SELECTOR, *_MEANT), start=1)}
+_LAST = {why: place for place, why in enumerate((scheduler.SELECTOR, *_CLOSED_NODES), start=1)}
 _ROOM = "make room: uncordon or add a node, or lower its requests"
 _REMEDIES = {
     scheduler.SELECTOR: "label another node as its nodeSelector or node affinity asks",
@@ -40,11 +40,11 @@ _REMEDIES = {
     scheduler.SPREAD: "set `nodeTaintsPolicy: Honor` or `ScheduleAnyway` in its topologySpreadConstraints",
     scheduler.AFFINITY: "make room beside the pods that it needs, or make its pod affinity a preference",
     scheduler.ANTI_AFFINITY: "add a node, or make the anti-affinity a preference",
-    **dict.fromkeys((scheduler.PORT, *_MEANT), "uncordon or add a node"),
+    **dict.fromkeys((scheduler.PORT, *_CLOSED_NODES), "uncordon or add a node"),
 }
 _REPLACE = "let a controller run these pods, or let the budget allow them all to go"
-_SECOND = "run a second instance, or tell its operator that it may be down"
-_AGAIN = "only the scheduler knows whether its new pods land on nodes that are drained later"
+_ADD_INSTANCE = "run a second instance, or tell its operator that it may be down"
+_MAY_MOVE_TWICE = "only the scheduler knows whether its new pods land on nodes that are drained later"
 _DEPENDS = "only the scheduler knows whether its pods fit: that depends on their order and on its choice of nodes"
 _SHORT = "there is no room for all pods, and only the scheduler knows whose are left over"
 
@@ -189,7 +189,7 @@ class Fates:
         if self._autoscaled(unfit):
             return replace(fate, verdict=Verdict.WAITS, why=f"for a new node of the autoscaler; {why}")
         # An application with one pod on each node, or in each zone, is made to do without one for a while.
-        obstacles = {*unfit.reasons} - {*_MEANT, scheduler.SELECTOR}
+        obstacles = {*unfit.reasons} - {*_CLOSED_NODES, scheduler.SELECTOR}
         expected = self._only_worker == node or (others and obstacles and obstacles <= _ONE_EACH)
         if departure.replaced or (expected and node not in self._removed):
             return replace(down, why=f"until {node} is back, {why}{others}", remedy=remedy)
@@ -199,7 +199,7 @@ class Fates:
 
     def _autoscaled(self, unfit: Unfit) -> bool:
         """Return whether an autoscaler may add a node for the pod. None has the disk of another node."""
-        return self._autoscaler and {*unfit.reasons} - {*_MEANT} != {scheduler.VOLUME}
+        return self._autoscaler and {*unfit.reasons} - {*_CLOSED_NODES} != {scheduler.VOLUME}
 
     @cached_property
     def _autoscaler(self) -> bool:
@@ -260,7 +260,7 @@ class Fates:
             return replace(fate, verdict=Verdict.UNKNOWN, why=unknown)
         if self._autoscaled(unfit):
             return replace(fate, verdict=Verdict.WAITS, why=f"for a new node of the autoscaler; {why}")
-        why = f"{_named(budget) if budget else '--move-first always'} keeps it, and {why}"
+        why = f"{_named(budget) if budget else '--move-first always'} forbids the eviction, and {why}"
         return replace(fate, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
 
     def _opened(self, waits: Fate, pod: Pod, budget: Budget) -> Fate | None:
@@ -278,7 +278,7 @@ class Fates:
             why, volumes = f"for the operator of {operator} to open {named}", self._lookup.volumes_of(pod)
             if budget.expected > 1 or others or all(volume.shared for volume in volumes):
                 return replace(waits, why=why)
-            return replace(waits, why=f"{why}; it may never, as no other pod can take over", remedy=_SECOND)
+            return replace(waits, why=f"{why}; it may never, as no other pod can take over", remedy=_ADD_INSTANCE)
         # Pods of one template differ only in labels that somebody sets while they run, such as that of the primary.
         # Source: Zalando's postgres-operator, `pkg/controller/node.go`: the cordon moves the label `spilo-role`.
         if spared := [p.name for p in others if p.controller == pod.controller and p.ready and not budget.covers(p)]:
@@ -320,7 +320,7 @@ def agree(trials: Sequence[Mapping[ApplicationKey, list[Fate]]]) -> dict[Applica
         found[identity] = next(fates for fates in tried if telling in fates)
         if identity in unsure and not all(trouble(fates)[0] for fates in tried):
             stops = telling.stops if short else None
-            why = _SHORT if stops else _DEPENDS if any(trouble(fates)[1] for fates in tried) else _AGAIN
+            why = _SHORT if stops else _DEPENDS if any(trouble(fates)[1] for fates in tried) else _MAY_MOVE_TWICE
             found[identity] = [
                 replace(fate, verdict=Verdict.UNKNOWN, why=why, remedy=telling.remedy, gap_s=None, stops=stops)
                 for fate in found[identity]

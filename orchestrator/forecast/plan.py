@@ -37,6 +37,8 @@ def drained(waves: Iterable[Sequence[str]], *, removed: bool = False) -> tuple[N
     return (NodeStage(cordoned=tuple(node for stage in stages for node in stage.drained)), *stages)
 
 
-def rebooted(waves: Iterable[Sequence[str]]) -> tuple[NodeStage, ...]:
-    """Return the stages of `reboot`: the nodes of a wave are back before the next wave."""
+def rebooted(workers: Sequence[str], at_once: int = 1, control_planes: Iterable[str] = ()) -> tuple[NodeStage, ...]:
+    """Return the stages of `reboot`: so many workers at once, then each control plane. All return before the next."""
+    groups = (workers[first : first + at_once] for first in range(0, len(workers), at_once))
+    waves = (*groups, *([node] for node in control_planes))
     return tuple(NodeStage(cordoned=(*wave,), drained=(*wave,), back=(*wave,)) for wave in waves)

@@ -82,6 +82,6 @@ FEATURE = Feature(
             knows_all_nodes=True,
             way_back="upgrade.rollback.plan:way_back",
         ),
-        "rollback": Run(maintenance=True, knows_all_nodes=True),
+        "rollback": Run(maintenance=True, knows_all_nodes=True, look="forecast.command:look"),
     },
 )

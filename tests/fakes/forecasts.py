@@ -23,7 +23,7 @@ def drain(*objects, nodes=("n1",), **how):
 
 
 def reboot(*objects, nodes=("n1",), **how):
-    return by_name(through(plan.rebooted([node] for node in nodes), *objects, **how))
+    return by_name(through(plan.rebooted(nodes), *objects, **how))
 
 
 def remove(*objects, nodes=("n1",), **how):

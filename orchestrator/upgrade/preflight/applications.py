@@ -13,7 +13,7 @@ from orchestrator.upgrade.preflight.facts import CLUSTER, Finding, Severity, Sit
 AT_RISK = "ApplicationsAtRisk"
 #: The warnings: name, verdicts, what is said of the applications, and the remedy.
 _WARNINGS = (
-    (AT_RISK, (Verdict.LOST, Verdict.NEVER), "would not get through the drains", "nothing to do: flags accept that"),
+    (AT_RISK, (Verdict.LOST, Verdict.NEVER), "would not get through the drains", "accepted by --despite or --force"),
     ("ApplicationsUnknown", (Verdict.UNKNOWN,), "may not get through the drains", "watch them during the upgrade"),
     ("ApplicationsWait", (Verdict.WAITS,), "make a drain wait", "see that --drain-timeout is long enough"),
     ("ApplicationsDown", (Verdict.DOWN,), "are down meanwhile", "add replicas on other nodes, or tell their users"),

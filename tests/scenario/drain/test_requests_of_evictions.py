@@ -180,6 +180,14 @@ def test_only_pods_without_responders_move_first(world, cluster, lifecycle):
     assert "evict" not in verbs(world)
 
 
+def test_where_no_requests_are_served_pods_with_responders_move_first_too(world, cluster):
+    cluster.add_deployment("shop", "vm", 1, on=("node-1",), responders=(OPERATOR,))
+
+    world.start(asking(move_first="auto", replacement_timeout_s=300.0))
+
+    assert ("relabel", "shop/vm-5d9c-1") in world.effects
+
+
 def test_a_grace_period_holds_for_pods_without_responders(world, cluster, lifecycle, db):
     web(cluster, 1)
     cluster.after(3, lambda: lifecycle.complete(DB))

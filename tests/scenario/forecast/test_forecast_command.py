@@ -97,6 +97,14 @@ def test_the_document_has_the_declared_fields(forecast, event, code):
     ]
 
 
+def test_a_reboot_takes_the_next_workers_together_and_a_drain_keeps_the_pods_of_an_application_apart(forecast):
+    content = m.as_list(node("n1"), node("n2"), node("n3"), stateful_set("db", "n1", "n2")).encode()
+    words = ("n1", "n2", "--max-unavailable", "2", "--replacement-timeout", "0")
+
+    assert forecast(*words, "--reboot", content=content)[1].startswith("reboot of n1, n2: 1 down meanwhile")
+    assert forecast(*words, content=content)[1].startswith("drain of n1, n2: 1 moves")
+
+
 def test_many_applications_are_accepted_by_their_verdict(forecast):
     many = [[*stateful_set(f"db{i}", "n1"), budget(f"db{i}", 1, of=1)] for i in range(6)]
 
@@ -144,6 +152,7 @@ def test_files_with_nodes_and_pods_alone_say_what_they_lack(forecast):
         ([], None, "no node is named"),
         (["-l", "pool=red"], None, "no node matches the selector pool=red"),
         (["n1", "--lost", "--remove"], None, "--remove and --lost exclude each other"),
+        (["n1", "--remove", "--max-unavailable", "2"], None, "--remove has no --max-unavailable"),
         (["n1", "--despite", "db"], None, 'invalid --despite "db"'),
         (["n1", "--max-unavailable", "0"], None, 'invalid --max-unavailable "0"'),
         (["n1"], b"", "the files have no nodes at all"),

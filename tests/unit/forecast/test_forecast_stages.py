@@ -30,7 +30,7 @@ def test_forecast_plays_the_stages_of_a_drain_and_of_a_removal():
 def test_a_node_that_returns_in_its_lane_is_back_before_the_next_wave():
     reboots = plan_of(*((node, CordonParams, FLAGS, RestoreCordonStateParams) for node in "ab"))
 
-    assert plan.stages_of(reboots) == plan.rebooted([["a"], ["b"]])
+    assert plan.stages_of(reboots) == plan.rebooted(["a"], 2, ["b"])
 
 
 def test_nodes_that_go_after_others_have_joined_are_replaced():

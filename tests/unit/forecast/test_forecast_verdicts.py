@@ -180,7 +180,7 @@ def test_a_budget_that_waits_for_a_pod_that_fits_nowhere_is_never_also_in_a_rebo
 
     assert found.fate.verdict is Verdict.NEVER
     assert found.fate.why.startswith(
-        "budget web (minAvailable: 3) keeps it, and no node takes its new pod: its topology"
+        "budget web (minAvailable: 3) forbids the eviction, and no node takes its new pod: its topology"
     )
     assert "nodeTaintsPolicy: Honor" in found.fate.remedy
 
@@ -291,7 +291,7 @@ def test_a_budget_of_another_namespace_or_without_a_selector_keeps_nothing():
 def test_a_pod_that_has_to_move_first_and_fits_nowhere_is_never_also_in_a_reboot():
     found = reboot(NODES, deployment("web", "n1", cpu="5"), move_first="always")["web"]
 
-    assert found.fate.why.startswith("--move-first always keeps it, and no node takes")
+    assert found.fate.why.startswith("--move-first always forbids the eviction, and no node takes")
 
 
 def test_no_drain_is_stopped_because_deployments_cannot_be_read():
@@ -411,6 +411,13 @@ def test_a_job_that_is_waited_for_is_not_lost():
     found = drain(NODES, job("import", "n1", backoffLimit=0), wait_for_jobs_s=7200.0)["import"]
 
     assert said(found) == (Verdict.WAITS, "the drain waits up to 2 h for the Job, which has run for 3 h")
+
+
+def test_a_job_that_is_waited_for_needs_no_flag_for_its_empty_dir():
+    [controller, pod] = job("import", "n1")
+    pod["spec"]["volumes"] = [{"emptyDir": {}}]
+
+    assert drain(NODES, controller, pod, wait_for_jobs_s=60.0)["import"].flags == ()
 
 
 def test_a_job_that_cannot_be_read_is_unknown():
