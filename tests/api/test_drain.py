@@ -66,6 +66,7 @@ def test_a_server_dry_run_asks_for_every_eviction_and_makes_none(world, orchestr
 
 
 @pytest.mark.usefixtures("despite_never")
+@pytest.mark.lab_full
 def test_a_server_dry_run_of_undoing_a_cordon_has_the_server_check_it(world, orchestrator, requests):
     world.deploy("db", 1, budget={"minAvailable": 1})
     orchestrator("drain", "n1", "--timeout", "1s", code=30)
@@ -113,6 +114,7 @@ def test_a_budget_that_never_allows_it_is_explained_when_time_is_up(world, orche
     assert world.cordoned("n1")
 
 
+@pytest.mark.lab_full
 def test_the_pods_that_hold_a_budget_up_are_named(world, orchestrator):
     world.deploy("web", 2, budget={"minAvailable": 2})
     metadata = {"labels": {"app": "web"}, "annotations": {NEVER_READY: "yes"}}
@@ -136,6 +138,7 @@ def test_a_stopped_drain_is_resumed_once_the_budget_has_room(world, orchestrator
 
 
 @pytest.mark.usefixtures("despite_never")
+@pytest.mark.lab_full
 def test_a_released_drain_puts_back_its_own_cordon_only(world, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
     world.client.patch("/api/v1/nodes/n2", {"spec": {"unschedulable": True}})
@@ -264,6 +267,7 @@ def test_an_api_server_that_restarts_in_the_middle_is_waited_for(world, plane, o
 
 
 @pytest.mark.usefixtures("despite_never")
+@pytest.mark.lab_full
 def test_an_api_server_that_never_answers_does_not_outlast_the_deadline(world, plane, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
     run = orchestrator.start("drain", "n1", "--timeout", "4s")
@@ -375,6 +379,7 @@ def frozen_node(world):
 
 @pytest.mark.parametrize("word", ["release", "resume"])
 @pytest.mark.usefixtures("despite_never")
+@pytest.mark.lab_full
 def test_a_release_that_stopped_half_way_goes_on(world, orchestrator, frozen_node, word):
     freeze, thaw = frozen_node
     world.deploy("db", 1, budget={"minAvailable": 1})
@@ -424,6 +429,7 @@ def refused_pods(load):
 
 
 @pytest.mark.usefixtures("despite_never")
+@pytest.mark.lab_full
 def test_a_spread_that_cannot_be_met_is_told_in_the_schedulers_words(world, orchestrator):
     spread = {
         "maxSkew": 1,

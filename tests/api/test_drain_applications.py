@@ -146,6 +146,7 @@ def nightly(world):
     world.client.delete([f"{JOBS}/nightly"])
 
 
+@pytest.mark.lab_full
 def test_a_budget_that_covers_a_job_is_named_before_anything_changes(world, nightly, orchestrator):
     world.deploy("web", 2)
     world.client.create(objects.budget("web", {"maxUnavailable": 1}))
@@ -161,6 +162,7 @@ def test_a_budget_that_covers_a_job_is_named_before_anything_changes(world, nigh
     assert "can never allow an eviction" in " ".join(status.stdout.split())
 
 
+@pytest.mark.lab_full
 def test_an_operator_that_wants_time_is_named_and_holds_nobody_else_up(world, orchestrator, denials):
     world.deploy("web", 10)
     world.deploy("vm", 1)
@@ -195,6 +197,7 @@ def test_the_last_node_that_takes_pods_is_named_beforehand(world, orchestrator):
 
 
 @pytest.mark.usefixtures("despite_never")
+@pytest.mark.lab_full
 def test_a_budget_whose_pods_have_no_controller_says_what_would_count_them(world, orchestrator):
     world.put("alone", "n1", metadata={"labels": {"app": "alone"}})
     world.client.create(objects.budget("alone", {"maxUnavailable": 1}))

@@ -22,9 +22,8 @@ def moments(times):
     return [chance.uniform(0.15, 1.05) for _ in range(times)]
 
 
-@pytest.mark.parametrize(
-    ("parallel", "times"), [("2", 6), *(pytest.param(each, 20, marks=pytest.mark.lab_full) for each in ("2", "16"))]
-)
+@pytest.mark.lab_full
+@pytest.mark.parametrize(("parallel", "times"), [("2", 20), ("16", 20)])
 def test_a_drain_that_was_killed_is_resumed_to_its_end_wherever_it_was(world, orchestrator, requests, parallel, times):
     world.deploy("web", PODS, budget={"maxUnavailable": 3})
     drain = ("drain", "--parallel", parallel)

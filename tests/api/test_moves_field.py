@@ -39,6 +39,7 @@ def apply(world, manager, image):
     ],
     ids=["scaled up", "scaled down", "applied again", "rolled out"],
 )
+@pytest.mark.lab_full
 def test_a_deployment_that_changes_while_its_pods_move_serves_on(world, service, orchestrator, replicas, change):
     world.deploy("web", 2, moves=True, annotations={READY_AFTER: "2s"})
     serving = service("web")
@@ -86,6 +87,7 @@ def apart(**spec):
 SELECTOR, NODE = {"labelSelector": {"matchLabels": {"app": "web"}}}, {"topologyKey": "kubernetes.io/hostname"}
 
 
+@pytest.mark.lab_full
 def test_replicas_on_nodes_of_their_own_let_a_node_go(world, service, orchestrator):
     rule = {"requiredDuringSchedulingIgnoredDuringExecution": [{**SELECTOR, **NODE}]}
     world.client.create(apart(affinity={"podAntiAffinity": rule}))
@@ -114,6 +116,7 @@ def test_replicas_that_are_spread_over_nodes_all_serve_on(world, service, orches
     assert web.least == 2
 
 
+@pytest.mark.lab_full
 def test_a_pod_has_an_owner_as_long_as_it_exists(world, orchestrator):
     """GitOps controllers and policies delete pods without any.
 
@@ -168,6 +171,7 @@ def policy(world):
 @pytest.mark.parametrize(
     "expression", ["'app' in object.metadata.?labels.orValue({})", "has(object.metadata.ownerReferences)"]
 )
+@pytest.mark.lab_full
 def test_a_policy_for_all_pods_does_not_keep_them_from_moving(world, service, orchestrator, policy, expression):
     """As with Kyverno's policies `require-labels` and `prevent-bare-pods`."""
     world.deploy("web", 1, moves=True)
@@ -197,6 +201,7 @@ def left_service(world):
         (left_service, ("release", "last")),
     ],
 )
+@pytest.mark.lab_full
 def test_a_run_that_is_killed_leaves_no_pod_without_a_controller(world, service, orchestrator, killed_at, then):
     world.deploy("web", 1, moves=True)
     serving = service("web")

@@ -56,6 +56,7 @@ def test_a_new_pod_without_a_node_ends_the_move_and_the_old_one_serves_on(world,
     assert "no other node takes it" in said.stderr
 
 
+@pytest.mark.lab_full
 def test_a_quota_that_is_full_ends_the_move(world, orchestrator):
     world.deploy("web", 1, moves=True)
     quota = {"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "full"}, "spec": {"hard": {"pods": "1"}}}

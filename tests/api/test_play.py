@@ -32,6 +32,7 @@ def test_a_playbook_that_was_killed_within_a_drain_goes_on_inside_of_it(world, o
 
 
 @pytest.mark.usefixtures("despite_never")
+@pytest.mark.lab_full
 def test_right_after_a_playbook_was_killed_another_run_gets_the_cluster_and_nothing_else_works_there(
     world, orchestrator, tmp_path
 ):
@@ -51,6 +52,7 @@ def test_right_after_a_playbook_was_killed_another_run_gets_the_cluster_and_noth
 
 
 @pytest.mark.usefixtures("despite_never")
+@pytest.mark.lab_full
 def test_what_a_playbook_had_under_way_is_released(world, orchestrator, tmp_path):
     world.deploy("db", 1, budget={"minAvailable": 1})
     (tmp_path / "night.yaml").write_text("steps:\n  - cordon: n2\n  - drain: {nodes: n1, timeout: 2s}\n")
@@ -62,6 +64,7 @@ def test_what_a_playbook_had_under_way_is_released(world, orchestrator, tmp_path
     assert world.cordoned("n2")  # that command was finished
 
 
+@pytest.mark.lab_full
 def test_steps_in_one_line_are_different_commands(world, orchestrator, tmp_path):
     (tmp_path / "night.yaml").write_text("steps: [{cordon: n1}, {cordon: n2}]\n")
     orchestrator("play", str(tmp_path / "night.yaml"), "--yes")

@@ -75,6 +75,7 @@ def test_a_command_works_with_its_documented_role(world, user, command):
     user(permissions.manifests(command))(*CALLS[command])
 
 
+@pytest.mark.lab_full
 def test_a_long_run_and_its_resume_work_with_the_documented_roles(world, user):
     world.deploy("db", 1, budget={"minAvailable": 1})
     command = user(permissions.manifests("drain"))
@@ -112,6 +113,7 @@ def test_a_pod_that_gets_through_only_by_moving_first_stops_the_drain_of_a_user_
     assert not world.cordoned("n1")
 
 
+@pytest.mark.lab_full
 def test_a_release_works_with_its_documented_role(world, user):
     world.deploy("db", 1, budget={"minAvailable": 1})
     command = user(permissions.manifests("drain"))
@@ -124,6 +126,7 @@ def test_a_release_works_with_its_documented_role(world, user):
     assert not world.cordoned("n1")
 
 
+@pytest.mark.lab_full
 def test_pods_may_be_deleted_only_with_what_that_flag_needs(world, user):
     world.deploy("web", 1)
 

@@ -80,6 +80,7 @@ def test_a_playbook_runs_on_a_copy_that_goes_afterwards(copy, orchestrator, requ
     assert made == [409]  # the namespace exists: nothing to try again
 
 
+@pytest.mark.lab_full
 def test_a_budget_that_never_opens_is_found(copy, orchestrator, production, tmp_path):
     steps = playbook(tmp_path, "steps:\n- drain: {nodes: w-1, timeout: 2s, move-first: never}\n")
     done = orchestrator("rehearse", steps, "--saved", production(3), "--node-image", "node", code=20)

@@ -19,6 +19,7 @@ def server(tmp_path_factory):
         yield made
 
 
+@pytest.mark.lab_full
 def test_an_encrypted_export_in_a_bucket_brings_back_a_deleted_secret(server, load, orchestrator, tmp_path):
     bucket = server.make_bucket("exports")
     # Without credentials obstore asks the machine's cloud for some: let that be nobody.

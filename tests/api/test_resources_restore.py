@@ -131,6 +131,7 @@ def test_an_export_of_the_restored_cluster_has_the_same_bytes(plane, export, agg
     _kubectl(empty, "apply", "--server-side", "--dry-run=server", "--recursive", "--filename", str(export))
 
 
+@pytest.mark.lab_full
 def test_a_killed_restore_is_resumed_to_its_end(export, aggregated, empty, command, tmp_path):
     aggregated.objects.clear()
     command("resources", "restore", str(export), "--kind", VOLUMES, "--yes")

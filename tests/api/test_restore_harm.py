@@ -91,6 +91,7 @@ def disks(shop, load):
     load.delete(made)
 
 
+@pytest.mark.lab_full
 def test_a_claim_gets_back_the_volume_that_was_retained(shop, disks):
     """velero#5141: volume already bound to a different claim after a restore."""
     disks("retained")
@@ -179,6 +180,7 @@ def test_the_claims_of_a_stateful_set_survive_recreate(shop, disks):
     assert shop.read(f"{path}/data-db-0")["metadata"]["uid"] == before
 
 
+@pytest.mark.lab_full
 def test_a_service_keeps_the_address_that_a_person_chose(shop):
     """velero#2810: no pod resolves a name after kube-dns was restored."""
     ports = [{"port": 53}]
@@ -267,6 +269,7 @@ def test_what_an_apply_refuses_or_changes_comes_back(shop, existing):
     assert shop.read("configmaps/texts")["data"] == texts
 
 
+@pytest.mark.lab_full
 def test_a_password_that_an_operator_made_comes_back_with_its_owner(shop):
     """A new one would not open the old database."""
     operator = shop.create("ConfigMap", "operator", data={})

@@ -155,6 +155,7 @@ def test_a_drill_reads_every_object_though_webhooks_are_away(command, snapshot, 
         ),
     ],
 )
+@pytest.mark.lab_full
 def test_custom_resources_come_by_any_of_their_names_converted_where_they_can_be(command, snapshot, kind, version):
     done = command("etcd", "extract", str(snapshot), kind, "default/one", *here("1.34.3"))
 
@@ -176,6 +177,7 @@ def test_a_namespace_comes_back_with_all_that_people_put_into_it(command, snapsh
     assert left(command) == []
 
 
+@pytest.mark.lab_full
 def test_a_namespace_is_written_to_files_as_an_export_is(command, snapshot, tmp_path):
     command("etcd", "extract", str(snapshot), "--namespace", "default", f"{tmp_path}/out", *here("1.34.3"))
 

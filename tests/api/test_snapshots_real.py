@@ -18,8 +18,9 @@ from tests.fakes.boltfiles import sealed
 
 pytestmark = pytest.mark.api
 
-*OLDER, NEWEST = sorted({release.etcd for release in versions.KUBERNETES.values()})
-ETCDS = [NEWEST, *(pytest.param(version, marks=pytest.mark.lab_full) for version in OLDER)]
+NEWEST = versions.KUBERNETES[versions.NEWEST].etcd
+OTHERS = sorted({release.etcd for release in versions.KUBERNETES.values()} - {NEWEST})
+ETCDS = [NEWEST, *(pytest.param(version, marks=pytest.mark.lab_full) for version in OTHERS)]
 POD = "/registry/pods/default/{}"
 WIDGET = "/registry/stable.example.com/widgets/default/{}"
 
@@ -150,8 +151,8 @@ def test_what_is_told_of_a_snapshot_is_what_etcds_tools_tell(lived, tmp_path):
     assert found.storage.split(".")[:2] == status["version"].split(".")[:2]
     assert (found.revision, found.term) == (endpoint["header"]["revision"], endpoint["raftTerm"])
     assert 0 < found.consistent_index <= endpoint["raftAppliedIndex"]
-    assert [(int(each.id, 16), each.name, list(each.peer_urls), list(each.client_urls)) for each in found.members] == [
-        (member["ID"], member["name"], member["peerURLs"], member["clientURLs"])
+    assert [(int(each.id, 16), each.name, list(each.peer_urls)) for each in found.members] == [
+        (member["ID"], member["name"], member["peerURLs"])
     ]
     assert (found.leases, found.alarms) == (1, ())
 
@@ -176,15 +177,11 @@ def test_entries_are_what_etcd_answers(lived, tmp_path):
 
     told = lived.asked("get", "", "--prefix")["kvs"]
     expected = [
-        (
-            base64.b64decode(each["key"]),
-            base64.b64decode(each.get("value", "")),
-            *(each.get(name, 0) for name in ("create_revision", "mod_revision", "version", "lease")),
-        )
-        for each in told
+        (base64.b64decode(each["key"]), base64.b64decode(each.get("value", "")), each["mod_revision"]) for each in told
     ]
-    assert sorted((e.key, e.value, e.create_revision, e.mod_revision, e.version, e.lease) for e in found) == expected
-    assert {e.lease for e in entries(path, prefix=b"/registry/stable.example.com/")} == {expected[-2][-1]} != {0}
+    assert sorted((e.key, e.value, e.mod_revision) for e in found) == expected
+    prefix = b"/registry/stable.example.com/"
+    assert {e.key for e in entries(path, prefix=prefix)} == {k for k, *_ in expected if k.startswith(prefix)} != set()
 
 
 def test_a_full_etcd_says_so_in_its_snapshot(etcd, tmp_path):

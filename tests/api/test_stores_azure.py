@@ -12,7 +12,7 @@ from orchestrator.etcd.backup.destinations.url import open_store
 from tests.api.test_stores_s3 import refused
 from tests.scenario.etcd.backup.test_stores import BIG, Contract, digest
 
-pytestmark = pytest.mark.api
+pytestmark = [pytest.mark.api, pytest.mark.lab_full]
 
 
 @pytest.fixture(scope="module")

@@ -135,7 +135,7 @@ def in_the_middle(source, server, act, **how):
 
 def test_the_part_of_an_object_that_another_replaced_meanwhile_is_not_taken(store, source):
     store.put(source, "a.db", digest(BIG * 3))
-    pieces = store._pieces("a.db", store._existing("a.db", None))
+    pieces = store._pieces("a.db", None)
     next(pieces)
     store.put_bytes(bytes(len(BIG) * 3), "a.db")
 

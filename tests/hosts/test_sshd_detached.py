@@ -41,6 +41,7 @@ def unit(tmp_path):
         stop(local(), one)
 
 
+@pytest.mark.lab_full
 def test_a_network_that_is_away_is_waited_for(server, config, known_hosts, unit):
     one = unit("away")
     with Wire(server.port) as wire:

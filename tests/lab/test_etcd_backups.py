@@ -125,6 +125,7 @@ def test_a_plain_file_on_the_control_planes_own_disk_is_one_that_etcdutl_restore
     assert said.split() == ["600", "member"]
 
 
+@pytest.mark.lab_full
 def test_what_is_encrypted_opens_with_its_identity_and_holds_what_new_machines_need(orchestrator, store, key, tmp_path):
     identity, recipient = key
     orchestrator("etcd", "backup", "--to", str(store), "--recipient", recipient)

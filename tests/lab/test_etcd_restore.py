@@ -247,12 +247,14 @@ def test_a_host_that_booted_with_a_broken_etcd_is_restored(real, place, orchestr
         (("--confirm", "nothing"), 2, "there is no run"),
     ],
 )
+@pytest.mark.lab_full
 def test_what_cannot_be_meant_is_refused_and_nothing_is_touched(kept, words, code, said):
     done = kept("etcd", "restore", *words, code=code)
 
     assert said in done.stderr
 
 
+@pytest.mark.lab_full
 def test_nobody_is_taken_back_unasked_and_a_dry_run_leaves_nothing(real, kept):
     before = beside(real)
 

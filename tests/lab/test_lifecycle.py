@@ -11,7 +11,7 @@ import pytest
 from lab import docker, network, state
 from tests.lab.real import CONTROL_PLANE, NAME, WORKER, WORKER2, begin, guard, lab, until
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 CRASH = "crash"
 SETTINGS = ("--version", "1.33.4", "--offer", "1.33.4", "1.34.3")
 
@@ -143,7 +143,6 @@ def test_of_a_node_that_is_not_there_those_that_are_there_are_told(real, words):
     assert state.load("wrong") is None
 
 
-@pytest.mark.lab_full
 @pytest.mark.parametrize("moment", [recorded, node_asked_for, first_node, kubeadm_at_work])
 def test_down_clears_away_what_a_killed_up_left(crash, daemon, moment):
     rules = guard()
@@ -162,7 +161,6 @@ def test_down_clears_away_what_a_killed_up_left(crash, daemon, moment):
     assert [name for name in (f"{CRASH}-control-plane", f"{CRASH}-worker") if not free(daemon, name)] == []
 
 
-@pytest.mark.lab_full
 def test_an_interrupted_up_leaves_at_once_and_says_what_next(crash, daemon, tmp_path):
     process = crash()
     until("the moment", lambda: first_node(daemon))
@@ -175,7 +173,6 @@ def test_an_interrupted_up_leaves_at_once_and_says_what_next(crash, daemon, tmp_
     assert f"{CRASH}: 1+1 nodes, 1.33.4, creating" in lab("status").stdout.decode()
 
 
-@pytest.mark.lab_full
 def test_down_leaves_other_clusters_and_others_containers_alone(crash, daemon, stranger, real):
     before = nodes(daemon)
     process = crash()
@@ -190,7 +187,6 @@ def test_down_leaves_other_clusters_and_others_containers_alone(crash, daemon, s
     assert real.ready(WORKER) == "True"
 
 
-@pytest.mark.lab_full
 def test_packets_are_guarded_at_every_moment_of_another_up(daemon):
     rules = guard()
     with ThreadPoolExecutor(1) as pool:
@@ -231,7 +227,6 @@ def test_status_shows_every_node_with_address_role_and_condition(real):
     ]
 
 
-@pytest.mark.lab_full
 def test_the_next_up_clears_away_what_a_killed_one_left_and_makes_it_whole(crash, daemon):
     process = crash()
     until("the moment", lambda: joined(daemon))

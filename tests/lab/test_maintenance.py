@@ -91,6 +91,7 @@ def test_a_drain_moves_pods_as_their_budget_allows_and_lets_each_end_by_itself(r
     orchestrator("uncordon", WORKER)
 
 
+@pytest.mark.lab_full
 def test_a_drained_node_takes_pods_again_after_uncordon(real, shop, orchestrator):
     orchestrator("drain", WORKER, "--ignore-daemonsets", "--timeout", "3m")
     closed = real.node(WORKER)["spec"].get("unschedulable")

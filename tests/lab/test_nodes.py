@@ -5,7 +5,7 @@ import pytest
 from lab import images, versions
 from tests.lab.real import CONTROL_PLANE, WORKER, WORKER2
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 RELEASES = [versions.KUBERNETES[version] for version in ("1.33.4", "1.34.3")]
 
 

@@ -68,6 +68,7 @@ def by_ssh(real, orchestrator):
     return orchestrator
 
 
+@pytest.mark.lab_full
 def test_hosts_that_would_not_come_back_are_named_before_the_first_cordon(real, by_ssh):
     half = "sed -i '/^Package: kubectl$/,/^$/ s/ok installed/ok half-configured/' /var/lib/dpkg/status"
     real.ssh(WORKER, "systemctl disable kubelet")

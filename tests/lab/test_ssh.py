@@ -8,7 +8,7 @@ import pytest
 from lab import ssh
 from tests.lab.real import CONTROL_PLANE, WORKER, WORKER2, lab
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 NODES = (CONTROL_PLANE, WORKER, WORKER2)
 
 

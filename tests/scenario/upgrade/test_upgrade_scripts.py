@@ -122,7 +122,7 @@ def updating(host, then):
     """An apt-get whose update does something; and the directory that the script makes for itself."""
     made = host.directory / "made"
     host.program("mktemp", f"mkdir {made}; echo {made}")
-    host.program("apt-get", f'for word in "$@"; do [ "$word" != update ] || {then}; done')
+    host.program("apt-get", f'for word in "$@"; do [ "$word" != update ] || {{ {then}; }}; done')
     return made
 
 
