@@ -59,7 +59,7 @@ def up(name: str, image: str) -> Published:
     """
     if shutil.which("docker") is None:
         raise Unavailable("there is no docker command")
-    if (answer := _attempt("docker", "info", "--format={{.ServerVersion}}")).returncode:
+    if (answer := _attempt("docker", "ps", "--quiet")).returncode:
         raise Unavailable(f"no Docker daemon answers this user: {_last(answer.stderr)}")
     kind = _kind()
     kubeconfig = cache.root() / "published" / name / "kubeconfig"
