@@ -114,6 +114,14 @@ def may_return(pod: Pod) -> bool:
     return moves(pod) and any(toleration.covers(CORDON) for toleration in pod.tolerations)
 
 
+def ignores_cordon(pod: Pod) -> bool:
+    """Return whether the next pod of the controller may start on the cordoned node, with or without the scheduler.
+
+    Source: Kubernetes documentation, "Assigning Pods to Nodes", nodeName: the scheduler ignores such a pod.
+    """
+    return may_return(pod) or (pod.pinned and moves(pod))
+
+
 def homeless(pods: Iterable[Pod], others: Sequence[Node]) -> tuple[Pod, ...]:
     """Return those `pods` that a controller will replace and that none of the `others` can take."""
     return tuple(p for p in pods if moves(p) and not any(takes(node, p) for node in others))

@@ -20,7 +20,7 @@ from orchestrator.drain.moves.candidates import deployment_of
 from orchestrator.drain.moves.mover import report_refusal
 from orchestrator.drain.moves.survey import MoveFirst, MoveSurvey, parse_exceptions, survey
 from orchestrator.drain.order import groups
-from orchestrator.drain.returning import ignores_cordon
+from orchestrator.drain.placement import ignores_cordon
 from orchestrator.drain.stopped_applications import report_stopped_applications
 from orchestrator.engine.parallel import Workers
 from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step

@@ -9,7 +9,6 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from orchestrator.drain.placement import OUT_OF_SERVICE
 from orchestrator.forecast.drains import unread_notes
 from orchestrator.forecast.facts import ApplicationForecast, ClusterFacts, Fate, NodeForecast, NodeStage, Verdict
 from orchestrator.forecast.fates import agree, job_fails, no_node, only_the_scheduler_knows
@@ -17,12 +16,12 @@ from orchestrator.forecast.lookup import Lookup, application
 from orchestrator.forecast.trials import Departure, Way, play
 from orchestrator.kube.model import Pod, Taint
 from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.node.lost.facts import OUT_OF_SERVICE
 from orchestrator.output.text import ago
 
 #: Until a silent node counts as not ready. Source: `--node-monitor-grace-period`: 50 s since Kubernetes 1.32.
 NOTICED_S = 50.0
 _UNREACHABLE = Taint("node.kubernetes.io/unreachable", "", "NoExecute")
-_FENCED = Taint(OUT_OF_SERVICE, "nodeshutdown", "NoExecute")
 _GIVE_UP = "turn its power off, then: orchestrator node lost {} --fenced"
 
 
@@ -68,7 +67,7 @@ class _Loss:
     def _given_up_s(self, pod: Pod) -> float | None:
         """Return when Kubernetes deletes the pod; None if it never does."""
         # Source: `pkg/controller/tainteviction`: the first toleration that matches the taint counts.
-        taint, noticed_s = (_FENCED, 0.0) if self._fenced else (_UNREACHABLE, NOTICED_S)
+        taint, noticed_s = (OUT_OF_SERVICE, 0.0) if self._fenced else (_UNREACHABLE, NOTICED_S)
         toleration = next((each for each in pod.tolerations if each.covers(taint)), None)
         if pod.mirror or (toleration and toleration.seconds is None):
             return None

@@ -458,7 +458,7 @@ class ClaimObject(Wire):
     @property
     def shared(self) -> bool:
         """Whether several nodes can mount the volume at once."""
-        return any(mode in ("ReadWriteMany", "ReadOnlyMany") for mode in self.spec.access_modes or ())
+        return is_shared(self.spec.access_modes)
 
 
 class EventSeries(Wire):
@@ -636,6 +636,11 @@ def quantity(text: str) -> float:
     if not match or (match[2] or "") not in _FACTOR:
         return float("nan")
     return float(match[1]) * _FACTOR[match[2] or ""]
+
+
+def is_shared(access_modes: list[str] | None) -> bool:
+    """Return whether several nodes can mount a volume with these access modes at once."""
+    return any(mode in ("ReadWriteMany", "ReadOnlyMany") for mode in access_modes or ())
 
 
 def epoch(at: datetime | None) -> float | None:

@@ -10,7 +10,7 @@ from orchestrator.decoding import decoder
 from orchestrator.kube.model import PersistentVolume, Webhook
 from orchestrator.kube.scheduling import NO_RULES, NODE_NAME, HostPort, PodTerm, Scheduling, Spread
 from orchestrator.kube.selectors import Requirement, Selector
-from orchestrator.kube.wire import ObjectMeta, SelectorObject, Wire
+from orchestrator.kube.wire import ObjectMeta, SelectorObject, Wire, is_shared
 
 NULL = b"null"
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -165,7 +165,7 @@ class VolumeObject(Wire):
             f"{claim.namespace}/{claim.name}" if claim else "",
             nodes.fact() if nodes else None,
             tuple(places),
-            shared=any(mode in ("ReadWriteMany", "ReadOnlyMany") for mode in spec.access_modes or ()),
+            shared=is_shared(spec.access_modes),
             directory=bool(spec.local or spec.host_path),
         )
 

@@ -8,7 +8,7 @@ from typing import Any
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, parse_progress
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.drain.filters import PodAction
-from orchestrator.drain.returning import ignores_cordon
+from orchestrator.drain.placement import ignores_cordon
 from orchestrator.drain.steps import DrainParams, judge_pods
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.host import Completed

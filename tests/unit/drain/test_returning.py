@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from orchestrator.drain.returning import ignores_cordon
+from orchestrator.drain.placement import ignores_cordon
 from orchestrator.kube.wirepods import PodObject
 
 OWNER = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "1", "controller": True}
