@@ -31,6 +31,7 @@ class StepShape(Shape):
     #: `packages.prefetch`, `packages.repository`, `packages.install`, `packages.hold`, `packages.downgrade`,
     #: `kubeadm.upgrade`, `kubeadm.rollback`, `kubeadm.settings`, `kubelet.upgrade`, `cluster.note`, `cluster.gate`,
     #: `run.pause`, `files.stage`, `service.switch`, `hook.run`, `host.tidy`, `replace.create`, `replace.destroy`.
+    #: Trials also: `kubeadm.emulate`.
     #: Updates and reboots of hosts also: `system.fetch`, `system.install`, `system.update`, `system.check`,
     #: `system.reboot`, `cluster.soak`. Playbooks: `playbook.command`, `playbook.shell`, `playbook.release`. Restored
     #: resources: `resources.apply`, `resources.finish`, `resources.discard`.
@@ -45,7 +46,7 @@ class RunResult(Document):
 
     These are `cordon`, `uncordon`, `drain`, `upgrade apply`, `upgrade rollback`, `os-upgrade`, `reboot`, `etcd defrag`,
     `etcd disarm`, `etcd restore`, `resources restore`, `node lost`, `node found`, `resume` and `release`. In a dry run,
-    it is also the result of `etcd backup`.
+    it is also the result of `etcd backup`. `upgrade finish` has that of `upgrade apply`.
     """
 
     #: The id of the run. Null if none was started: in a dry run, or if there was nothing to do. `release` is a run of

@@ -67,6 +67,29 @@ class Review(Wire):
     status: ReviewStatus = msgspec.field(default_factory=ReviewStatus)
 
 
+class _Variable(Wire):
+    name: str = ""
+    value: str = ""
+
+
+class _ServerContainer(Wire):
+    command: tuple[str, ...] = ()
+    args: tuple[str, ...] = ()
+    env: tuple[_Variable, ...] = ()
+
+
+class _ServerSpec(Wire):
+    containers: tuple[_ServerContainer, ...] = ()
+
+
+class _ServerPod(Wire):
+    spec: _ServerSpec = msgspec.field(default_factory=_ServerSpec)
+
+
+class _ServerPods(Wire):
+    items: tuple[_ServerPod, ...] = ()
+
+
 class ServerInfo:
     """Reads facts about the API server and the credentials of the session. Changes nothing."""
 
@@ -91,6 +114,17 @@ class ServerInfo:
             return self.server().version
         except (ApiForbidden, ApiNotFound):
             return ""
+
+    def server_settings(self) -> list[dict[str, str]]:
+        """Return the flags, with their dashes, and the variables of each API server that is a pod of kubeadm."""
+        what, query = "list the pods of API servers", {"labelSelector": "component=kube-apiserver"}
+        answer = self._request("GET", "/api/v1/namespaces/kube-system/pods", what, query=query)
+        pods = decode_answer(decoder(_ServerPods), answer.body, what, self._session.server).items
+        return [
+            dict(word.partition("=")[::2] for word in (*c.command, *c.args)) | {v.name: v.value for v in c.env}
+            for pod in pods
+            for c in pod.spec.containers
+        ]
 
     def etcd_answers(self) -> bool | None:
         """Return the result of the API server's own etcd check; None if it cannot be read."""
@@ -138,9 +172,13 @@ class ServerInfo:
         review = decode_answer(decoder(Review), answer.body, what, self._session.server).status
         return "" if review.allowed else review.evaluation_error or review.reason or "no role grants it"
 
-    def _request(self, method: str, path: str, what: str, body: object = None) -> Response:
+    def _request(
+        self, method: str, path: str, what: str, body: object = None, *, query: dict[str, str] | None = None
+    ) -> Response:
         def attempt() -> Response:
-            answer = self._session.send(method, path, body=body, timeout_s=min(TIMEOUT_S, self._patience_s))
+            answer = self._session.send(
+                method, path, query=query, body=body, timeout_s=min(TIMEOUT_S, self._patience_s)
+            )
             if answer.status >= 300:
                 raise self._session.failure(answer, what)
             return answer

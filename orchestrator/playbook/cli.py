@@ -195,8 +195,9 @@ def _warning(commands: Iterable[CommandParams]) -> str:
     firsts = {name.partition(" ")[0] for name in names}
     risks = {
         "hosts may reboot": firsts & {"reboot", "os-upgrade"},
-        "control planes restart": names & {"upgrade apply", "upgrade rollback", "etcd restore"},
-        "nodes are drained": firsts & {"drain", "reboot", "os-upgrade"} or names & {"upgrade apply", "node remove"},
+        "control planes restart": names & {"upgrade apply", "upgrade finish", "upgrade rollback", "etcd restore"},
+        "nodes are drained": firsts & {"drain", "reboot", "os-upgrade"}
+        or names & {"upgrade apply", "upgrade finish", "node remove"},
     }
     return "".join(f"; {risk}" for risk, found in risks.items() if found)
 

@@ -6,13 +6,14 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.emulation import served_trial
 from orchestrator.cluster.facts.queries import REBOOT
 from orchestrator.cluster.facts.reboot import RebootNeed, parse_reboot
 from orchestrator.drain.unmanaged import UnmanagedResult, unmanaged
 from orchestrator.engine import runs
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.kube.causes import MOST, newest_warning
-from orchestrator.kube.model import Node, Workload
+from orchestrator.kube.model import Node, Pod, Workload
 from orchestrator.kube.protocols import KubeReader
 from orchestrator.kube.server_info import ServerInfo
 from orchestrator.status.overview import NewestBackup, Overview, StatusReport, overview
@@ -44,7 +45,12 @@ def status(app: Connection) -> StatusReport:
         credentials=info.credentials(),
         backup=last_backup(app),
         stopped_runs=_stopped_runs({node.cordon.run for node in seen.nodes if node.cordon} - {""}),
+        trial=served_trial(info.server_settings()) if any(map(_is_api_server, pods)) else None,
     )
+
+
+def _is_api_server(pod: Pod) -> bool:
+    return pod.mirror and pod.key.startswith("kube-system/kube-apiserver-")
 
 
 def _stopped_runs(cordoning: Collection[str]) -> dict[str, str]:

@@ -48,5 +48,10 @@ def render(status: StatusReport) -> str:
             "When the newest complete snapshot in this user's own directory was taken.",
             [(cluster, status.backup.at)],
         ),
+        (
+            "trial_start_timestamp_seconds",
+            "When the trial of an upgrade began that is still on.",
+            [(cluster, status.trial.since if status.trial else None)],
+        ),
     )
     return "".join(gauge(PREFIX + name, text, samples) for name, text, samples in metrics)

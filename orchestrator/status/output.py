@@ -28,6 +28,7 @@ from orchestrator.status.overview import (
     StatusReport,
 )
 from orchestrator.text import names, shorten
+from orchestrator.upgrade.trial import output as trials
 
 T = TypeVar("T")
 
@@ -48,6 +49,7 @@ def status(result: StatusReport, *, everything: bool) -> str:
     head = (
         ("cluster", f"{result.server} (context {result.context or 'in-cluster'})"),
         ("API server", seen.server_version or "version unknown"),
+        *([("trial", trials.describe(result.trial, at))] if result.trial else []),
         ("nodes", _nodes_line(seen)),
         ("kubelets", _versions_line(seen)),
         ("applications", _applications_line(seen)),
@@ -361,6 +363,7 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
             iso(status.serving_end), schema.CredentialsShape(credentials.kind, iso(credentials.end), credentials.renews)
         ),
         backup=schema.BackupShape(iso(status.backup.at), status.backup.name),
+        trial=trials.document(status.trial),
     )
 
 

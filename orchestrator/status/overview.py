@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.facts.reboot import RebootNeed
 from orchestrator.drain.budgets import ClosedBudget, closed, with_missing_pods
 from orchestrator.drain.placement import REPELLING, NodeCordon, cordon_of, obstacles, shut_out
@@ -157,6 +158,7 @@ class StatusReport:
     reboots: Mapping[str, RebootNeed] | None = None
     #: Runs of this user that left a node cordoned -> the run to resume: itself, or its playbook.
     stopped_runs: Mapping[str, str] = field(default_factory=dict)
+    trial: Trial | None = None  # the upgrade that is on trial
 
 
 def overview(

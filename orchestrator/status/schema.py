@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from orchestrator.output.schema import Document, Shape
+from orchestrator.upgrade.trial.schema import TrialShape
 
 
 class ServerShape(Shape):
@@ -205,6 +206,7 @@ class ClusterStatus(Document):
     etcd: EtcdShape  # Etcd, as the API shows it.
     certificates: CertificatesShape  # When certificates expire.
     backup: BackupShape  # The last verified backup.
+    trial: TrialShape | None = None  # The trial of `upgrade apply --trial`. Null without one.
 
 
 class ConsequenceShape(Shape):

@@ -79,8 +79,10 @@ def recovery_commands(step: Step[Any], run: str, *, control_plane: bool) -> str:
     rollback = f"orchestrator upgrade rollback {step.node}    # "
     if not getattr(step.params, "rollback", False):
         version = str(target_version(step)).removeprefix("v")
+        emulated = getattr(step.params, "emulated", None)
+        command = "apply" if emulated is None else "apply --trial" if emulated else "finish"
         again = (
-            f"orchestrator release {run} && orchestrator upgrade apply --to {version}    "
+            f"orchestrator release {run} && orchestrator upgrade {command} --to {version}    "
             "# with other options: --no-certificate-renewal, --patches DIR, --kubeadm-timeout 1h, --accept CHECK"
         )
         rollback += "take this control plane back to the version before"

@@ -1,10 +1,10 @@
-"""`upgrade plan`, `upgrade apply` and `upgrade rollback`."""
+"""`upgrade plan`, `upgrade apply`, `upgrade finish` and `upgrade rollback`."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
-from typing import Annotated
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Annotated, Any
 
 import typer
 
@@ -14,7 +14,7 @@ from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
 from orchestrator.cli.machine_flags import Files, HookTimeout, MachineFlags, Strategy, read_machines
 from orchestrator.cli.metrics_file import MetricsFile
-from orchestrator.cli.options import Common, Quiet, complete_nodes
+from orchestrator.cli.options import Common, Output, Quiet, complete_nodes
 from orchestrator.cli.output import discard, say, show
 from orchestrator.cluster.connection import DryRun
 from orchestrator.engine import runs
@@ -29,8 +29,10 @@ from orchestrator.system.plan import RebootPolicy
 from orchestrator.upgrade import command as upgrades
 from orchestrator.upgrade import output as report
 from orchestrator.upgrade import plan as planner
-from orchestrator.upgrade.command import HookCommand, PreparedUpgrade, UpgradeOptions
+from orchestrator.upgrade.command import HookCommand, UpgradeOptions
 from orchestrator.upgrade.rollback import command as rollbacks
+from orchestrator.upgrade.trial.facts import TrialPhase
+from orchestrator.upgrade.trial.output import WAYS_OUT
 
 To = Annotated[
     str,
@@ -78,6 +80,10 @@ Reboot = Annotated[
 Before = Annotated[str, typer.Option("--before-node", metavar="COMMAND", help="Run this before each node.")]
 After = Annotated[str, typer.Option("--after-node", metavar="COMMAND", help="Run this after each node.")]
 OnNode = Annotated[bool, typer.Option("--hooks-on-node", help="Run both commands on the node, as root.")]
+OnTrial = Annotated[
+    bool,
+    typer.Option("--trial", help="Let the new control planes behave like the old version, until `upgrade finish`."),
+]
 
 #: kubeadm needs at least a minute for a control plane: a shorter limit is a typing error.
 SHORTEST_KUBEADM_S = 60.0
@@ -109,16 +115,30 @@ class UpgradeFlags:
     kubeadm_timeout: KubeadmTimeout = "30m"
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FinishFlags(UpgradeFlags):
+    """The options of `upgrade finish`."""
+
+    to: Annotated[
+        str, typer.Option("--to", metavar="VERSION", help="A later patch version.", show_default="that of the trial")
+    ] = ""
+    nodes: Annotated[
+        str, typer.Option("--nodes", metavar="NODE,…", help="Upgrade only these workers.", show_default="all")
+    ] = ""
+
+
 @command("orchestrator upgrade plan --to 1.37 -o json", ssh=True)
-def plan(*, flags: UpgradeFlags, machines: MachineFlags, drains: DrainFlags, common: Common) -> None:
+def plan(
+    *, flags: UpgradeFlags, trial: OnTrial = False, machines: MachineFlags, drains: DrainFlags, common: Common
+) -> None:
     """Show the steps of an upgrade, and what prevents it. Nothing is changed.
 
     The exit code is 20 if something has to be fixed or accepted first, else 0.
     """
     app = application(common, dry_run=DryRun.CLIENT)
-    prepared = _prepared(app, flags, machines, drains)
+    prepared = upgrades.prepare(app, _options(app, flags, machines, drains, trial=trial), say)
     took = report.durations(runs.durations("upgrade"))
-    text = report.table(prepared, took)
+    text = "\n".join([*report.trial_lines(prepared, app.clock.wall()), report.table(prepared, took)])
     if prepared.work.targets:
         text += f"\n\n{systems.text(prepared.work, took)}"
     show(common.output, report.document(prepared, took), text)
@@ -132,6 +152,7 @@ def plan(*, flags: UpgradeFlags, machines: MachineFlags, drains: DrainFlags, com
 def apply(
     *,
     flags: UpgradeFlags,
+    trial: OnTrial = False,
     machines: MachineFlags,
     drains: DrainFlags,
     metrics_file: MetricsFile = None,
@@ -143,11 +164,44 @@ def apply(
     The preflight checks of `upgrade plan` run first. A failed check stops the upgrade before anything is changed,
     unless you accept it by name. If a node fails, the run stops: the last lines have the commands to continue or go
     back.
+
+    With --trial, only the control planes are upgraded, and they behave like the old version. Then `upgrade rollback`
+    goes back without a loss of data, and `upgrade finish` does the rest.
     """
     metadata = run_metrics.begin(metrics_file, common, command="upgrade apply")
     app = application(common, quiet=quiet)
-    log = discard if quiet else say
-    prepared = _prepared(app, flags, machines, drains, log)
+    _carry_out(app, _options(app, flags, machines, drains, trial=trial), common.output, metadata)
+
+
+@command("orchestrator upgrade finish --dry-run", ssh=True, changes=True, window=True)
+def finish(
+    *,
+    flags: FinishFlags,
+    machines: MachineFlags,
+    drains: DrainFlags,
+    metrics_file: MetricsFile = None,
+    quiet: Quiet = False,
+    common: Common,
+) -> None:
+    """End the trial of `upgrade apply --trial`, and upgrade the rest.
+
+    The control planes stop behaving like the old version. etcd, kubelets, kube-proxy and CoreDNS follow, with the
+    checks and drains of `upgrade apply`. Afterwards there is no way back without a loss of data.
+    """
+    metadata = run_metrics.begin(metrics_file, common, command="upgrade finish")
+    app = application(common, quiet=quiet)
+    options = replace(read_options(app, flags, machines, drains), trial=TrialPhase.FINISH)
+    _carry_out(app, options, common.output, metadata)
+
+
+def _carry_out(app: App, options: UpgradeOptions, output: Output, metadata: Mapping[str, Any] | None) -> None:
+    """Run the preflight checks, show the plan, and upgrade."""
+    log = discard if app.settings.quiet else say
+    prepared = upgrades.prepare(app, options, log)
+    for line in report.trial_lines(prepared, app.clock.wall()):
+        log(line)
+    if prepared.trial and not prepared.phase:
+        raise Refused(f"{prepared.findings[0].text}; nothing was changed", remedy=prepared.findings[0].remedy)
     if prepared.unaccepted:
         why, remedy = report.refusal(prepared.unaccepted)
         if hint := _resume_hint(app):
@@ -169,7 +223,11 @@ def apply(
         log(systems.text(prepared.work, took))
     lines = report.waves(prepared.plan, took)
     short = "\n".join(["plan:", *lines]) + "\n" if lines else ""
-    perform.carry_out(app, prepared.plan, common.output, "upgraded", short=short, metadata=metadata)
+    outcome = perform.run_plan(app, prepared.plan, short=short, metadata=metadata)
+    on_trial = prepared.phase is TrialPhase.BEGIN and outcome.run
+    perform.finish(
+        app, outcome, output, "upgraded", text=f"the trial is on. To end it:\n{WAYS_OUT}" if on_trial else ""
+    )
 
 
 def _resume_hint(app: App) -> str:
@@ -181,24 +239,29 @@ def _resume_hint(app: App) -> str:
     return f"`orchestrator resume {run}` continues the upgrade that stopped" if run else ""
 
 
-@command("orchestrator upgrade rollback node-1 --dry-run", ssh=True, changes=True)
+@command("orchestrator upgrade rollback node-1 --dry-run", "orchestrator upgrade rollback", ssh=True, changes=True)
 def rollback(
     node: Annotated[
         str,
         typer.Argument(
-            metavar="NODE", help="A control plane, or any host with services.", autocompletion=complete_nodes
+            metavar="NODE",
+            help="A control plane, or any host with services. In a trial, all control planes by default.",
+            autocompletion=complete_nodes,
+            show_default=False,
         ),
-    ],
+    ] = "",
     *,
     drains: DrainFlags,
     common: Common,
 ) -> None:
-    """Take a control plane back to the version before its last upgrade.
+    """Take a trial or a control plane back to the version before.
 
-    This restores the kubelet, the static pods that kubeadm kept, and kubeadm. Replaced files are kept. With a single
-    member of etcd, an older etcd may need older data, without later changes: then you are asked first. If the only API
-    server is down, run this on the machine that started the upgrade. Where the components are services, they are
-    switched back to the programs that the upgrade kept.
+    In a trial, the old static pods return; no pod is drained, and etcd keeps all data.
+
+    Otherwise this restores the kubelet, the static pods that kubeadm kept, and kubeadm. Replaced files are kept. With a
+    single member of etcd, an older etcd may need older data, without later changes: then you are asked first. If the
+    only API server is down, run this on the machine that started the upgrade. Where the components are services, they
+    are switched back to the programs that the upgrade kept.
     """
     app = application(common)
     timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None
@@ -208,10 +271,25 @@ def rollback(
     perform.carry_out(app, back.plan, common.output, "rolled back")
 
 
-def _prepared(
-    app: App, flags: UpgradeFlags, machine_flags: MachineFlags, drains: DrainFlags, log: Callable[[str], None] = say
-) -> PreparedUpgrade:
-    return upgrades.prepare(app, read_options(app, flags, machine_flags, drains), log)
+def _options(
+    app: App, flags: UpgradeFlags, machines: MachineFlags, drains: DrainFlags, *, trial: bool
+) -> UpgradeOptions:
+    """Return the options of `upgrade plan` and `upgrade apply`."""
+    options = read_options(app, flags, machines, drains)
+    if not trial:
+        return options
+    later = {
+        "--nodes": options.nodes,
+        "--os-packages" if flags.os_packages else "--reboot": options.hosts,
+        f"--strategy {flags.strategy}": flags.strategy != "rolling",
+        f"--pause-after {flags.pause_after}": flags.pause_after not in ("", "first-control-plane"),
+    }
+    if flag := next((name for name, given in later.items() if given), ""):
+        raise BadUsage(
+            f"{flag} does not go with --trial, which upgrades only the control planes",
+            remedy="leave it out, and give it to `orchestrator upgrade finish` later",
+        )
+    return replace(options, trial=TrialPhase.BEGIN)
 
 
 def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, drains: DrainFlags) -> UpgradeOptions:

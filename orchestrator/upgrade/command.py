@@ -8,6 +8,7 @@ from functools import partial
 
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.facts import kubeadm, queries
+from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.services import API_SERVER, ETCD, ClusterServices
 from orchestrator.cluster.protocols import ClusterReader
@@ -18,7 +19,17 @@ from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.etcd.members import EtcdFacts
 from orchestrator.etcd.quorum import leading_nodes, read_members
 from orchestrator.kube.model import Node
-from orchestrator.kube.versions import UpgradePath, Version, WorkerOrder, downgrade, minor, parse, target, upgrade_path
+from orchestrator.kube.versions import (
+    Stage,
+    UpgradePath,
+    Version,
+    WorkerOrder,
+    downgrade,
+    minor,
+    parse,
+    target,
+    upgrade_path,
+)
 from orchestrator.node.add.plan import AddRequest
 from orchestrator.node.replace.command import find_machines
 from orchestrator.node.replace.machines import version_suffix
@@ -34,11 +45,17 @@ from orchestrator.upgrade import offers
 from orchestrator.upgrade import plan as planner
 from orchestrator.upgrade.offers import NodePackages
 from orchestrator.upgrade.preflight import all_checks, distribution
-from orchestrator.upgrade.preflight.facts import Finding, Situation
+from orchestrator.upgrade.preflight.facts import CLUSTER, Finding, Severity, Situation
 from orchestrator.upgrade.services import command as services
 from orchestrator.upgrade.services.facts import PlacedService
 from orchestrator.upgrade.situation import HostSurvey, parse_target, read_situation, select_hosts, survey_hosts
 from orchestrator.upgrade.steps import KubeadmParams
+from orchestrator.upgrade.trial import facts as trials
+from orchestrator.upgrade.trial.facts import TrialPhase
+from orchestrator.upgrade.trial.output import WAYS_OUT
+from orchestrator.upgrade.trial.plan import FinishBuilder, TrialBuilder
+
+_BUILDERS = {TrialPhase.NONE: planner.UpgradeBuilder, TrialPhase.BEGIN: TrialBuilder, TrialPhase.FINISH: FinishBuilder}
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +82,9 @@ class UpgradeOptions(MaintenanceOptions):
     renews: bool = True  # kubeadm renews certificates
     close_connections: bool = True  # close connections to servers of a control plane that stop
     kubeadm_timeout_s: float = planner.KUBEADM_S  # kubeadm is ended on a node after this time
+    trial: TrialPhase = TrialPhase.NONE
     # What `prepare` adds:
+    trial_since: float | None = None  # when the trial began
     configuration: str = ""  # kubeadm's ClusterConfiguration, as YAML
     replacements: tuple[Replacement, ...] = ()  # the workers that are replaced instead of upgraded
 
@@ -87,6 +106,8 @@ class PreparedUpgrade:
     work: HostWork = field(default_factory=HostWork)  # what else is done to hosts
     services: tuple[PlacedService, ...] = ()  # the components that were recognised as services
     etcd: tuple[Version, ...] = ()  # the versions that an etcd that is a service goes through
+    trial: Trial | None = None  # the trial that is on
+    phase: TrialPhase = TrialPhase.NONE  # what the plan does with a trial
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +122,11 @@ class _UpgradeFacts:
     current: Version  # the version of the oldest API server
     etcd: EtcdFacts
     configuration: str
+
+    @property
+    def planes(self) -> list[HostFacts]:
+        """The hosts of control planes that answered."""
+        return [self.hosts[name] for name in self.control_planes if name in self.hosts]
 
 
 def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]) -> PreparedUpgrade:
@@ -118,6 +144,8 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
         text = f"kubeadm does not run this cluster: {managed.name} does ({managed.evidence})"
         raise Refused(text, remedy=managed.remedy)
     known = tuple(node.name for node in nodes)
+    if options.nodes and options.trial is TrialPhase.FINISH:
+        options = replace(options, nodes=(*options.nodes, *(node.name for node in nodes if node.control_plane)))
     # With --files, names may be those of hosts that are no nodes, which are found later.
     selected = (
         tuple(n for n in known if n in options.nodes)
@@ -135,6 +163,26 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
         return _prepare_services(app, options, survey, found, ready, say)
     state = _read(app, survey, selected, found)
     select_hosts((*known, *(name for name in found.of(ETCD) if name not in known)), options.nodes)
+    trial = trials.find_trial(state.configuration, state.planes)
+    if trial and not options.trial:
+        return _held_by_trial(state, trial, options)
+    if options.trial:
+        to = trials.target(options.trial, trial, state.planes, options.to)
+        options = replace(options, to=to, trial_since=trial.since if trial else app.clock.wall())
+    return replace(_prepare_kubeadm(app, options, survey, found, state, ready, say), trial=trial)
+
+
+def _prepare_kubeadm(
+    app: Connection,
+    options: UpgradeOptions,
+    survey: HostSurvey,
+    found: ClusterServices,
+    state: _UpgradeFacts,
+    ready: tuple[Finding, ...],
+    say: Callable[[str], None],
+) -> PreparedUpgrade:
+    """Prepare the upgrade of a cluster whose API servers are kubeadm's static pods."""
+    view, nodes = app.reader, survey.nodes
     workers = sum(1 for name in state.selected if name not in state.control_planes)
     options, why = resolve_strategy(options, nodes, workers)
     replaces, at_once = options.strategy == "replace", options.strategy == "all-at-once"
@@ -153,7 +201,11 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
     packages = _read_packages(view, state, files, options.to, asked)
     if replaces:
         options = replace(options, workers=WorkerOrder.LAST)
-    path, missing_minor = _upgrade_path(state, options, wanted, packages) if selected else ((), "")
+    path, missing_minor = _upgrade_path(state, options, wanted, packages) if state.selected else ((), "")
+    if options.trial is TrialPhase.BEGIN:
+        path, etcd = trials.remaining_path(path, state.planes, state.configuration), replace(etcd, path=())
+    elif options.trial:
+        path = path or (Stage(state.current, workers=True),)
     if replaces:
         options = replace(options, replacements=_replacements(app, options, state, path, files) if path else ())
         state = replace(state, selected=tuple(name for name in state.selected if name in state.control_planes))
@@ -167,7 +219,7 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
         _situation(app, plan, survey, state, packages, files, path),
         readiness=ready, missing_minor=missing_minor, at_once=at_once, renews=options.renews,
     )  # fmt: skip
-    findings = etcd.with_findings(app.reader, plan, all_checks.findings(situation), say)
+    findings = etcd.with_findings(app.reader, plan, _findings(situation, options.trial), say)
     return PreparedUpgrade(
         state.current,
         path,
@@ -180,7 +232,23 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
         work,
         etcd.layout.services,
         etcd.path,
+        phase=options.trial,
     )
+
+
+def _held_by_trial(state: _UpgradeFacts, trial: Trial, options: UpgradeOptions) -> PreparedUpgrade:
+    """Return an upgrade without steps: a trial has to end first."""
+    text = f"no other upgrade starts while the control planes emulate {minor(trial.emulated)}"
+    found = (Finding("TrialOn", Severity.FORBIDDEN, CLUSTER, text, WAYS_OUT),)
+    plan = planner.upgrade((), (), options)
+    return PreparedUpgrade(state.current, (), found, found, (), options.strategy, "", plan, trial=trial)
+
+
+def _findings(situation: Situation, phase: TrialPhase) -> tuple[Finding, ...]:
+    if not phase:
+        return all_checks.findings(situation)
+    found = all_checks.findings(trials.without_trial_edits(situation))
+    return all_checks.worst_first(trials.findings(phase, situation, found))
 
 
 def _prepare_services(
@@ -192,6 +260,8 @@ def _prepare_services(
     say: Callable[[str], None],
 ) -> PreparedUpgrade:
     """Prepare the upgrade of a cluster whose API servers are services."""
+    if options.trial:
+        raise Refused("a trial needs kubeadm, and these API servers are services", remedy="orchestrator upgrade plan")
     workers = [n for n in survey.nodes if n.name not in found.of(API_SERVER) and n.name in (options.nodes or [n.name])]
     options, why = resolve_strategy(options, survey.nodes, len(workers))
     upgrade = services.prepare(app, options, survey, found, ready, say)
@@ -410,6 +480,8 @@ def _plan(
     tasks: Sequence[HostTask],
     etcd: services.EtcdUpgrade,
 ) -> Plan:
+    # A trial leaves the workers alone. The preflight checks them all the same: the trial has to be finished.
+    concerned = [n for n in state.nodes if n.name in state.control_planes or options.trial is not TrialPhase.BEGIN]
     leaders, task_of = leading_nodes(state.etcd), {task.name: task for task in tasks}
     nodes = [
         planner.UpgradeNode(
@@ -424,9 +496,9 @@ def _plan(
             packages=host is None or host.source != "files",
             files=offers.files_to_send(host, files, path, upgraded=node.name in state.selected) if host else {},
         )
-        for node in state.nodes
+        for node in concerned
         for host in [state.hosts.get(node.name)]
     ]
     # kubeadm ignores names that it does not know.
     options = replace(options, accept=tuple(sorted(options.accept)), configuration=state.configuration)
-    return planner.upgrade(nodes, path, options, partial(etcd.add_steps, options, path))
+    return planner.upgrade(nodes, path, options, partial(etcd.add_steps, options, path), _BUILDERS[options.trial])

@@ -1,4 +1,4 @@
-"""`upgrade plan`, `upgrade apply` and `upgrade rollback`."""
+"""`upgrade plan`, `upgrade apply`, `upgrade finish` and `upgrade rollback`."""
 
 from orchestrator.features import Actions, Command, Feature, Run, Tools
 from orchestrator.kube import permissions as need
@@ -17,6 +17,7 @@ def _actions(tools: Tools) -> Actions:
     from orchestrator.upgrade.rollback.steps import DowngradePackages, RestoreKubeadmSettings, RollBackStaticPods
     from orchestrator.upgrade.services.steps import SwitchService
     from orchestrator.upgrade.steps import UpgradeKubelet, UpgradeWithKubeadm
+    from orchestrator.upgrade.trial.steps import SetEmulation
 
     connections = PodConnections()  # shared: a host that cannot be asked costs its time once
     gate = HealthGate(tools.clock, check_etcd, find_absent_members, has_pods_to_drain, connections)
@@ -27,6 +28,7 @@ def _actions(tools: Tools) -> Actions:
         InstallPackages(),
         HoldPackages(),
         UpgradeWithKubeadm(),
+        SetEmulation(),
         RollBackStaticPods(),
         RestoreKubeadmSettings(),
         DowngradePackages(),
@@ -46,10 +48,12 @@ FEATURE = Feature(
         Command("upgrade", "Upgrade Kubernetes", group=True),
         Command("upgrade plan", "Show what an upgrade would do, and what prevents it", "upgrade.cli:plan"),
         Command("upgrade apply", "Upgrade control planes, then workers", "upgrade.cli:apply"),
-        Command("upgrade rollback", "Take a host back to its last version", "upgrade.cli:rollback"),
+        Command("upgrade finish", "End a trial, and upgrade the rest", "upgrade.cli:finish"),
+        Command("upgrade rollback", "Take a trial or a host back to its last version", "upgrade.cli:rollback"),
     ),
     pages={
         "upgrade": "Upgrade Kubernetes: checks, steps, and the way back",
+        "upgrade-trial": "Upgrades that can be taken back without a loss",
         "strategies": "Upgrade workers in place, or replace them",
     },
     permissions={
@@ -68,6 +72,7 @@ FEATURE = Feature(
         "packages.hold": "hold packages",
         "packages.downgrade": "install earlier packages",
         "kubeadm.upgrade": "kubeadm upgrade",
+        "kubeadm.emulate": "emulated version",
         "kubeadm.rollback": "put static pods back",
         "kubeadm.settings": "kubeadm's settings",
         "kubelet.upgrade": "kubelet and kubectl",

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import msgspec
 
+from orchestrator.cluster.facts.emulation import running_trial
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.drain.filters import PodAction
 from orchestrator.drain.steps import DrainParams, judge_pods
@@ -56,9 +57,10 @@ def _check_versions(view: ClusterReader, step: Step[GateParams], etcd: EtcdFacts
         version = running.get(manifest.flag("name") or host.node, "") if manifest else ""
         if manifest and version and not _same(manifest.version, parse(version)):
             yield f"etcd of {host.node} is {version}, and its manifest's is {manifest.version}"
-    servers = (host.manifests.get("kube-apiserver") for host in hosts)
+    servers = [server for host in hosts if (server := host.manifests.get("kube-apiserver"))]
     wanted = wanted_version(step)
-    if mixed and wanted and all(server.version == wanted for server in servers if server):
+    # A control plane on trial has the new API server, and still the old etcd.
+    if mixed and wanted and all(server.version == wanted for server in servers) and not running_trial(servers):
         versions = ", ".join(sorted(running.values()))
         yield f"every control plane is at {wanted}, and members of etcd are {versions}"
 

@@ -19,6 +19,8 @@ from orchestrator.upgrade.command import PreparedUpgrade
 from orchestrator.upgrade.preflight.all_checks import HIDING
 from orchestrator.upgrade.preflight.facts import Finding
 from orchestrator.upgrade.services import output as services
+from orchestrator.upgrade.trial import output as trials
+from orchestrator.upgrade.trial.facts import TrialPhase
 
 #: (step, node) -> seconds; and (step, kind of node) -> seconds, for nodes without a time of their own.
 Durations = dict[tuple[str, str], float]
@@ -69,6 +71,7 @@ def document(upgrade: PreparedUpgrade, took: Durations) -> schema.UpgradePlan:
             for lane in wave.lanes
             for step in lane.steps
         ],
+        trial=trials.document(upgrade.trial),
         hosts=systems.document(upgrade.work) if upgrade.work.targets else None,
     )
 
@@ -93,8 +96,24 @@ def findings_text(findings: Sequence[Finding], accepted: Collection[str]) -> str
     return "\n".join(lines)
 
 
+def trial_lines(upgrade: PreparedUpgrade, now: float) -> list[str]:
+    """Say that a trial is on, and what the plan does with one."""
+    said = [f"a trial is {trials.describe(upgrade.trial, now)}"] if upgrade.trial else []
+    if upgrade.hops and upgrade.phase is TrialPhase.BEGIN:
+        said.append(
+            f"API servers, controller managers and schedulers get {upgrade.hops[0].to}, and behave like the version "
+            "before. etcd stays, because it cannot go back a minor version. Kubelets and addons wait for "
+            "`upgrade finish`, too."
+        )
+    if upgrade.phase is TrialPhase.FINISH:
+        said.append("this ends the trial: afterwards there is no way back without a loss of data")
+    return [line for text in said for line in wrapped(text, 0)]
+
+
 def table(upgrade: PreparedUpgrade, took: Durations) -> str:
     """Return the result of `upgrade plan`: the steps, then the findings."""
+    if upgrade.trial and not upgrade.phase:
+        return findings_text(upgrade.findings, ())
     recognised = [*services.table(upgrade.services), ""] if upgrade.services else []
     if not upgrade.hops and not upgrade.etcd and upgrade.work.idle:
         hiding = [f for f in upgrade.findings if f.check in HIDING]

@@ -71,14 +71,15 @@ def upgrade(
     path: Sequence[Stage],
     options: UpgradeOptions,
     first: Callable[[PlanBuilder], None] = lambda _: None,
+    builder: type[UpgradeBuilder] | None = None,
 ) -> Plan:
     """Plan the upgrade, from a snapshot of etcd to the last worker. Workers are upgraded in the order of `nodes`.
 
-    `first` adds the steps for an etcd that kubeadm does not run.
+    `first` adds the steps for an etcd that kubeadm does not run. A trial has a `builder` of its own.
     """
     if path and not any(node.upgrade for node in nodes) and not options.replacements:
         raise BadUsage("no node is to be upgraded", remedy="name nodes of the cluster with --nodes")
-    plan = _Upgrade(nodes, options)
+    plan = (builder or UpgradeBuilder)(nodes, options)
     first(plan.build)
     for stage in path:
         plan.upgrade_to(stage.to, with_workers=stage.workers)
@@ -88,11 +89,13 @@ def upgrade(
     maintain(steps, others)
     if options.replacements:  # kubelets may not be newer than API servers, so control planes come first
         plan.replace_workers(path[-1].to)
-    return plan.build.plan("upgrade", f"upgrade to {path[-1].to}" if path else "upgrade")
+    return plan.build.plan("upgrade", f"{plan.title} {path[-1].to}" if path else "upgrade")
 
 
-class _Upgrade:
+class UpgradeBuilder:
     """Adds the steps of an upgrade to a plan, one version after another."""
+
+    title = "upgrade to"
 
     def __init__(self, nodes: Sequence[UpgradeNode], options: UpgradeOptions) -> None:
         self.build = PlanBuilder(plan=options.name)
@@ -220,22 +223,26 @@ class _Upgrade:
         if node.packages:
             yield self.build.step(name, RepositoryParams(minor=minor(self.to)), FILE_S)
         yield self.build.step(name, InstallParams(version=str(self.to), packages=("kubeadm",)), PACKAGE_S)
-        params = KubeadmParams(
+        step = self.build.step(name, self.kubeadm_params(node), options.kubeadm_timeout_s + KUBEADM_EXTRA_S)
+        if node.control_plane:
+            self.after[name] = step.id
+        yield step
+
+    def kubeadm_params(self, node: UpgradeNode) -> KubeadmParams:
+        """Return how kubeadm upgrades the node."""
+        options = self.options
+        return KubeadmParams(
             version=str(self.to),
             mode="apply" if node.control_plane and not self.after and not self.applied() else "node",
             accept=options.accept,
             options=options.options,
             control_planes=self.steps.control_planes,
             after=dict(self.after),
-            kubeadm=self.build.latest(name, InstallParams),
+            kubeadm=self.build.latest(node.name, InstallParams),
             close_connections=options.close_connections,
             limit_s=options.kubeadm_timeout_s,
             takes_out=node.control_plane,
         )
-        step = self.build.step(name, params, options.kubeadm_timeout_s + KUBEADM_EXTRA_S)
-        if node.control_plane:
-            self.after[name] = step.id
-        yield step
 
     def applied(self) -> bool:
         """Return whether an earlier run finished `kubeadm upgrade apply`."""
@@ -248,6 +255,7 @@ class _Upgrade:
         return complete and upgraded == configuration != ""
 
     def kubelet(self, drain: Step[DrainParams]) -> Step[KubeletParams]:
+        """Upgrade the kubelet of a node after its drain."""
         params = KubeletParams(
             version=str(self.to),
             packages=KUBELET_PACKAGES,
@@ -260,6 +268,7 @@ class _Upgrade:
         return self.build.step(drain.node, params, PACKAGE_S)
 
     def hook(self, node: str, when: str, hook: HookCommand | None) -> Iterator[Step[Any]]:
+        """Run a command of the user, if there is one."""
         if hook:
             params = HookParams(argv=hook.argv, run_timeout_s=hook.timeout_s, on_node=hook.on_node)
             yield self.build.step(node, params, hook.timeout_s + PATCH_S, f":{when}")

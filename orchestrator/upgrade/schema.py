@@ -6,6 +6,7 @@ import msgspec
 
 from orchestrator.output.schema import Document, Shape
 from orchestrator.system.schema import HostUpdatesShape
+from orchestrator.upgrade.trial.schema import TrialShape
 
 
 class HopShape(Shape):
@@ -68,3 +69,4 @@ class UpgradePlan(Document):
     etcd_hops: list[str] = msgspec.field(default_factory=list)
     #: With `--os-packages` or `--reboot`: what else is done to the hosts. Else null.
     hosts: list[HostUpdatesShape] | None = None
+    trial: TrialShape | None = None  # The trial that is on. Null without one.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from orchestrator.cluster.facts.emulation import emulated_versions
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, parse_progress
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.drain.filters import PodAction
@@ -42,6 +43,8 @@ class KubeadmParams(Params, frozen=True):
     kubeadm: str  # the id of the step that installs kubeadm
     limit_s: float  # kubeadm is ended after this time
     close_connections: bool = True  # close connections to servers of a control plane that stop
+    #: The minor version that the static pods have to emulate afterwards; "" for none, None if it does not matter.
+    emulated: str | None = None
 
 
 class UpgradeWithKubeadm:
@@ -60,6 +63,7 @@ class UpgradeWithKubeadm:
             "servers": _server_versions(view, step.params.control_planes),
             "trace": job.state,
             "rc": job.rc,
+            **({} if step.params.emulated is None else {"emulated": emulated_versions(host.manifests)}),
         }
 
     def decide(self, now: Facts, step: Step[KubeadmParams], past: Past) -> Decision:
@@ -69,6 +73,10 @@ class UpgradeWithKubeadm:
         new_kubelet = set(now["kubelet"].values()) == {str(version)}
         if now["control_plane"]:
             outdated = outdated_components(now, dict.fromkeys(CONTROL_PLANE, str(version)))
+            astray = [name for name, emulated in now.get("emulated", {}).items() if emulated != step.params.emulated]
+            if succeeded and astray:
+                return _wrong_emulation(step, astray)
+            outdated = outdated or astray
             # New static pods are not all that kubeadm changes, so its command has to succeed. If another run started
             # that, only a new kubelet shows that it did: the kubelet is installed afterwards.
             upgraded_before = step.params.mode == "node" and now["trace"] == "absent" and new_kubelet
@@ -123,6 +131,14 @@ class UpgradeWithKubeadm:
         if done.rc:
             remedy = static_pods.recovery_commands(step, run.run, control_plane=control_plane)
             raise CommandFailed(_failure(hands, step, done), remedy=remedy, rc=done.rc)
+
+
+def _wrong_emulation(step: Step[KubeadmParams], components: Iterable[str]) -> Blocked:
+    wanted = f"--emulated-version={step.params.emulated}" if step.params.emulated else "no --emulated-version"
+    return Blocked(
+        f"{step.node}: kubeadm has finished, but {', '.join(components)} should have {wanted}",
+        f"correct --patches and the manifests in /etc/kubernetes/manifests on {step.node}, then resume",
+    )
 
 
 def _failure(view: ClusterReader, step: Step[KubeadmParams], done: Completed) -> str:

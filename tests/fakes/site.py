@@ -5,13 +5,16 @@ never do fails the test at once (`site_rules`).
 """
 
 import hashlib
+import json
 import re
 from contextlib import contextmanager
 from pathlib import Path
 
+import yaml
+
 from orchestrator.cluster.client import NodeHosts
 from orchestrator.cluster.facts import queries
-from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.kubeadm import STATIC, with_version
 from orchestrator.cluster.facts.sections import DEFINED
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.cluster.stores import ReadOnlyView
@@ -59,7 +62,8 @@ class FakeSite(FakeCluster):
 
     Attributes:
         machines: Name -> host.
-        kubernetes: The version that kubeadm's configuration names.
+        kubernetes: The version that kubeadm's configuration names. `stored` has the rest of it.
+        addons: The version of kube-proxy.
         leader: The control plane whose etcd member leads.
         elects: Controller managers and schedulers hold elections.
         hooks: Commands of the operator's that ran, and where.
@@ -82,7 +86,8 @@ class FakeSite(FakeCluster):
     def __init__(self, clock, kept, *, planes=1, workers=2, version="1.36.3", max_unavailable=1):
         super().__init__(clock)
         self.kept = kept
-        self.kubernetes = version
+        self.kubernetes = self.addons = version
+        self.stored = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\nkubernetesVersion:\n"
         self.machines = {}
         self.hooks, self.hook_rc = [], 0
         self.last_asked = clock.wall()
@@ -144,6 +149,22 @@ class FakeSite(FakeCluster):
 
     def planes(self):
         return [m for m in self.machines.values() if m.plane]
+
+    def configuration(self):
+        """kubeadm's ClusterConfiguration."""
+        return with_version(self.stored, f"v{self.kubernetes}") if self.configured else ""
+
+    def configure(self, patch):
+        """As `kubectl patch` of kubeadm's ConfigMap: rc, stdout, stderr."""
+        self.stored = json.loads(patch)["data"]["ClusterConfiguration"]
+        self.kubernetes = yaml.safe_load(self.stored)["kubernetesVersion"].removeprefix("v")
+        return 0, b"", b""
+
+    def emulated(self, component):
+        """The version that kubeadm's configuration has a component emulate, or ""."""
+        section = {"kube-apiserver": "apiServer", "kube-controller-manager": "controllerManager"}
+        found = yaml.safe_load(self.stored).get(section.get(component, component.removeprefix("kube-")), {})
+        return next((a["value"] for a in found.get("extraArgs", ()) if a["name"] == "emulated-version"), "")
 
     def serves(self):
         """Whether an API server answers the operator."""
@@ -325,8 +346,7 @@ class FakeSiteView(FakeView):
 
     def kubeadm_configuration(self):
         with self._asked("configuration"):
-            kind = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration"
-            return f"{kind}\nkubernetesVersion: v{self._site.kubernetes}\n" if self._site.configured else ""
+            return self._site.configuration()
 
     def deprecated_apis_in_use(self):
         with self._asked("deprecated"):
@@ -447,6 +467,8 @@ class FakeHost:
             query = next((q for q in DEFINED if argv[2:3] == [q.script]), None)
             if argv[0] == "env":
                 rc, out, err = self._site.hook(argv, self.name, self._life)
+            elif argv[0] == "kubectl" and "kubeadm-config" in argv:
+                rc, out, err = self._life.effect(("configure", self.name), lambda: self._site.configure(stdin))
             elif query:
                 rc, out, err = 0, self._answer(query, argv[4:]).encode(), b""
             else:

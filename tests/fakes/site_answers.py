@@ -86,6 +86,7 @@ def _look(machine):
         _section("running", running, text=f"Kubernetes v{machine.running}"),
         _section("installed", text="\n".join(installed)),
         _section("unfinished", text=machine.unfinished),
+        _section("images", text="\n".join(machine.images)),
     ]
     lists = [path for path in machine.files if path.endswith((".list", ".sources"))]
     named = {path: minors_named(machine.files[path]) for path in sorted(lists)}
@@ -135,6 +136,7 @@ def _manifest(machine, name):
         "kube-controller-manager": (f"--cluster-name={machine.site.cluster_name}",),
         "etcd": (f"--data-dir={machine.data_dir}",),
     }.get(name, ())
+    flags += (f"--emulated-version={machine.emulates[name]}",) if machine.emulates.get(name) else ()
     command = "".join(f"    - {word}\n" for word in (name, *flags))
     return f"kind: Pod\nspec:\n  containers:\n  - command:\n{command}    image: registry.k8s.io/{name}:{tag}"
 

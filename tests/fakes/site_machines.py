@@ -22,6 +22,7 @@ from orchestrator.steps.hooks import CLEAR
 from orchestrator.system.package_steps import FETCH
 from orchestrator.system.package_steps import INSTALL as INSTALL_UPDATES
 from orchestrator.system.reboot_steps import REBOOT_COMMAND
+from orchestrator.upgrade.rollback.steps import RESTORE_STATIC_PODS
 from orchestrator.upgrade.steps import RUN_KUBEADM
 from tests.fakes import apt_scripts, boltfiles, recoverysets
 from tests.fakes.apt_scripts import INSTALL, INSTALL_AND_RESTART, INSTALL_KUBELET, SET_REPOSITORY
@@ -133,6 +134,7 @@ class FakeMachine:
         readiness: What it says against a boot, as it answers to `READINESS`, and until when.
         down_s: How long it is off when it reboots; None if it does not come back.
         kept: What kubeadm kept of upgrades: when, version by component, whether it copied etcd's data.
+        emulates: Component -> the `--emulated-version` of its manifest. `images`: those in the runtime's store.
     """
 
     def __init__(self, site, name, address, version, *, plane):
@@ -160,7 +162,8 @@ class FakeMachine:
         self.running = self.settings = version
         self.replaced = False
         self.fetched = set()
-        self.kept = []
+        self.kept, self.emulates = [], {}
+        self.images = ()
         self.errands = {}
         self.left = set()
         self.started = Counter()
@@ -181,6 +184,11 @@ class FakeMachine:
     @property
     def server(self):
         return self.components.get("kube-apiserver", "")
+
+    @property
+    def behaves(self):
+        """The version like which its API server behaves."""
+        return self.emulates.get("kube-apiserver") or self.server
 
     @property
     def reachable(self):
@@ -305,7 +313,7 @@ class FakeMachine:
         self.site.after(timeout_s, late)
         stage()
 
-    def _program(self, argv, errand):  # noqa: PLR0911  one case for each command
+    def _program(self, argv, errand):  # noqa: C901, PLR0911  one case for each command
         if tuple(argv) in self.taught:
             return self.taught[tuple(argv)](errand)
         match argv:
@@ -319,6 +327,10 @@ class FakeMachine:
                 return self._kubeadm(errand, words)
             case ["kubeadm", "upgrade", *words]:
                 return self._kubeadm(errand, words)
+            case ["sh", "-c", script, "sh", held, sources, *wanted] if script == apt_scripts.DOWNGRADE:
+                return self._install(errand, held.split(), sources.split(), wanted)
+            case ["sh", "-c", script, "sh", "", _plan, *copies] if script == RESTORE_STATIC_PODS:
+                return self._restore(copies)
             case ["sh", "-c", script, "sh", *wanted] if script == FETCH:
                 return self.system.fetch(wanted)
             case ["sh", "-c", script, "sh", _held, _auto, _used, *wanted] if script == INSTALL_UPDATES:
@@ -411,7 +423,9 @@ class FakeMachine:
             errand.say("\t[ERROR CoreDNSUnsupportedPlugins]: start version 'x' not supported", error=True)
             return 1
         if self.plane:
-            if not (yield from self._replace(errand, version)):
+            if not (
+                yield from self._replace(errand, version, STATIC[1:] if "--etcd-upgrade=false" in words else STATIC)
+            ):
                 return 1
             if mode == "apply":
                 self.site.kubernetes = version
@@ -423,16 +437,25 @@ class FakeMachine:
             errand.say("\t[WARNING ContainerRuntimeVersion]: You must update your container runtime", error=True)
             errand.say("Killed", error=True)
             return 137
-        self.settings = version
+        skipped = ",".join(word.partition("=")[2] for word in words if word.startswith("--skip-phases=")).split(",")
+        if "kubelet-config" not in skipped:
+            self.settings = version
+        if "addon" not in skipped and self.plane and {m.server for m in self.site.planes()} == {version}:
+            self.site.addons = version
+            self.site.rules.look()
         if mode == "apply":
             errand.say(f'[upgrade] SUCCESS! A control plane node of your cluster was upgraded to "v{version}".')
         return 0
 
-    def _replace(self, errand, version):
+    def _replace(self, errand, version, names):
         """Static pods one after another; False when it failed, and moved back all but etcd."""
         found, fault = dict(self.manifests), self.faults.get("kubeadm")
-        for name in STATIC:
-            if self.manifests[name] == static_of(name, version):
+        emulated, copies = dict(self.emulates), {}
+        if "etcd" not in names:
+            self.kept.append((f"2026-11-23-10-00-{len(self.kept):02}", copies, False))
+        for name in names:
+            emulates = "" if fault == "patched" else self.site.emulated(name)
+            if self.manifests[name] == static_of(name, version) and self.emulates.get(name, "") == emulates:
                 if self.components[name] != self.manifests[name]:
                     yield 8.0  # kubeadm was interrupted before
                     self.components[name] = self.manifests[name]
@@ -444,13 +467,16 @@ class FakeMachine:
             )
             if name == "etcd":
                 self.site.rules.etcd_stops(self)
-            self.manifests[name] = static_of(name, version)
+            copies[name] = self.manifests[name]
+            self.manifests[name], self.emulates[name] = static_of(name, version), emulates
             self.gone((name, "kube-apiserver") if name == "etcd" else (name,), 0.0, 4.0)
             yield 8.0
             if name == "kube-controller-manager" and fault == "hangs":
                 yield EVER_S
             if name == "kube-controller-manager" and fault == "fails":
                 self.manifests = {**found, "etcd": self.manifests["etcd"]}
+                self.emulates = emulated
+                copies.clear()
                 self.components = dict(self.manifests)
                 self.gone(("kube-apiserver",), 0.0, 4.0)
                 yield 6.0
@@ -463,6 +489,19 @@ class FakeMachine:
             self.components[name] = self.manifests[name]
             self.site.rules.look()
         return True
+
+    def _restore(self, copies):
+        """kubeadm's copies of manifests return, and etcd keeps its data."""
+        for path in copies:
+            when, _, file = path.partition("kubeadm-backup-manifests-")[2].partition("/")
+            name = file.removesuffix(".yaml")
+            self.manifests[name] = next(versions[name] for at, versions, _ in self.kept if at == when)
+            self.emulates.pop(name, None)
+            self.gone((name,), 0.0, 4.0)
+        yield 4.0
+        self.components = dict(self.manifests)
+        self.site.rules.look()
+        return 0
 
     # ---- short commands ---------------------------------------------------------------------------------------------
 

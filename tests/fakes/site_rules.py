@@ -32,9 +32,12 @@ class Rules:
         minors = [_minor(m.server) for m in self._site.planes()]
         self._demand(max(minors) - min(minors) <= 1, f"API servers are too far apart: {minors}")
         for machine in self._site.machines.values():
-            oldest = machine.server if machine.asks_itself else min(m.server for m in self._site.planes())
+            oldest = machine.behaves if machine.asks_itself else min(m.behaves for m in self._site.planes())
             newer = _minor(machine.running) > _minor(oldest)
             self._demand(not newer, f"the kubelet of {machine.name} is newer than its API server: {oldest}")
+        emulated = [m.behaves for m in self._site.planes() if _minor(m.behaves) < _minor(m.server)]
+        early = any(_minor(self._site.addons) > _minor(version) for version in emulated)
+        self._demand(not early, f"kube-proxy is newer than emulated versions: {emulated}")
         nodes = self._site.nodes
         ours = [n for n in nodes.values() if n.unschedulable and n.cordon and n.cordon.owner == self.owner]
         out = [n.name for n in ours if not self._site.machines[n.name].plane]

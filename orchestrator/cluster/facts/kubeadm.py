@@ -267,7 +267,7 @@ def parse_progress(output: str) -> UpgradeProgress:
 # ---- ClusterConfiguration --------------------------------------------------------------------------------------------
 
 
-def _load(configuration: str) -> dict[str, Any] | None:
+def load_configuration(configuration: str) -> dict[str, Any] | None:
     """Load a ClusterConfiguration; None if the text is not valid."""
     try:
         loaded = yaml.safe_load(configuration)
@@ -278,23 +278,23 @@ def _load(configuration: str) -> dict[str, Any] | None:
 
 def cluster_name(configuration: str) -> str:
     """Return the cluster's name in a ClusterConfiguration, or kubeadm's default."""
-    return str((_load(configuration) or {}).get("clusterName") or CLUSTER)
+    return str((load_configuration(configuration) or {}).get("clusterName") or CLUSTER)
 
 
 def disables(configuration: str, section: str) -> bool:
     """Whether a ClusterConfiguration switches an addon off: `dns` or `proxy`. Source: kubeadm.k8s.io/v1beta4."""
-    return bool(((_load(configuration) or {}).get(section) or {}).get("disabled"))
+    return bool(((load_configuration(configuration) or {}).get(section) or {}).get("disabled"))
 
 
 def control_plane_endpoint(configuration: str) -> str:
     """Return the host that all nodes use to reach the API, by a ClusterConfiguration; "" if it names none."""
-    endpoint = str((_load(configuration) or {}).get("controlPlaneEndpoint") or "")
+    endpoint = str((load_configuration(configuration) or {}).get("controlPlaneEndpoint") or "")
     return re.sub(r"(^[^:]*|\]):\d+$", r"\1", endpoint).strip("[]")
 
 
 def data_dir(configuration: str) -> str:
     """Return etcd's data directory in a ClusterConfiguration, or kubeadm's default; "" if etcd is external."""
-    loaded = _load(configuration)
+    loaded = load_configuration(configuration)
     if loaded is None:
         return ""
     etcd = loaded.get("etcd") or {}

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 import yaml
 
 from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.emulation import running_trial
 from orchestrator.cluster.facts.host import parse_clock
 from orchestrator.cluster.facts.kubeadm import parse_edited
 from orchestrator.cluster.facts.packages import KUBERNETES, parse_available, pattern
@@ -44,6 +45,7 @@ from orchestrator.steps.stage_files import StageFilesParams
 from orchestrator.steps.static_pods import find_misplaced_data
 from orchestrator.upgrade.preflight.facts import Severity
 from orchestrator.upgrade.preflight.hosts import CLOCK_ERROR_S, ending_keys, unusable_repository
+from orchestrator.upgrade.trial.output import WAYS_OUT
 
 #: Source: Kubernetes, "Labels and Selectors", syntax; "Taints and Tolerations", effects.
 _KEY = r"(?:[a-z0-9](?:[-a-z0-9.]{0,251}[a-z0-9])?/)?[A-Za-z0-9](?:[-\w.]{0,61}[A-Za-z0-9])?"
@@ -174,7 +176,11 @@ def _refuse_other_clusters(planes: Sequence[Node]) -> None:
 def read_version(view: ClusterReader, planes: Sequence[str]) -> str:
     """Return the version of all API servers."""
     refuse_rancher(view.nodes())
-    versions = {name: host.server for name, host in run_all(planes, lambda name: host_facts(view, name)).items()}
+    hosts = run_all(planes, lambda name: host_facts(view, name))
+    if trial := running_trial(manifest for host in hosts.values() for manifest in host.manifests.values()):
+        text = f"a trial is on: a new kubelet would be newer than the emulated version, {minor(trial.emulated)}"
+        raise Refused(text, remedy=WAYS_OUT)
+    versions = {name: host.server for name, host in hosts.items()}
     known = {str(version) for version in versions.values()}
     if len(known) > 1 or None in versions.values():
         each = ", ".join(f"{name} {version or 'unknown'}" for name, version in versions.items())

@@ -7,8 +7,9 @@ from dataclasses import dataclass, replace
 
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.facts import queries
-from orchestrator.cluster.facts.host import HostFacts, parse_api, parse_at_work, parse_look
-from orchestrator.cluster.facts.kubeadm import BACKUPS, KubeadmBackup, parse_kept
+from orchestrator.cluster.facts.emulation import configured_trial
+from orchestrator.cluster.facts.host import HostFacts, parse_api
+from orchestrator.cluster.facts.kubeadm import BACKUPS, KubeadmBackup
 from orchestrator.cluster.inventory import BY_HAND, CachedCluster, load_cached_cluster
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.drain.maintenance_plan import MaintenanceOptions
@@ -19,11 +20,13 @@ from orchestrator.errors import ApiUnreachable, BadUsage, Refused
 from orchestrator.etcd.members import EtcdFacts
 from orchestrator.etcd.quorum import read_members
 from orchestrator.kube.model import Node
-from orchestrator.kube.versions import Version, parse
+from orchestrator.kube.versions import Version
 from orchestrator.steps.static_pods import find_other_data
+from orchestrator.upgrade.rollback.checks import check_kubelets, check_spare_programs, read_control_plane
 from orchestrator.upgrade.rollback.kubeadm_backups import RollbackTarget, latest_version, rollback_target
 from orchestrator.upgrade.rollback.plan import RollbackRequest, rollback
 from orchestrator.upgrade.services import rollback as services
+from orchestrator.upgrade.trial import rollback as trials
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +41,7 @@ class PreparedRollback:
 def prepare(
     app: Connection, node: str, *, flags: DrainParams, drain_timeout_s: float | None, say: Callable[[str], None]
 ) -> PreparedRollback:
-    """Check that a control plane can go back, and make the plan."""
+    """Check that a control plane can go back, and make the plan. Without a `node`, a trial goes back as a whole."""
     # If its API server is the only one and is down, the addresses of hosts come from an earlier run on this machine.
     view = app.reader
     say("reading the cluster")
@@ -47,9 +50,15 @@ def prepare(
             app.check_not_locked()
         nodes, down = view.nodes(), None
     except ApiUnreachable as err:
+        if not node:
+            err.remedy = "if the only API server is down, name its node: orchestrator upgrade rollback NODE"
+            raise
         nodes, down = (), err
     app.machines.add_nodes(nodes)
     options = MaintenanceOptions(runs.plan_name("rollback", app.clock.wall()), app.owner, flags, drain_timeout_s)
+    is_control_plane = any(n.name == node and n.control_plane for n in nodes)
+    if not node or (is_control_plane and configured_trial(view.kubeadm_configuration())):
+        return PreparedRollback(*trials.prepare(view, nodes, node, options.name), ())
     if of_services := services.prepare(app, node, None if down else nodes, options, say):
         return PreparedRollback(*of_services, ())
     cached = load_cached_cluster(app, node, down, say) if down else None
@@ -67,7 +76,7 @@ def prepare(
         say(f"etcd of {node} stays at its version: the older one would need older data, without later changes")
         kept = kept.without_etcd()
     _check_data_directory(view, host, kept)
-    _check_spare_programs(host, to)
+    check_spare_programs(host, to)
     data, losses = _old_data(node, host, kept, etcd)
     others = [n for n in planes if n != node]
     request = RollbackRequest(
@@ -105,39 +114,18 @@ def _target(
     view: ClusterReader, node: str, nodes: tuple[Node, ...], *, cached: bool
 ) -> tuple[HostFacts, RollbackTarget | None, Version]:
     """Return the control plane as it is, the files to restore, and their version."""
-    answer = view.ask(node, queries.KEPT)
-    if running := parse_at_work(answer):
-        raise Refused(
-            f"{node}: commands still run there: {', '.join(running)}",
-            remedy="wait; or find their run with `orchestrator runs`, and continue it: `orchestrator resume RUN`",
-        )
-    host = parse_look(node, view.ask(node, queries.LOOK))
-    if host.second_manifests:
-        path = host.second_manifests[0]
-        raise Refused(
-            f"{node}: {path} is a second manifest of the same pod: the kubelet reads every file there",
-            remedy=f"on {node}, if that manifest is not to run: mv '{path}' /etc/kubernetes/",
-        )
+    host, backups = read_control_plane(view, node, queries.LOOK)
     # An interrupted rollback may have left the host without a manifest of the API server.
     if not host.control_plane and not cached:
         raise BadUsage(
             f"{node} is no control plane: only those can go back",
             remedy="a worker's kubelet may be up to three minor versions older; to go on, resume the upgrade",
         )
-    kept = _kept(host, parse_kept(answer))
+    kept = _kept(host, backups)
     to = kept.version if kept else host.server
     if to is None:
         raise Refused(f"{node}: the version before the upgrade is not known", remedy=f"see {BACKUPS} there")
-    newer = [
-        f"{n.name} ({n.kubelet_version})"
-        for n in nodes
-        if n.name != node and not n.control_plane and (v := parse(n.kubelet_version)) and v.line > to.line
-    ]
-    if newer:
-        raise Refused(
-            f"{node} cannot go back to {to}: kubelets would be newer than its API server: {', '.join(newer[:10])}",
-            remedy="continue the upgrade instead: `orchestrator upgrade apply`",
-        )
+    check_kubelets([n for n in nodes if n.name != node and not n.control_plane], to, node)
     return host, kept, to
 
 
@@ -151,17 +139,6 @@ def _kept(host: HostFacts, kept: tuple[KubeadmBackup, ...]) -> RollbackTarget | 
         f"{host.node}: no whole set of manifests older than {newest} is in {BACKUPS}",
         remedy="restore a snapshot of etcd, or continue the upgrade: `orchestrator upgrade plan`",
     )
-
-
-def _check_spare_programs(host: HostFacts, to: Version) -> None:
-    """Raise if a host without packages no longer has the programs of that version."""
-    changed = [name for name, program in host.packages.items() if program.version != to]
-    missing = [name for name in changed if (name, str(to)) not in host.spare_programs]
-    if host.source == "files" and missing:
-        raise Refused(
-            f"{host.node}: {', '.join(missing)} of {to} is not kept there; nothing was changed",
-            remedy=f"on {host.node}, put each into the directory .orchestrator/{to} beside the present program",
-        )
 
 
 def _check_data_directory(view: ClusterReader, host: HostFacts, kept: RollbackTarget | None) -> None:

@@ -10,6 +10,8 @@ set -eu; umask 077
 data=$1 mark=$2 tools=
 shift 2
 . ./cluster/facts/places.sh; . ./cluster/facts/data_of.sh; . ./steps/kubelet.sh
+. ./upgrade/close_connections.sh
+port=$(sed -n 's/.*--secure-port=//p' "$pods/kube-apiserver.yaml" 2> /dev/null) || true; port=${port:-6443}
 leave() {
   [ -z "$tools" ] || ctr --namespace k8s.io images unmount --rm "$tools" > /dev/null 2>&1 || true
   [ -z "$tools" ] || rmdir -- "$tools" || true
@@ -28,12 +30,15 @@ done
 # If etcd's data are replaced, the API server is killed after 4 s: its clients start again anyway.
 gone() {
   for name in "$@"; do end_by_hand TERM "$name"; done
-  i=0
+  i=0 closed=0
   for name in "$@"; do
     patience=60; if [ -n "$data" ] && [ "$name" = kube-apiserver ]; then patience=8; fi
     while runs "$name"; do
       i=$((i + 1)); [ "$i" -lt 240 ] || { echo "$name does not end" >&2; exit 5; }
       [ "$i" -lt "$patience" ] || end_by_hand KILL "$name"
+      # An API server that has closed its port only waits for watches. Requests in flight get 2 s.
+      if [ "$name" = kube-apiserver ] && ! listens 2> /dev/null; then closed=$((closed + 1)); fi
+      [ "$name" != kube-apiserver ] || [ "$closed" -lt 4 ] || close_sockets "( sport = :$port )" || true
       sleep 0.5
     done
   done

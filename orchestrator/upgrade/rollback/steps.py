@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
 from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, with_version
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import check_result
@@ -84,7 +85,7 @@ class KubeadmSettingsParams(Params, frozen=True):
 
 
 class RestoreKubeadmSettings:
-    """Set the cluster's version in kubeadm's ClusterConfiguration."""
+    """Set the cluster's version in kubeadm's ClusterConfiguration, and end a trial that emulated that version."""
 
     params = KubeadmSettingsParams
 
@@ -99,20 +100,28 @@ class RestoreKubeadmSettings:
                 raise
             configuration = ""
         lines = [line.split() for line in configuration.splitlines() if line.startswith("kubernetesVersion:")]
-        return {"version": lines[0][1] if lines and len(lines[0]) > 1 else ""}
+        version = lines[0][1] if lines and len(lines[0]) > 1 else ""
+        return {"version": version, **({"trial": True} if _ends_trial(configuration, step) else {})}
 
     def decide(self, now: Facts, step: Step[KubeadmSettingsParams], past: Past) -> Decision:
         """Done when the version is set."""
         wanted = str(packages.target_version(step))
         if now["version"] == wanted:
-            return Done(f"{wanted} is set")
+            return Needed("end the trial") if now.get("trial") else Done(f"{wanted} is set")
         return Needed(f"{now['version']} to {wanted}" if now["version"] else f"to {wanted}, if another one is set")
 
     def apply(self, hands: ClusterWriter, step: Step[KubeadmSettingsParams], now: Facts, run: StepContext) -> None:
         """Set the version, to which `kubeadm upgrade node` upgrades."""
         run.guard()
         changed = with_version(hands.kubeadm_configuration(), str(packages.target_version(step)))
+        if _ends_trial(changed, step):
+            changed = with_emulation(changed, "", None)
         write_cluster_configuration(hands, step.node, changed)
+
+
+def _ends_trial(configuration: str, step: Step[KubeadmSettingsParams]) -> bool:
+    trial = configured_trial(configuration)
+    return trial is not None and trial.emulated.line >= packages.target_version(step).line
 
 
 class DowngradeParams(packages.PackagesParams, frozen=True):

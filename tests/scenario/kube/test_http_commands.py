@@ -863,6 +863,20 @@ def test_a_status_names_the_event_of_a_stateful_set_that_cannot_create_its_pods(
     assert 'StatefulSet shop/db has 0 of 2 pods: pods "db-0" is forbidden: exceeded quota' in result.out
 
 
+def test_a_status_shows_since_when_an_upgrade_is_on_trial(run, cluster, tmp_path):
+    server = wire.pod("kube-apiserver-n1")
+    server["metadata"] |= {"namespace": "kube-system", "annotations": {"kubernetes.io/config.mirror": "1"}}
+    since = {"name": "ORCHESTRATOR_TRIAL_SINCE", "value": "2026-01-02T03:04:05Z"}
+    server["spec"]["containers"] = [{"command": ["kube-apiserver", "--emulated-version=1.36"], "env": [since]}]
+    cluster(pods=[server]).on("GET", "/api/v1/namespaces/kube-system/pods", ok(wire.listed(server)))
+
+    shown = run("status", "--metrics-file", str(tmp_path / "status.prom"))
+
+    assert re.search(r"trial +on since 2026-01-02 \(.*\): control planes behave like 1.36", shown.out)
+    assert re.search(r"trial_start_timestamp_seconds{.*} 1767323045", (tmp_path / "status.prom").read_text())
+    assert json.loads(run("status", "-o", "json").out)["trial"] == {"emulated": "1.36", "since": since["value"]}
+
+
 def test_a_status_needs_no_permission_for_events(run, cluster):
     api = cluster(pods=[wire.pod("web-1", ready="False")])
     api.on("GET", EVENTS, said(403, 'events is forbidden: User "jo" cannot list resource "events"'))

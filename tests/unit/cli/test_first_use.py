@@ -100,7 +100,7 @@ def test_an_unknown_topic_is_refused_with_a_near_one(run):
     code, _, err = run("help", "upgrad")
 
     assert code == 2
-    assert "did you mean upgrade or os-upgrade? `orchestrator help` lists the topics" in err
+    assert "did you mean upgrade or os-upgrade or upgrade-trial? `orchestrator help` lists the topics" in err
 
 
 @pytest.mark.parametrize(
@@ -151,7 +151,7 @@ def test_the_completion_script_is_printed(run, shell, begins):
     ("typed", "words"),
     [
         (["dra"], {"drain"}),
-        (["upgrade", ""], {"plan", "apply", "rollback"}),
+        (["upgrade", ""], {"plan", "apply", "finish", "rollback"}),
         (["drain", "--ignore"], {"--ignore-daemonsets"}),
     ],
 )

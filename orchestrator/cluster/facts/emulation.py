@@ -1,0 +1,117 @@
+"""The version that a control plane emulates, in kubeadm's ClusterConfiguration, in manifests and in pods. Pure.
+
+Source: KEP-4330, "Compatibility Versions". With `--emulated-version`, a component has the APIs, the feature gates and
+the storage versions of that minor version. The version skew policy then counts the emulated version.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any
+
+import yaml
+
+from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, Manifest, load_configuration
+from orchestrator.kube.versions import Version, minor, parse
+
+FLAG = "emulated-version"
+#: A variable of the API server. It has the start of a trial, so that kubeadm keeps the time together with the flag.
+SINCE = "ORCHESTRATOR_TRIAL_SINCE"
+_TIME = "%Y-%m-%dT%H:%M:%SZ"
+_SINCE = re.compile(rf"name: {SINCE}\s+value: [\"']?([\w:-]+)")
+_SECTIONS = ("apiServer", "controllerManager", "scheduler")
+#: Source: Kubernetes 1.36, `component-base/compatibility`: `1.36`, or pairs such as `kube=1.36,wardle=1.2`.
+_VALUE = re.compile(r"(?:^|,)(?:kube=)?v?(\d+\.\d+)(?:,|$)")
+
+
+@dataclass(frozen=True, slots=True)
+class Trial:
+    """An upgrade whose control planes behave like the minor version before."""
+
+    emulated: Version  # that minor version, with the patch 0
+    since: float | None  # seconds since the epoch; None if somebody set the flag by hand
+
+
+def configured_trial(configuration: str) -> Trial | None:
+    """Return the trial that a ClusterConfiguration has; None without one."""
+    server = (load_configuration(configuration) or {}).get(_SECTIONS[0])
+    arguments = server.get("extraArgs") if isinstance(server, dict) else None
+    values = [entry.get("value") for entry in _entries(arguments) if entry.get("name") == FLAG]
+    return _trial(str(values[-1]), _since(configuration)) if values else None
+
+
+def running_trial(manifests: Iterable[Manifest]) -> Trial | None:
+    """Return the trial of the first of these manifests that has one."""
+    trials = (_trial(m.flag(FLAG), _since(m.text)) for m in manifests if m.name in CONTROL_PLANE)
+    return next(filter(None, trials), None)
+
+
+def emulated_versions(manifests: Mapping[str, Manifest]) -> dict[str, str]:
+    """Return each component of a control plane with the minor version that it emulates; "" if it emulates none."""
+    trials = {name: running_trial([manifests[name]]) for name in CONTROL_PLANE if name in manifests}
+    return {name: minor(trial.emulated) if trial else "" for name, trial in trials.items()}
+
+
+def served_trial(settings: Iterable[Mapping[str, str]]) -> Trial | None:
+    """Return the trial of the first API server that has one, by the flags and variables of their pods."""
+    return next(filter(None, (_trial(each.get(f"--{FLAG}", ""), each.get(SINCE, "")) for each in settings)), None)
+
+
+def _since(text: str) -> str:
+    match = _SINCE.search(text)
+    return match[1] if match else ""
+
+
+def _trial(value: str, since: str) -> Trial | None:
+    version = _VALUE.search(value)
+    emulated = parse(version[1]) if version else None
+    try:
+        at = datetime.strptime(since, _TIME).replace(tzinfo=UTC).timestamp()
+    except ValueError:
+        at = None
+    return Trial(emulated, at) if emulated else None
+
+
+def with_emulation(configuration: str, emulated: str, since: float | None) -> str:
+    """Make all components of a ClusterConfiguration emulate a minor version, such as `1.36`; with "", none."""
+    loaded = load_configuration(configuration) or {}
+    start = datetime.fromtimestamp(since, UTC).strftime(_TIME) if emulated and since is not None else ""
+    for name in _SECTIONS:
+        section = loaded[name] = loaded.get(name) or {}
+        _set(section, "extraArgs", FLAG, emulated)
+        # Source: kubeadm.k8s.io/v1beta3 has a mapping of flags, and no variables.
+        if str(loaded.get("apiVersion")).endswith("/v1beta3"):
+            section["extraArgs"] = {entry["name"]: entry["value"] for entry in section.get("extraArgs", ())}
+        elif name == _SECTIONS[0]:
+            _set(section, "extraEnvs", SINCE, start)
+    return yaml.dump(loaded, Dumper=_AsKubeadm, allow_unicode=True, width=2**20)
+
+
+def _set(section: dict[str, Any], key: str, name: str, value: str) -> None:
+    """Replace an entry in a list of names and values. An empty value removes the entry."""
+    entries = [entry for entry in _entries(section.pop(key, None)) if entry.get("name") != name]
+    if entries := entries + ([{"name": name, "value": value}] if value else []):
+        section[key] = entries
+
+
+def _entries(listed: Any) -> list[dict[str, Any]]:
+    if isinstance(listed, dict):
+        return [{"name": name, "value": value} for name, value in listed.items()]
+    return [entry for entry in listed or () if isinstance(entry, dict)]
+
+
+class _AsKubeadm(yaml.SafeDumper):
+    """Writes YAML as kubeadm does, so that the end of a trial leaves the text as it was before."""
+
+
+def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
+    """Put double quotes around text that could be read as a number, a truth value or a time."""
+    # Source: go-yaml reads YAML 1.1 more widely than PyYAML does: `y`, `n` and `1e3` are no text there.
+    other = re.fullmatch(r"(?i)|~|null|true|false|y|n|yes|no|on|off|[-+.]?\d[\d_.:+eTZ-]*|0[xo][\da-f]+", text)
+    return dumper.represent_scalar("tag:yaml.org,2002:str", text, '"' if other and text.count(".") < 2 else None)
+
+
+_AsKubeadm.add_representer(str, _represent_text)

@@ -1,0 +1,53 @@
+"""What every rollback of kubeadm's control planes reads and checks first."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.host import HostFacts, parse_at_work, parse_look
+from orchestrator.cluster.facts.kubeadm import KubeadmBackup, parse_kept
+from orchestrator.cluster.facts.sections import Query
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.errors import Refused
+from orchestrator.kube.model import Node
+from orchestrator.kube.versions import Version, parse
+
+
+def read_control_plane(view: ClusterReader, node: str, query: Query) -> tuple[HostFacts, tuple[KubeadmBackup, ...]]:
+    """Return a host by `LOOK` or `EXAMINE`, and what kubeadm kept there. Raise if it cannot go back now."""
+    answer = view.ask(node, queries.KEPT)
+    if running := parse_at_work(answer):
+        raise Refused(
+            f"{node}: commands still run there: {', '.join(running)}",
+            remedy="wait; or find their run with `orchestrator runs`, and continue it: `orchestrator resume RUN`",
+        )
+    host = parse_look(node, view.ask(node, query))
+    if host.second_manifests:
+        path = host.second_manifests[0]
+        raise Refused(
+            f"{node}: {path} is a second manifest of the same pod: the kubelet reads every file there",
+            remedy=f"on {node}, if that manifest is not to run: mv '{path}' /etc/kubernetes/",
+        )
+    return host, parse_kept(answer)
+
+
+def check_kubelets(nodes: Iterable[Node], to: Version, who: str) -> None:
+    """Raise if kubelets of these nodes would be newer than an API server of that version."""
+    newer = [f"{n.name} ({n.kubelet_version})" for n in nodes if (v := parse(n.kubelet_version)) and v.line > to.line]
+    if newer:
+        raise Refused(
+            f"{who} cannot go back to {to}: kubelets would be newer than its API server: {', '.join(newer[:10])}",
+            remedy="continue the upgrade instead: `orchestrator upgrade apply`",
+        )
+
+
+def check_spare_programs(host: HostFacts, to: Version) -> None:
+    """Raise if a host without packages no longer has the programs of that version."""
+    changed = [name for name, program in host.packages.items() if program.version != to]
+    missing = [name for name in changed if (name, str(to)) not in host.spare_programs]
+    if host.source == "files" and missing:
+        raise Refused(
+            f"{host.node}: {', '.join(missing)} of {to} is not kept there; nothing was changed",
+            remedy=f"on {host.node}, put each into the directory .orchestrator/{to} beside the present program",
+        )

@@ -1,0 +1,177 @@
+"""What a trial allows, and what it means for the preflight checks. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from enum import StrEnum
+
+from orchestrator.cluster.facts.emulation import FLAG, SINCE, Trial, configured_trial, running_trial
+from orchestrator.cluster.facts.host import HostFacts
+from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, KubeadmBackup, with_version
+from orchestrator.errors import Refused
+from orchestrator.kube.versions import UpgradePath, Version, minor, parse
+from orchestrator.text import names
+from orchestrator.upgrade.preflight.facts import CLUSTER, Finding, Severity, Situation
+from orchestrator.upgrade.trial.plan import ReturningControlPlane
+
+#: Source: Kubernetes 1.32 is the first that emulates another version, and whose `kubeadm upgrade apply` has phases.
+FIRST = (1, 32)
+#: Findings about drains. A trial has none.
+_OF_DRAINS = frozenset({"Cordoned", "MixedVersions", "NoDisruptionAllowed", "SingleReplica"})
+#: The lines that a trial adds to a manifest.
+_ADDED = re.compile(rf"[-+] +(- --{FLAG}=.*|env:|- name: {SINCE}|value: \"\d{{4}}-[-\d]+T[:\d]+Z\")")
+_ALPHA_API = re.compile(r"([^,]*alpha\d*(?:/\w+)?|api/all)(?:=true)?(?:,|$)")
+
+
+class TrialPhase(StrEnum):
+    """What a command does with a trial."""
+
+    NONE = ""
+    BEGIN = "begin"
+    FINISH = "finish"
+
+
+def find_trial(configuration: str, control_planes: Iterable[HostFacts]) -> Trial | None:
+    """Return the trial that is on. Manifests have it without the configuration while it ends, or after a restore."""
+    manifests = (manifest for host in control_planes for manifest in host.manifests.values())
+    return configured_trial(configuration) or running_trial(manifests)
+
+
+def unemulated(host: HostFacts, emulated: Version) -> list[str]:
+    """Return the components of a control plane that behave like a newer version than the emulated one."""
+    newer = (m for m in host.manifests.values() if m.name in CONTROL_PLANE and _newer(m.version, emulated))
+    return [manifest.name for manifest in newer if not running_trial([manifest])]
+
+
+def _newer(version: Version | None, emulated: Version) -> bool:
+    return version is not None and version.line > emulated.line
+
+
+def target(phase: TrialPhase, trial: Trial | None, control_planes: Sequence[HostFacts], to: str) -> str:
+    """Return the `--to` of a command that begins or finishes a trial. Raise if the cluster does not allow that."""
+    servers = sorted(host.server for host in control_planes if host.server)
+    old = trial.emulated if trial else servers[0]
+    new = Version(old.major, old.minor + 1, 0)
+    if phase is TrialPhase.FINISH and trial is None:
+        remedy = f"if an upgrade stopped half-way: orchestrator upgrade apply --to {minor(servers[-1])}"
+        raise Refused("no trial is on; nothing was changed", remedy=remedy)
+    if phase is TrialPhase.FINISH and not _newer(servers[-1], old):
+        raise Refused(
+            f"the trial stopped before a control plane had {minor(new)}",
+            remedy="orchestrator upgrade apply --trial    # go on\norchestrator upgrade rollback         # or end it",
+        )
+    wanted = parse(to)
+    if wanted and wanted.line != new.line:
+        raise Refused(
+            f'invalid --to "{to}": a trial goes from {minor(old)} to {minor(new)}', remedy=f"use --to {minor(new)}"
+        )
+    if new.line < FIRST:
+        raise Refused(f"Kubernetes {minor(new)} cannot emulate {minor(old)}", remedy="upgrade without --trial")
+    if phase is TrialPhase.BEGIN and (past := [host.node for host in control_planes if unemulated(host, old)]):
+        raise Refused(
+            f"too late for a trial: {minor(new)} runs on {names(past)} without emulation",
+            remedy="orchestrator upgrade finish" if trial else f"orchestrator upgrade apply --to {minor(new)}",
+        )
+    return to or (str(servers[-1]) if _newer(servers[-1], old) else minor(new))
+
+
+def remaining_path(path: UpgradePath, control_planes: Sequence[HostFacts], configuration: str) -> UpgradePath:
+    """Return the path of `upgrade apply --trial`; () if all control planes are on trial with its version."""
+    if len(path) > 1:
+        raise Refused(
+            f"some kubelets are too old for {path[-1].to}",
+            remedy=f"upgrade them first: orchestrator upgrade apply --to {path[0].to}",
+        )
+
+    def arrived(to: Version) -> bool:
+        running = {host.components.get(name) for host in control_planes for name in CONTROL_PLANE}
+        return running == {to} and with_version(configuration, str(to)) == configuration
+
+    return tuple(hop for hop in path if not arrived(hop.to))
+
+
+# ---- preflight ------------------------------------------------------------------------------------------------------
+
+
+def without_trial_edits(situation: Situation) -> Situation:
+    """Leave out the differences of manifests that a trial has made: its flag, and an etcd of the version before."""
+
+    def edited(host: HostFacts, diff: str) -> str:
+        files = re.split(r"^(?=--- )", diff, flags=re.MULTILINE)
+        return "".join(file for file in files if _by_hand(file, old_etcd=_is_ahead(host))).rstrip("\n")
+
+    diffs = {name: edited(situation.hosts[name], diff) for name, diff in situation.manifest_diffs.items()}
+    return replace(situation, manifest_diffs=diffs)
+
+
+def _is_ahead(host: HostFacts) -> bool:
+    """Return whether kubeadm is of a newer minor version than the kubelet, as it is during a trial."""
+    return host.running is not None and _newer(host.kubeadm, host.running)
+
+
+def _by_hand(diff: str, *, old_etcd: bool) -> bool:
+    title, *lines = diff.splitlines() or [""]
+    changed = [line for line in lines[1:] if line.startswith(("+", "-"))]
+    return not (old_etcd and "/etcd.yaml" in title) and not all(_ADDED.fullmatch(line) for line in changed)
+
+
+def findings(phase: TrialPhase, situation: Situation, found: Iterable[Finding]) -> Iterator[Finding]:
+    """Adapt the findings of the whole upgrade. They count at the start of a trial, too: it has to be finished."""
+    ahead = any(map(_is_ahead, situation.planes))
+    dropped = {*(_OF_DRAINS if phase is TrialPhase.BEGIN else ()), *(("EditedAddons",) if ahead else ())}
+    yield from (finding for finding in found if finding.check not in dropped)
+    if phase is TrialPhase.FINISH and ahead:
+        text = "CoreDNS, kube-proxy and etcd's manifest were compared with kubeadm's before the trial, and not since"
+        remedy = "if you edited them by hand meanwhile, use --patches"
+        yield Finding("EditedInTrial", Severity.NOTE, CLUSTER, text, remedy)
+    if phase is TrialPhase.BEGIN:
+        yield from _alpha_apis(situation.planes)
+
+
+def _alpha_apis(control_planes: Sequence[HostFacts]) -> Iterator[Finding]:
+    # Source: Kubernetes 1.36, `server/options/api_enablement.go`: "alpha api enabled with emulated version … this is
+    # unsupported".
+    for host in control_planes:
+        server = host.manifests.get("kube-apiserver")
+        if apis := _ALPHA_API.findall(server.flag("runtime-config") if server else ""):
+            text = f"alpha APIs are on ({names(apis)}): their objects may be unreadable after a rollback"
+            yield Finding("AlphaInTrial", Severity.WARNING, host.node, text, "switch them off in --runtime-config")
+
+
+# ---- the way back ---------------------------------------------------------------------------------------------------
+
+
+def way_back(host: HostFacts, kept: Sequence[KubeadmBackup], emulated: Version) -> ReturningControlPlane:
+    """Choose the copies of manifests from before the trial. `kept` has the latest run of kubeadm first."""
+    if unemulated(host, emulated):
+        raise Refused(
+            f"the trial is over on {host.node}: new formats may be in etcd already",
+            remedy="orchestrator upgrade finish",
+        )
+    now = {name: host.manifests[name].version if name in host.manifests else None for name in CONTROL_PLANE}
+    stay = {name: version for name, version in now.items() if version and version.line == emulated.line}
+    copies = _copies(kept, emulated, [name for name in CONTROL_PLANE if name not in stay])
+    versions = {*stay.values(), *copies.values()}
+    if len(stay) + len(copies) < len(CONTROL_PLANE) or len(versions) > 1:
+        raise Refused(
+            f"{host.node}: no whole set of manifests of {minor(emulated)} is in {BACKUPS}",
+            remedy="put kubeadm's copies back there, or keep the new version: orchestrator upgrade finish",
+        )
+    version = replace(versions.pop(), vendor="")
+    images = (f"{m.image.rpartition(':')[0]}:{version}" for m in host.manifests.values() if m.name in CONTROL_PLANE)
+    # The kubelet deletes images that no pod uses when the disk fills up. Source: Kubernetes, "Garbage Collection".
+    lacks_images = bool(copies) and not set(images) <= host.images
+    return ReturningControlPlane(host.node, version, tuple(copies), lacks_images, packages=host.source != "files")
+
+
+def _copies(kept: Sequence[KubeadmBackup], emulated: Version, components: Sequence[str]) -> Mapping[str, Version]:
+    """Return the path of the latest copy of each component in that minor version, with its version."""
+    latest = {
+        name: (f"{run.directory}/{name}.yaml", run.versions[name])
+        for name in components
+        for run in reversed(kept)
+        if name in run.versions and run.versions[name].line == emulated.line
+    }
+    return dict(latest.values())

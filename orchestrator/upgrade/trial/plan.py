@@ -1,0 +1,167 @@
+"""The plans of a trial: its start, its end, and its rollback."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from orchestrator.drain.maintenance_plan import GATE_S, LASTS_S
+from orchestrator.engine.plan import PlanBuilder
+from orchestrator.etcd.backup.take_snapshot import SnapshotParams
+from orchestrator.kube.versions import minor
+from orchestrator.steps.health_gate import GateParams
+from orchestrator.steps.hooks import TidyParams
+from orchestrator.steps.packages import PrefetchParams, RepositoryParams
+from orchestrator.upgrade.plan import (
+    FETCH_S,
+    FILE_S,
+    KUBEADM_S,
+    PACKAGE_S,
+    SNAPSHOT_S,
+    UpgradeBuilder,
+    behind,
+    control_plane_order,
+)
+from orchestrator.upgrade.rollback.plan import KIND
+from orchestrator.upgrade.rollback.steps import DowngradeParams, KubeadmSettingsParams, StaticPodsParams
+from orchestrator.upgrade.trial.steps import EmulationParams
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from orchestrator.engine.plan import Plan, Step
+    from orchestrator.kube.versions import Version
+    from orchestrator.upgrade.plan import UpgradeNode
+    from orchestrator.upgrade.steps import KubeadmParams
+
+#: What kubeadm leaves alone in a trial. etcd cannot go back a minor version; kubelets and kube-proxy may not be newer
+#: than the emulated version. Source: kubeadm 1.32 to 1.37, the phases of `upgrade apply` and `upgrade node`.
+_KEPT_BACK = {
+    "apply": ("--etcd-upgrade=false", "--skip-phases=upload-config/kubelet,kubelet-config,addon,post-upgrade"),
+    "node": ("--etcd-upgrade=false", "--skip-phases=kubelet-config,addon,post-upgrade"),
+}
+
+
+class TrialBuilder(UpgradeBuilder):
+    """Upgrades API servers, controller managers and schedulers, which emulate the version before. No pod moves."""
+
+    title = "trial of"
+
+    def upgrade_to(self, to: Version, *, with_workers: bool) -> None:
+        """Upgrade the control planes one after another."""
+        control_planes = control_plane_order(self.nodes)
+        self.to, self.after = to, {}
+        self.prepare(control_planes)
+        emulation = EmulationParams(minor=self.emulated(), since=self.options.trial_since)
+        self.build.add(control_planes[0].name, emulation, FILE_S)
+        for node in control_planes:
+            self.build.wave(self.node_steps(node))
+            self.pause("first-control-plane", node.name)
+
+    def node_steps(self, node: UpgradeNode) -> Iterator[Step[Any]]:
+        """Upgrade the static pods of a control plane."""
+        name, gate = node.name, partial(self.steps.gate, node.name, version=str(self.to))
+        yield self.steps.baseline(name)
+        yield gate("before", "api", "etcd")
+        yield from self.hook(name, "before", self.options.before)
+        yield from self.kubeadm_steps(node)
+        yield gate("static-pods", "components", "api", "etcd", "leaders", lasting=True)
+        yield from self.hook(name, "after", self.options.after)
+        yield self.build.step(name, TidyParams(), FILE_S)
+
+    def kubeadm_params(self, node: UpgradeNode) -> KubeadmParams:
+        """Keep everything back that could not return to the old version."""
+        params = super().kubeadm_params(node)
+        options = (*params.options, *_KEPT_BACK[params.mode])
+        return msgspec.structs.replace(params, options=options, emulated=self.emulated())
+
+    def emulated(self) -> str:
+        """Return the minor version before the new one."""
+        return f"{self.to.major}.{self.to.minor - 1}"
+
+
+class FinishBuilder(UpgradeBuilder):
+    """Ends the emulation, and does the rest of the upgrade."""
+
+    title = "finish the upgrade to"
+
+    def prepare(self, nodes: Sequence[UpgradeNode]) -> None:
+        """End the trial when all downloads have succeeded."""
+        super().prepare(nodes)
+        self.build.add(nodes[0].name, EmulationParams(minor=""), FILE_S)
+
+    def kubeadm_params(self, node: UpgradeNode) -> KubeadmParams:
+        """Leave the addons to the last control plane."""
+        # Source: kubeadm 1.36, `UnupgradedControlPlaneInstances`: it upgrades kube-proxy as soon as all API servers
+        # have one image. After a trial they have that, while some still emulate the old version.
+        params = super().kubeadm_params(node)
+        if not node.control_plane:
+            return params
+        waiting = [other for other in control_plane_order(self.nodes) if behind(other, self.to)]
+        skipped = ("--skip-phases=addon",) if node in waiting[:-1] else ()
+        return msgspec.structs.replace(params, options=(*params.options, *skipped), emulated="")
+
+
+@dataclass(frozen=True, slots=True)
+class ReturningControlPlane:
+    """A control plane that goes back to the version before a trial."""
+
+    name: str
+    version: Version
+    manifests: tuple[str, ...]  # the paths of kubeadm's copies; () if its static pods have the old version
+    lacks_images: bool = False  # the kubelet has deleted images of the old version
+    packages: bool = True  # its programs come from packages
+
+
+@dataclass(frozen=True, slots=True)
+class TrialRollback:
+    """How a trial is taken back."""
+
+    name: str  # the name of the plan
+    control_planes: tuple[str, ...]  # all of the cluster
+    returning: tuple[ReturningControlPlane, ...]  # in their order
+    member: str  # the control plane that takes a snapshot of etcd; "" if none can
+    ends: bool  # no control plane is on trial afterwards
+
+
+def rollback(request: TrialRollback) -> Plan:
+    """Plan the rollback of a trial. etcd and the kubelets never left the old version, so they go on untouched."""
+    build, returning = PlanBuilder(plan=request.name), request.returning
+
+    def prepare(node: ReturningControlPlane) -> Iterator[Step[Any]]:
+        if node.name == request.member:
+            yield build.step(node.name, SnapshotParams(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S)
+        if node.lacks_images:
+            images = PrefetchParams(version=str(node.version), packages=("kubeadm",), images=True)
+            yield build.step(node.name, images, FETCH_S)
+
+    def static_pods(node: ReturningControlPlane, back: tuple[str, ...]) -> Iterator[Step[Any]]:
+        version = str(node.version)
+        manifests = StaticPodsParams(
+            version=version, manifests=node.manifests, data="", etcd="", control_planes=request.control_planes
+        )
+        yield build.step(node.name, manifests, KUBEADM_S)
+        # Only API servers that are back have to answer: the new version may be broken on the others.
+        gate = GateParams(
+            checks=("components", "api"), version=version, control_planes=back, lasts_s=LASTS_S, noted="", rollback=True
+        )
+        yield build.step(node.name, gate, GATE_S, ":back")
+
+    def kubeadm(node: ReturningControlPlane) -> Iterator[Step[Any]]:
+        if node.packages:
+            yield build.step(node.name, RepositoryParams(minor=minor(node.version)), FILE_S)
+        yield build.step(node.name, DowngradeParams(version=str(node.version), packages=("kubeadm",)), PACKAGE_S)
+        yield build.step(node.name, TidyParams(), FILE_S)
+
+    build.wave(*map(prepare, returning))
+    for done, node in enumerate(returning, start=1):
+        if node.manifests:
+            build.wave(static_pods(node, tuple(each.name for each in returning[:done])))
+    version = min(node.version for node in returning)
+    if request.ends:
+        build.add(returning[0].name, KubeadmSettingsParams(version=str(version)), FILE_S)
+    build.wave(*map(kubeadm, returning))  # last: the way back does not depend on a package repository
+    return build.plan(KIND, f"take the trial back to {version}")

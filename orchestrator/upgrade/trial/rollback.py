@@ -1,0 +1,53 @@
+"""Prepare the rollback of a trial: the old version returns, and etcd keeps everything that was written meanwhile."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.host import HostFacts, parse_api
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.engine.parallel import run_all
+from orchestrator.engine.plan import Plan
+from orchestrator.errors import BadUsage
+from orchestrator.etcd.quorum import read_members
+from orchestrator.kube.model import Node
+from orchestrator.kube.versions import Version
+from orchestrator.upgrade.rollback.checks import check_kubelets, check_spare_programs, read_control_plane
+from orchestrator.upgrade.trial import facts
+from orchestrator.upgrade.trial.plan import TrialRollback, rollback
+
+
+def prepare(view: ClusterReader, nodes: Sequence[Node], node: str, name: str) -> tuple[Version, Plan]:
+    """Return the old version, and the plan `name` that takes a control plane back to it; without a `node`, all."""
+    planes = tuple(each.name for each in nodes if each.control_plane)
+    configuration = view.kubeadm_configuration()
+    read = run_all(planes if configuration else (), lambda plane: read_control_plane(view, plane, queries.EXAMINE))
+    hosts = {plane: host for plane, (host, _) in read.items()}
+    trial = facts.find_trial(configuration, hosts.values())
+    if trial is None:
+        raise BadUsage(
+            "no node is named, and no trial is on; nothing was changed",
+            remedy=f"orchestrator upgrade rollback {planes[0] if planes else 'NODE'} --dry-run",
+        )
+    # API servers that do not answer go first, so that those that serve go on serving.
+    serves = run_all([node] if node else planes, lambda plane: not parse_api(view.ask(plane, queries.API, "0"))[0])
+    returning = tuple(facts.way_back(*read[plane], trial.emulated) for plane in sorted(serves, key=serves.__getitem__))
+    to = min(each.version for each in returning)
+    check_kubelets(nodes, to, "the cluster")
+    for each in returning:
+        check_spare_programs(hosts[each.name], each.version)
+    members = [each.name for each in returning if "etcd" in hosts[each.name].components]
+    staying = [host for plane, host in hosts.items() if plane not in serves]
+    request = TrialRollback(
+        name,
+        planes,
+        returning,
+        member=members[0] if members and read_members(view, members).statuses else "",
+        ends=all(_is_back(host, to) for host in staying),
+    )
+    return to, rollback(request)
+
+
+def _is_back(host: HostFacts, to: Version) -> bool:
+    return host.server is not None and host.server.line == to.line

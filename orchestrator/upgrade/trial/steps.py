@@ -1,0 +1,40 @@
+"""The step that begins and ends a trial in kubeadm's ClusterConfiguration."""
+
+from __future__ import annotations
+
+from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.kube.versions import minor
+from orchestrator.steps.kubeadm_config import write_cluster_configuration
+
+
+class EmulationParams(Params, frozen=True):
+    """The minor version that the control planes emulate."""
+
+    ACTION = "kubeadm.emulate"
+
+    minor: str  # such as `1.36`; "" for none
+    since: float | None = None  # when the trial began
+
+
+class SetEmulation:
+    """Set or remove `--emulated-version` of all components. The next `kubeadm upgrade` writes it into manifests."""
+
+    params = EmulationParams
+
+    def probe(self, view: ClusterReader, step: Step[EmulationParams]) -> Facts:
+        trial = configured_trial(view.kubeadm_configuration())
+        return {"emulated": minor(trial.emulated) if trial else ""}
+
+    def decide(self, now: Facts, step: Step[EmulationParams], past: Past) -> Decision:
+        wanted = step.params.minor
+        if now["emulated"] == wanted:
+            return Done(f"{wanted} is emulated" if wanted else "no version is emulated")
+        return Needed(f"emulate {wanted}" if wanted else f"no longer emulate {now['emulated']}: no way back")
+
+    def apply(self, hands: ClusterWriter, step: Step[EmulationParams], now: Facts, run: StepContext) -> None:
+        run.guard()
+        changed = with_emulation(hands.kubeadm_configuration(), step.params.minor, step.params.since)
+        write_cluster_configuration(hands, step.node, changed)

@@ -1,0 +1,178 @@
+"""What a trial allows, its findings, and its plans."""
+
+from dataclasses import replace
+
+import pytest
+
+from orchestrator.cluster.facts.emulation import Trial, with_emulation
+from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, KubeadmBackup, with_version
+from orchestrator.errors import Refused
+from orchestrator.kube.versions import Stage, parse
+from orchestrator.upgrade.command import UpgradeOptions
+from orchestrator.upgrade.plan import UpgradeNode, upgrade
+from orchestrator.upgrade.preflight.facts import Finding, Severity
+from orchestrator.upgrade.steps import KubeadmParams, kubeadm_command
+from orchestrator.upgrade.trial import facts
+from orchestrator.upgrade.trial.facts import TrialPhase
+from orchestrator.upgrade.trial.plan import FinishBuilder, ReturningControlPlane, TrialBuilder, TrialRollback, rollback
+from tests.fakes.situations import CONFIGURATION, V136, V137, at, plane, situation
+from tests.fakes.world import FLAGS
+
+BEGIN, FINISH = TrialPhase.BEGIN, TrialPhase.FINISH
+ON = Trial(parse("1.36"), None)
+HOP = Stage(V137, workers=True)
+FLAG_ADDED = """\
+--- /etc/kubernetes/manifests/kube-apiserver.yaml
++++ new manifest
+@@ -40 +40,5 @@
+     - --tls-private-key-file=/etc/kubernetes/pki/apiserver.key
++    - --emulated-version=1.36
++    env:
++    - name: ORCHESTRATOR_TRIAL_SINCE
++      value: "2026-12-26T01:59:21Z"
+"""
+BY_HAND = "--- /etc/kubernetes/manifests/kube-scheduler.yaml\n+++ new manifest\n-    - --v=4\n"
+OLD_ETCD = "--- /etc/kubernetes/manifests/etcd.yaml without flags\n+++ new manifest\n-    image: etcd:3.6.8-0\n"
+
+
+def flagged(host, flag):
+    manifests = {name: replace(m, text=f"    - {flag}\n{m.text}") for name, m in host.manifests.items()}
+    return replace(host, manifests=manifests)
+
+
+def on_trial(name="cp1"):
+    return flagged(at(plane(name), V137, kubelet=V136), "--emulated-version=1.36")
+
+
+def copies(day, version, names=CONTROL_PLANE):
+    return KubeadmBackup(f"/tmp/{day}", dict.fromkeys(names, parse(version)), "")
+
+
+def outline(plan):
+    return [f"{step.node} {step.id.split('/', 2)[2]}" for step in plan.steps()]
+
+
+def planned(builder, *nodes):
+    return upgrade(nodes, [HOP], UpgradeOptions("u", "ann", FLAGS, None, trial_since=7.0), builder=builder)
+
+
+def test_a_trial_is_found_in_the_configuration_or_in_a_manifest():
+    assert facts.find_trial(CONFIGURATION, [plane()]) is None
+    assert facts.find_trial(with_emulation(CONFIGURATION, "1.36", None), [plane()]) == ON
+    assert facts.find_trial(CONFIGURATION, [plane(), on_trial("cp2")]) == ON
+
+
+def test_the_target_is_the_next_minor_version_or_the_one_that_runs():
+    assert facts.target(BEGIN, None, [plane()], "") == "1.37"
+    assert facts.target(BEGIN, ON, [plane(), on_trial("cp2")], "") == "v1.37.2"
+    assert facts.target(FINISH, ON, [on_trial()], "1.37.4") == "1.37.4"
+
+
+@pytest.mark.parametrize(
+    ("phase", "trial", "hosts", "to", "said"),
+    [
+        (FINISH, None, [plane()], "", "no trial is on"),
+        (FINISH, ON, [plane()], "", "stopped before a control plane had 1.37"),
+        (FINISH, ON, [on_trial()], "1.38", "goes from 1.36 to 1.37"),
+        (BEGIN, None, [at(plane(), parse("1.30.2"))], "", "1.31 cannot emulate 1.30"),
+        (BEGIN, None, [plane(), at(plane("cp2"), V137)], "", "1.37 runs on cp2 without emulation"),
+    ],
+)
+def test_what_a_trial_cannot_do_is_refused(phase, trial, hosts, to, said):
+    with pytest.raises(Refused, match=said):
+        facts.target(phase, trial, hosts, to)
+
+
+def test_a_trial_has_nothing_to_do_when_components_and_configuration_have_its_version():
+    assert facts.remaining_path((HOP,), [on_trial()], with_version(CONFIGURATION, "v1.37.2")) == ()
+    assert facts.remaining_path((HOP,), [on_trial()], CONFIGURATION) == (HOP,)
+    with pytest.raises(Refused, match="too old"):
+        facts.remaining_path((Stage(V136, workers=True), HOP), [plane()], CONFIGURATION)
+
+
+def test_only_what_somebody_edited_counts_as_an_edit_of_manifests():
+    diffs = dict.fromkeys(("cp1", "cp2"), FLAG_ADDED + BY_HAND + OLD_ETCD)
+
+    left = facts.without_trial_edits(situation(on_trial(), plane("cp2"), manifest_diffs=diffs)).manifest_diffs
+
+    assert left == {"cp1": BY_HAND.rstrip(), "cp2": (BY_HAND + OLD_ETCD).rstrip()}
+
+
+@pytest.mark.parametrize(
+    ("phase", "host", "checks"),
+    [
+        (BEGIN, plane(), ["EditedAddons", "EtcdVersion"]),
+        (BEGIN, flagged(plane(), "--runtime-config=a/v1alpha1=true"), ["EditedAddons", "EtcdVersion", "AlphaInTrial"]),
+        (BEGIN, flagged(plane(), "--runtime-config=a/v1alpha1=false,b/v1beta1"), ["EditedAddons", "EtcdVersion"]),
+        (FINISH, on_trial(), ["SingleReplica", "EtcdVersion", "EditedInTrial"]),
+    ],
+)
+def test_findings_fit_what_the_command_changes(phase, host, checks):
+    found = [Finding(check, Severity.ERROR, "", "", "") for check in ("SingleReplica", "EditedAddons", "EtcdVersion")]
+
+    assert [f.check for f in facts.findings(phase, situation(host), found)] == checks
+
+
+def test_the_way_back_skips_patches_of_the_trial_and_takes_the_latest_copy_of_each_component():
+    kept = [copies(4, "1.37.1"), copies(3, "1.36.3", CONTROL_PLANE[1:]), copies(2, "1.36.3"), copies(1, "1.36.1")]
+
+    back = facts.way_back(on_trial(), kept, ON.emulated)
+
+    paths = ("/tmp/2/kube-apiserver.yaml", "/tmp/3/kube-controller-manager.yaml", "/tmp/3/kube-scheduler.yaml")
+    assert (back.version, back.manifests) == (V136, paths)
+
+
+def test_images_that_the_kubelet_deleted_meanwhile_are_missed():
+    images = frozenset(f"registry.k8s.io/{name}:v1.36.3" for name in CONTROL_PLANE)
+    hosts = (replace(on_trial(), images=images), replace(on_trial(), images=frozenset()))
+
+    assert [facts.way_back(host, [copies(1, "1.36.3")], ON.emulated).lacks_images for host in hosts] == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("host", "said"), [(at(plane(), V137), "the trial is over on cp1"), (on_trial(), "no whole set of manifests")]
+)
+def test_there_is_no_way_back_after_the_trial_or_without_copies(host, said):
+    with pytest.raises(Refused, match=said):
+        facts.way_back(host, [copies(1, "1.36.3", CONTROL_PLANE[:2])], ON.emulated)
+
+
+def test_kubeadm_keeps_etcd_kubelets_and_addons_back_in_a_trial():
+    plan = planned(
+        TrialBuilder, UpgradeNode("a", control_plane=True, etcd_leader=True), UpgradeNode("b", control_plane=True)
+    )
+
+    first, second = (" ".join(kubeadm_command(step)) for step in plan.steps_of(KubeadmParams))
+    skipped = "kubelet-config,addon,post-upgrade"
+    assert f"upgrade apply --yes --etcd-upgrade=false --skip-phases=upload-config/kubelet,{skipped} v1.37.2" in first
+    assert f"upgrade node --etcd-upgrade=false --skip-phases={skipped}" in second
+    assert outline(plan)[:4] == ["b etcd.snapshot", "b packages.prefetch", "a packages.prefetch", "b kubeadm.emulate"]
+
+
+def test_finish_leaves_the_addons_to_the_last_control_plane_that_has_work():
+    nodes = (
+        UpgradeNode("a", control_plane=True),
+        UpgradeNode("b", control_plane=True),
+        UpgradeNode("c", control_plane=True, at=V137),
+        UpgradeNode("w", control_plane=False),
+    )
+
+    steps = planned(FinishBuilder, *nodes).steps_of(KubeadmParams)
+
+    assert {s.node: (s.params.options, s.params.emulated) for s in steps} == {
+        "a": (("--skip-phases=addon",), ""), "b": ((), ""), "c": ((), ""), "w": ((), None),
+    }  # fmt: skip
+
+
+def test_a_rollback_needs_a_repository_only_at_its_end_or_for_missing_images():
+    returning = (
+        ReturningControlPlane("a", V136, ("/tmp/1/kube-apiserver.yaml",), lacks_images=True),
+        ReturningControlPlane("b", V136, (), packages=False),
+    )
+    request = TrialRollback("back", ("a", "b"), returning, member="b", ends=True)
+
+    assert outline(rollback(request)) == [
+        "a packages.prefetch", "b etcd.snapshot", "a kubeadm.rollback", "a cluster.gate:back", "a kubeadm.settings",
+        "a packages.repository", "a packages.downgrade", "a host.tidy", "b packages.downgrade", "b host.tidy",
+    ]  # fmt: skip
+    assert "a kubeadm.settings" not in outline(rollback(replace(request, ends=False)))
