@@ -33,6 +33,7 @@ DIRECTORIES = (
     "node.replace",
     "upgrade",
     "system",
+    "power",
     "etcd.backup",
     "etcd.drill",
     "etcd.restore",

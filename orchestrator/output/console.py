@@ -103,6 +103,7 @@ LINES: Mapping[str, str | Callable[[Mapping[str, Any]], str]] = {
     "etcd.defragmented": _defragmented,
     "etcd.reserved": "{node}: WARNING: {why}",
     "rebuild.silent": "{node}: {why}",
+    "power.late": "the next stage starts, though these are not ready yet: {why}",
 }
 
 

@@ -49,7 +49,7 @@ class SnapshotShape(Shape):
     #: Cluster, time and revision. The files have this name, except a single unencrypted file with a name of its own.
     name: str
     at: str  # When it was taken.
-    reason: str  # `manual`, `scheduled`, `pre-upgrade`, `pre-restore` or `pre-replace`.
+    reason: str  # `manual`, `scheduled`, `pre-upgrade`, `pre-restore`, `pre-replace` or `pre-stop`.
     run: str | None  # The run that took it.
     cluster: str  # The name of the cluster in kubeadm's configuration.
     authority: str  # SHA-256 of the certificate of the cluster's CA. It tells clusters with the same name apart.

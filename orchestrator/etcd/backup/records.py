@@ -23,7 +23,7 @@ RECOVERY = ".recovery.tar"
 #: Of stored files: plain, compressed, encrypted, both.
 ENDINGS = ("", ".zst", ".age", ".zst.age")
 #: Why a snapshot was taken. Those that begin with `pre-` stay until their run has ended well.
-REASONS = ("manual", "scheduled", "pre-upgrade", "pre-restore", "pre-replace")
+REASONS = ("manual", "scheduled", "pre-upgrade", "pre-restore", "pre-replace", "pre-stop")
 
 _NAME = re.compile(r"[a-z0-9](?:[a-z0-9.-]{0,80}[a-z0-9])?-[0-9]{8}T[0-9]{6}Z-r[0-9]+")
 _REMEDY = "see what wrote that file"

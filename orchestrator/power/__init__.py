@@ -1,0 +1,1 @@
+"""`cluster stop` and `cluster start`: the whole cluster off, and on again."""

@@ -1,0 +1,376 @@
+"""Steps that go through the API: the taint, pods that are deleted, and nodes and applications that come back."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+from orchestrator.cluster.facts.services import CONTROLLER_MANAGER
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.clock import Clock
+from orchestrator.engine.parallel import attempt_all, run_all
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import ApiError, Refused
+from orchestrator.kube import permissions
+from orchestrator.kube.causes import find_causes
+from orchestrator.kube.lease import RUN_ANNOTATION
+from orchestrator.kube.model import Node, Pod
+from orchestrator.kube.protocols import Denied
+from orchestrator.power import order
+from orchestrator.power.host_steps import read_activity
+from orchestrator.power.order import STOPPED, Comeback, StagedApplication
+from orchestrator.steps.health_gate import LeaseAge, node_problem
+from orchestrator.steps.nodes import find_node
+from orchestrator.steps.poll import poll_until_clear
+from orchestrator.text import names
+
+#: The kinds of runs.
+STOP, START = "cluster-stop", "cluster-start"
+REQUEST_S = 30.0
+#: An API server that did not answer is not asked again for this long: a preview would wait for it in each step.
+SILENT_S = 1.0
+_LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{permissions.NAMESPACE}/leases"
+_RUN_LOCK = f"{_LEASES}/{permissions.NAME}"
+_NO_API = "once the API answers"
+
+
+def _is_tainted(node: Node) -> bool:
+    return any(taint.key == STOPPED.key for taint in node.taints)
+
+
+class ApiSilence:
+    """Tells at once whether the API is down. Other requests would wait a minute for it."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._last = (-math.inf, "")
+
+    def why(self, view: ClusterReader) -> str:
+        """Return why the API does not answer; "" if it does."""
+        at, why = self._last
+        if self._clock.now() - at < SILENT_S:
+            return why
+        try:
+            view.ping_api()
+        except ApiError as err:
+            self._last = (self._clock.now(), str(err))
+            return str(err)
+        return ""
+
+
+# ---- the stop -------------------------------------------------------------------------------------------------------
+
+
+class TaintNodesParams(Params, frozen=True):
+    """All nodes."""
+
+    ACTION = "power.taint"
+    ON_NODE = False
+
+
+class TaintNodes:
+    """Keep new pods off all nodes."""
+
+    params = TaintNodesParams
+
+    def probe(self, view: ClusterReader, step: Step[TaintNodesParams]) -> Facts:
+        return {"open": [node.name for node in view.nodes() if not _is_tainted(node)]}
+
+    def decide(self, now: Facts, step: Step[TaintNodesParams], past: Past) -> Decision:
+        return Needed(str(STOPPED), again=True) if now["open"] else Done("all are tainted")
+
+    def apply(self, hands: ClusterWriter, step: Step[TaintNodesParams], now: Facts, run: StepContext) -> None:
+        run.guard()
+        run_all(now["open"], lambda name: hands.add_taint(hands.node(name), STOPPED))
+
+
+class DeletePodsParams(Params, frozen=True):
+    """The applications of one stage."""
+
+    ACTION = "power.delete"
+    ON_NODE = False
+
+    applications: tuple[StagedApplication, ...]
+    nodes: tuple[str, ...]  # the nodes that stop; pods and volumes of others are left alone
+    volumes: tuple[str, ...] = ()  # what has to be detached, as the status of a node names it
+
+
+class DeletePods:
+    """Delete the pods of applications, and wait until they have ended and their volumes are detached.
+
+    This is no eviction: a budget keeps an application available, and these are meant to stop.
+    """
+
+    params = DeletePodsParams
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+
+    def _left(self, view: ClusterReader, params: DeletePodsParams) -> dict[StagedApplication, list[Pod]]:
+        def occupies(pod: Pod) -> bool:
+            ending = pod.deleting_since is not None and pod.kept_s(self._clock.wall()) is None
+            return pod.node in params.nodes and (ending or not pod.finished)
+
+        groups = order.group_pods(filter(occupies, view.pods()), view.workloads())
+        return {each: groups[each.key] for each in params.applications if each.key in groups}
+
+    def probe(self, view: ClusterReader, step: Step[DeletePodsParams]) -> Facts:
+        params = step.params
+        nodes = [node for node in view.nodes() if node.name in params.nodes] if params.volumes else []
+        return {
+            "pods": [pod.key for pods in self._left(view, params).values() for pod in pods],
+            "attached": [volume for node in nodes for volume in node.attached_volumes if volume in params.volumes],
+        }
+
+    def decide(self, now: Facts, step: Step[DeletePodsParams], past: Past) -> Decision:
+        if now["pods"]:
+            return Needed(names(now["pods"], 3), again=True)
+        return Needed(f"still attached: {names(now['attached'], 2)}") if now["attached"] else Done("stopped")
+
+    def apply(self, hands: ClusterWriter, step: Step[DeletePodsParams], now: Facts, run: StepContext) -> None:
+        def delete(pod: Pod) -> None:
+            answer = hands.delete(pod, grace_s=None, timeout_s=REQUEST_S)
+            if isinstance(answer, Denied):
+                keep = f"or let its pods stay: orchestrator cluster stop --stage {pod.namespace}={order.SYSTEM}"
+                raise Refused(f"pod {pod.key} is not deleted: {answer.why}", remedy=f"{answer.remedy}\n{keep}")
+
+        def delete_next() -> str:
+            left = self._left(hands, step.params)
+            run.waiting()
+            due = {pod.key: pod for each, pods in left.items() for pod in order.next_to_delete(each, pods)}
+            run_all(due, lambda key: delete(due[key]))
+            decision = self.decide(self.probe(hands, step), step, {})
+            return decision.why if isinstance(decision, Needed) else ""
+
+        poll_until_clear(run, delete_next, math.inf if run.deadline is None else run.deadline - run.clock.now())
+
+
+class ResignParams(Params, frozen=True):
+    """The lease of the controller managers, all of which have stopped."""
+
+    ACTION = "power.resign"
+    ON_NODE = False
+
+
+class Resign:
+    """Try to give the lease back for its leader. Otherwise the next one waits 15 s after the start.
+
+    Source: kube-scheduler does that when it ends, kube-controller-manager does not. client-go's leader election takes a
+    lease without a holder at once.
+    """
+
+    params = ResignParams
+
+    def __init__(self) -> None:
+        self._tried: set[str] = set()
+
+    def probe(self, view: ClusterReader, step: Step[ResignParams]) -> Facts:
+        return {}
+
+    def decide(self, now: Facts, step: Step[ResignParams], past: Past) -> Decision:
+        return Done("tried") if step.id in self._tried else Needed("for a faster start")
+
+    def apply(self, hands: ClusterWriter, step: Step[ResignParams], now: Facts, run: StepContext) -> None:
+        run.guard()
+        with contextlib.suppress(ApiError):
+            hands.ping_api()
+            hands.objects().merge(f"{_LEASES}/{CONTROLLER_MANAGER}", {"spec": {"holderIdentity": ""}})
+        self._tried.add(step.id)
+
+
+# ---- the start ------------------------------------------------------------------------------------------------------
+
+
+class AwaitNodesParams(Params, frozen=True):
+    """The nodes that were started."""
+
+    ACTION = "power.nodes"
+    ON_NODE = False
+
+    nodes: tuple[str, ...]
+
+
+class AwaitNodes:
+    """Wait until the nodes are Ready, and the API has their pods as they are now.
+
+    At first the API has what was true before the stop: all nodes and pods are ready.
+    """
+
+    params = AwaitNodesParams
+
+    def __init__(self, clock: Clock, silence: ApiSilence) -> None:
+        self._leases = LeaseAge(clock)
+        self._silence = silence
+
+    def _problem(self, view: ClusterReader, name: str) -> str:
+        if find_node(view, name) is None:
+            return ""
+        if problem := node_problem(self._leases, view, name):
+            return problem
+        pods = [pod for pod in view.pods_on(name).pods if pod.ready and not pod.mirror]
+        running = read_activity(view, name).containers
+        old = [pod.key for pod in pods if any(each.rpartition("/")[2] not in running for each in pod.containers)]
+        return f"{name} has not reported {names(old, 1)} anew" if old else ""
+
+    def probe(self, view: ClusterReader, step: Step[AwaitNodesParams]) -> Facts:
+        if why := self._silence.why(view):
+            return {"problems": [why], "silent": True}
+        problems = run_all(step.params.nodes, partial(self._problem, view))
+        return {"problems": list(filter(None, problems.values())), "silent": False}
+
+    def decide(self, now: Facts, step: Step[AwaitNodesParams], past: Past) -> Decision:
+        if not now["problems"]:
+            return Done("all are Ready")
+        return Needed(_NO_API if now["silent"] and not past else names(now["problems"], 2))
+
+    def apply(self, hands: ClusterWriter, step: Step[AwaitNodesParams], now: Facts, run: StepContext) -> None:
+        poll_until_clear(run, lambda: names(self.probe(hands, step)["problems"], 2), step.timeout_s or math.inf)
+
+
+class AwaitApplicationsParams(Params, frozen=True):
+    """Applications that have to be as they were."""
+
+    ACTION = "power.applications"
+    ON_NODE = False
+
+    applications: tuple[StagedApplication, ...] | None  # None without a record: all, with their desired replicas
+    nodes: tuple[str, ...]  # the nodes that were started
+
+
+def read_comebacks(view: ClusterReader, params: AwaitApplicationsParams) -> tuple[Comeback, ...]:
+    """Compare the applications with what they were."""
+    pods, workloads, known = view.pods(), view.workloads(), {node.name for node in view.nodes()}
+    applications = params.applications
+    if applications is None:
+        applications = order.as_wanted(workloads, known - {*params.nodes})
+    return order.comebacks(applications, pods, workloads, known & {*params.nodes})
+
+
+class AwaitApplications:
+    """Wait until each application has as many ready pods as before."""
+
+    params: type[Params] = AwaitApplicationsParams
+
+    def __init__(self, silence: ApiSilence) -> None:
+        self._silence = silence
+
+    def probe(self, view: ClusterReader, step: Step[Any]) -> Facts:
+        if why := self._silence.why(view):
+            return {"problem": why, "silent": True}
+        short = [each for each in read_comebacks(view, step.params) if not each.whole]
+        causes = find_causes(view, [pod for each in short for pod in each.unready], ())
+        return {"problem": "; ".join([names([*map(str, short)]), *map(str, causes[:1])]), "silent": False}
+
+    def decide(self, now: Facts, step: Step[Any], past: Past) -> Decision:
+        if not now["problem"]:
+            return Done("as they were")
+        return Needed(_NO_API if now["silent"] and not past else now["problem"])
+
+    def apply(self, hands: ClusterWriter, step: Step[Any], now: Facts, run: StepContext) -> None:
+        poll_until_clear(run, lambda: self.probe(hands, step)["problem"], step.timeout_s or math.inf)
+
+
+class AdmitParams(AwaitApplicationsParams, frozen=True):
+    """The applications of one stage."""
+
+    ACTION = "power.admit"
+
+    patience_s: float  # then the next stage starts anyway
+
+
+class Admit(AwaitApplications):
+    """Let the scheduler place the pods of one stage, on all nodes alike, and wait for them.
+
+    The wait is limited, because the order may be wrong: a database may need an operator of a later stage.
+    Source: core/v1, `ValidatePodUpdate`: tolerations may be added to a pod.
+    """
+
+    params = AdmitParams
+
+    def __init__(self, silence: ApiSilence) -> None:
+        super().__init__(silence)
+        self._waited: set[str] = set()
+
+    def decide(self, now: Facts, step: Step[AdmitParams], past: Past) -> Decision:
+        if now["problem"] and step.id in self._waited:
+            return Done(f"not yet ready: {now['problem']}")
+        return super().decide(now, step, past)
+
+    def apply(self, hands: ClusterWriter, step: Step[AdmitParams], now: Facts, run: StepContext) -> None:
+        applications = step.params.applications or ()
+
+        def admit_next() -> str:
+            refusal = self._admit(hands, applications, run.waiting, in_order=True)
+            problem = self.probe(hands, step)["problem"]
+            return f"{problem}; {refusal}" if problem and refusal else problem
+
+        if problem := poll_until_clear(run, admit_next, step.params.patience_s):
+            self._admit(hands, applications, run.waiting, in_order=False)
+            run.emit("power.late", level="warning", why=problem)
+        self._waited.add(step.id)
+
+    def _admit(
+        self,
+        hands: ClusterWriter,
+        applications: Sequence[StagedApplication],
+        guard: Callable[[], None],
+        *,
+        in_order: bool,
+    ) -> str:
+        """Add the toleration to the pods that are due. Return why one did not get it: that pod starts last."""
+
+        def tolerate(pod: Pod) -> None:
+            objects, path = hands.objects(), f"/api/v1/namespaces/{pod.namespace}/pods/{pod.name}"
+            if found := objects.found(path):
+                added = {"key": STOPPED.key, "operator": "Exists", "effect": STOPPED.effect}
+                spec = {"tolerations": [*found["spec"].get("tolerations", ()), added]}
+                objects.write(path, {"metadata": {}, "spec": spec}, manager="orchestrator", exists=True)
+
+        groups = order.group_pods(hands.pods(), hands.workloads())
+        due = [
+            pod
+            for each in applications
+            for pod in order.next_to_admit(groups.get(each.key, ()), ordered=in_order and each.ordered)
+        ]
+        guard()
+        return next((str(outcome.error) for outcome in attempt_all(due, tolerate) if outcome.error), "")
+
+
+class UntaintNodesParams(Params, frozen=True):
+    """All nodes but some."""
+
+    ACTION = "power.untaint"
+    ON_NODE = False
+
+    absent: tuple[str, ...] = ()  # their taint stays, and tells that they are still stopped
+
+
+class UntaintNodes:
+    """Let nodes take any pod again."""
+
+    params = UntaintNodesParams
+
+    def __init__(self, silence: ApiSilence) -> None:
+        self._silence = silence
+
+    def probe(self, view: ClusterReader, step: Step[UntaintNodesParams]) -> Facts:
+        if self._silence.why(view):
+            return {"tainted": None}
+        return {"tainted": [n.name for n in view.nodes() if _is_tainted(n) and n.name not in step.params.absent]}
+
+    def decide(self, now: Facts, step: Step[UntaintNodesParams], past: Past) -> Decision:
+        if now["tainted"] is None:
+            return Needed(_NO_API, again=True)
+        return Needed(str(STOPPED), again=True) if now["tainted"] else Done("none is tainted")
+
+    def apply(self, hands: ClusterWriter, step: Step[UntaintNodesParams], now: Facts, run: StepContext) -> None:
+        run.guard()
+        # The stop could not give its lock back. The next run would watch it for a while before it takes over.
+        lease = (hands.objects().found(_RUN_LOCK) or {}).get("metadata", {})
+        if lease.get("annotations", {}).get(RUN_ANNOTATION, "").startswith(STOP):
+            hands.objects().remove(_RUN_LOCK, lease["uid"])
+        run_all(now["tainted"] or (), lambda name: hands.remove_taint(hands.node(name), STOPPED))

@@ -1,0 +1,133 @@
+"""The record of a stop, and what hosts say about what runs on them: queries and parsers. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+import msgspec
+
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.cluster.facts.services import API_SERVER, ETCD, HostServices
+from orchestrator.errors import FactUnreadable
+from orchestrator.hosts.locate import network_address
+from orchestrator.kube.expiry import of_certificate
+from orchestrator.kube.model import Node
+from orchestrator.power.order import StagedApplication
+from orchestrator.shell import script
+
+#: On each host with an API server or etcd, from the stop until the start has ended.
+RECORD_FILE = "/var/lib/orchestrator/stopped.json"
+#: The record, the clock and the certificates of a host. Takes the record's file.
+HOST_NOTES = define("power-notes", script(__file__, "notes.sh"), 30.0)
+#: Units, containers and mounted volumes. Takes the units as one word, then pods as `NAMESPACE/NAME`.
+HOST_ACTIVITY = define("power-activity", script(__file__, "activity.sh"), 120.0)
+
+#: The drop-in that keeps a unit down, as units.sh names it.
+_HOLD = "orchestrator-hold-cluster-stop.conf"
+_PEM = re.compile(r"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
+
+
+class ClusterHost(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A host of the cluster: how it is reached, and what it runs."""
+
+    name: str
+    address: str = ""
+    provider: str = ""
+    boot_id: str = ""
+    node: bool = True  # the host is a Node
+    static_pods: tuple[str, ...] = ()  # the components that its kubelet starts
+    units: tuple[tuple[str, str], ...] = ()  # component and unit of those that systemd starts
+
+    @classmethod
+    def of(cls, place: Node, services: HostServices) -> ClusterHost:
+        """Describe a host. A unit is left alone if it does not run, is disabled, and was not stopped by a stop."""
+        used = (s for s in services.services if s.runs or s.enabled or any(_HOLD in file for file in s.files))
+        units = tuple((service.component, service.unit) for service in used)
+        where = (network_address(place), place.provider_id, place.boot_id)
+        return cls(place.name, *where, services.node, tuple(sorted(services.static_pods)), units)
+
+    @property
+    def place(self) -> Node:
+        """What a connection to the host is made from."""
+        return replace(Node.at(self.name, self.address, self.provider), boot_id=self.boot_id)
+
+    @property
+    def control_plane(self) -> bool:
+        """Whether the host has an API server or a member of etcd."""
+        return self.has(API_SERVER) or self.has(ETCD)
+
+    def has(self, component: str) -> bool:
+        """Return whether the host runs a component, in either way."""
+        return component in self.static_pods or bool(self.units_of(component))
+
+    def units_of(self, *components: str) -> tuple[str, ...]:
+        """Return the units of these components."""
+        return tuple(unit for component, unit in self.units if component in components)
+
+
+class StopRecord(msgspec.Struct, frozen=True, omit_defaults=True):
+    """All that `cluster start` needs, on any machine. Later versions read it: only add fields, with defaults."""
+
+    plan: str  # the plan that wrote it last; an older run must not be resumed
+    owner: str
+    at: float  # when the cluster was stopped, by the slowest clock of its hosts
+    authority: str  # SHA-256 of the cluster's certificate authority; "" if unknown
+    hosts: tuple[ClusterHost, ...]
+    applications: tuple[StagedApplication, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class HostNotes:
+    """The answer to `HOST_NOTES`."""
+
+    record: StopRecord | None
+    clock: float
+    certificates: Mapping[str, float]  # file -> when its certificate ends
+    powers_off: bool  # the host is about to power off
+
+
+def parse_notes(host: str, answer: str) -> HostNotes:
+    """Parse the answer to `HOST_NOTES`."""
+    parts = sections(answer)
+    try:
+        record = msgspec.json.decode(parts.text("record"), type=StopRecord) if "record" in parts else None
+    except msgspec.MsgspecError as err:
+        raise FactUnreadable(
+            f"{host}: the record of the stop cannot be read: {err}",
+            remedy=f"on {host}: rm {RECORD_FILE}    # each control plane has a copy, and a start also works without",
+        ) from err
+    ends = {
+        section.words[0]: max(found)  # a bundle of authorities lasts as long as the newest
+        for section in parts.get("certificate", ())
+        if (found := [end for pem in _PEM.findall(section.text) if (end := of_certificate(pem.encode()))])
+    }
+    return HostNotes(record, float(parts.text("clock")), ends, "powers-off" in parts)
+
+
+@dataclass(frozen=True, slots=True)
+class HostActivity:
+    """The answer to `HOST_ACTIVITY`."""
+
+    states: Mapping[str, str]  # unit -> its ActiveState
+    held: frozenset[str]  # the units that a stop keeps down
+    client: str  # `crictl` or `ctr`, whichever reaches a container runtime; "" if none does
+    containers: frozenset[str]  # the IDs of all containers that run
+    pods: Mapping[str, frozenset[str]]  # those of the pods that were asked for
+    mounts: tuple[str, ...]  # where volumes of storage systems are mounted
+
+
+def parse_activity(host: str, answer: str) -> HostActivity:
+    """Parse the answer to `HOST_ACTIVITY`."""
+    parts = sections(answer)
+    if "end" not in parts:
+        raise FactUnreadable(f"{host}: the answer is incomplete", remedy=f"orchestrator hosts check {host}")
+    return HostActivity(
+        {section.words[0]: section.text.strip() for section in parts.get("unit", ())},
+        frozenset(section.words[0] for section in parts.get("held", ())),
+        parts.text("client"),
+        frozenset(parts.text("containers").split()),
+        {section.words[0]: frozenset(section.text.split()) for section in parts.get("pod", ())},
+        tuple(parts.text("mounts").splitlines()),
+    )

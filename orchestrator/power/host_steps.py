@@ -1,0 +1,262 @@
+"""Steps on hosts: the record of the stop, units and containers that stop and start, and the power."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+
+from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.host import parse_api
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.host import check_result
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import HostUnreachable
+from orchestrator.power.facts import (
+    HOST_ACTIVITY,
+    HOST_NOTES,
+    RECORD_FILE,
+    HostActivity,
+    HostNotes,
+    StopRecord,
+    parse_activity,
+    parse_notes,
+)
+from orchestrator.shell import script
+from orchestrator.steps.poll import poll_until_clear
+from orchestrator.text import names
+
+#: Source: core/v1, the default of `terminationGracePeriodSeconds`.
+GRACE_S = 30
+#: Until a host powers off. The run ends meanwhile, also if it has its lock there, goes through it, or runs on it.
+POWEROFF_S = 10
+FILE_S = 60.0
+
+
+def read_notes(view: ClusterReader, host: str) -> HostNotes:
+    """Read the record, the clock and the certificates of a host."""
+    return parse_notes(host, view.ask(host, HOST_NOTES, RECORD_FILE))
+
+
+def read_activity(view: ClusterReader, host: str, units: Sequence[str] = (), pods: Sequence[str] = ()) -> HostActivity:
+    """Read what runs on a host."""
+    return parse_activity(host, view.ask(host, HOST_ACTIVITY, " ".join(units), *pods))
+
+
+def _run(hands: ClusterWriter, step: Step[Any], run: StepContext, argv: Sequence[str], stdin: bytes = b"") -> None:
+    run.guard()
+    host = hands.host(step.node)
+    done = host.run(argv, stdin=stdin, timeout_s=step.timeout_s or FILE_S, repeatable=True)
+    check_result(host, done, remedy=f"correct that on {step.node}, then: orchestrator resume {run.run}")
+    hands.host(step.node)  # drops what was read of the host before
+
+
+def _shell(name: str, *words: str) -> list[str]:
+    return ["sh", "-c", script(__file__, name), "sh", *words]
+
+
+class WriteRecordParams(Params, frozen=True):
+    """What the host keeps for the start."""
+
+    ACTION = "power.record"
+
+    record: StopRecord
+
+
+class WriteRecord:
+    """Store the record of the stop on a control plane."""
+
+    params = WriteRecordParams
+    _WRITE = 'umask 077; mkdir -p "${1%/*}" && cat > "$1.new" && sync "$1.new" && mv "$1.new" "$1" && sync "${1%/*}"'
+
+    def probe(self, view: ClusterReader, step: Step[WriteRecordParams]) -> Facts:
+        return {"stored": read_notes(view, step.node).record == step.params.record}
+
+    def decide(self, now: Facts, step: Step[WriteRecordParams], past: Past) -> Decision:
+        return Done("stored") if now["stored"] else Needed(RECORD_FILE)
+
+    def apply(self, hands: ClusterWriter, step: Step[WriteRecordParams], now: Facts, run: StepContext) -> None:
+        _run(hands, step, run, ["sh", "-c", self._WRITE, "sh", RECORD_FILE], msgspec.json.encode(step.params.record))
+
+
+class ForgetRecordParams(Params, frozen=True):
+    """The record of any stop."""
+
+    ACTION = "power.forget"
+
+
+class ForgetRecord:
+    """Remove the record of the stop from a control plane."""
+
+    params = ForgetRecordParams
+
+    def probe(self, view: ClusterReader, step: Step[ForgetRecordParams]) -> Facts:
+        return {"stored": read_notes(view, step.node).record is not None}
+
+    def decide(self, now: Facts, step: Step[ForgetRecordParams], past: Past) -> Decision:
+        return Needed(RECORD_FILE) if now["stored"] else Done("there is none")
+
+    def apply(self, hands: ClusterWriter, step: Step[ForgetRecordParams], now: Facts, run: StepContext) -> None:
+        _run(hands, step, run, ["rm", "-f", "--", RECORD_FILE])
+
+
+class HaltParams(Params, frozen=True):
+    """What stops on a host."""
+
+    ACTION = "power.halt"
+
+    units: tuple[str, ...] = ()
+    pods: tuple[tuple[str, int], ...] = ()  # `namespace/name`, and the seconds that its containers get to end
+    others: bool = False  # also all other pods, but for `spared`
+    spared: tuple[str, ...] = ()
+    patience_s: int = GRACE_S  # for units, and for the other pods
+
+
+class Halt:
+    """Stop units and keep them down, also over a boot. Then stop the containers of pods."""
+
+    params = HaltParams
+
+    def probe(self, view: ClusterReader, step: Step[HaltParams]) -> Facts:
+        params = step.params
+        host = read_activity(view, step.node, params.units, [*dict(params.pods), *params.spared])
+        known = {container for containers in host.pods.values() for container in containers}
+        ending = dict.fromkeys(host.containers - known if params.others else (), params.patience_s)
+        ending |= {container: grace_s for pod, grace_s in params.pods for container in host.pods[pod]}
+        return {
+            "units": [u for u in params.units if u not in host.held or host.states[u] not in ("inactive", "failed")],
+            "pods": [pod for pod, _ in params.pods if host.pods[pod]],
+            "containers": ending,
+            "runtime": bool(host.client),
+        }
+
+    def decide(self, now: Facts, step: Step[HaltParams], past: Past) -> Decision:
+        """Done when nothing of it runs. A runtime that does not answer may still have containers."""
+        if (step.params.pods or step.params.others) and not now["runtime"]:
+            return Blocked(
+                f"{step.node}: neither crictl nor ctr reaches a container runtime",
+                f"on {step.node}: start the runtime, or install crictl (package cri-tools) and set /etc/crictl.yaml",
+            )
+        if not now["units"] and not now["containers"]:
+            return Done("stopped")
+        return Needed(names([*now["units"], *now["pods"]], 3) or "other pods", again=True)
+
+    def apply(self, hands: ClusterWriter, step: Step[HaltParams], now: Facts, run: StepContext) -> None:
+        # To timeout(1), 0 means no limit.
+        containers = (f"{container}={max(1, grace_s)}" for container, grace_s in now["containers"].items())
+        _run(hands, step, run, _shell("halt.sh", " ".join(now["units"]), str(step.params.patience_s), *containers))
+
+
+class UnmountParams(Params, frozen=True):
+    """All volumes of storage systems."""
+
+    ACTION = "power.unmount"
+
+
+class Unmount:
+    """Write out and unmount the volumes of pods that were not deleted."""
+
+    params = UnmountParams
+
+    def probe(self, view: ClusterReader, step: Step[UnmountParams]) -> Facts:
+        return {"mounts": list(read_activity(view, step.node).mounts)}
+
+    def decide(self, now: Facts, step: Step[UnmountParams], past: Past) -> Decision:
+        return Needed(f"mounted: {len(now['mounts'])}") if now["mounts"] else Done("none is mounted")
+
+    def apply(self, hands: ClusterWriter, step: Step[UnmountParams], now: Facts, run: StepContext) -> None:
+        _run(hands, step, run, _shell("unmount.sh"))
+
+
+class FlushParams(Params, frozen=True):
+    """All file systems of the host."""
+
+    ACTION = "power.flush"
+
+    poweroff: bool = False
+
+
+class Flush:
+    """Write all data to the disks, so that the power may be cut. With `poweroff`, have the host power off soon."""
+
+    params = FlushParams
+    #: Source: systemd.timer(5): by default a timer may be a minute late.
+    _POWEROFF = (
+        "sync; systemctl is-active --quiet orchestrator-poweroff.timer || systemd-run --collect"
+        f" --unit=orchestrator-poweroff --on-active={POWEROFF_S} --timer-property=AccuracySec=1 systemctl poweroff"
+    )
+
+    def __init__(self) -> None:
+        self._flushed: set[str] = set()
+
+    def probe(self, view: ClusterReader, step: Step[FlushParams]) -> Facts:
+        """Ask whether the host powers off. After an interruption it may be off already."""
+        try:
+            return {"leaves": step.params.poweroff and read_notes(view, step.node).powers_off, "away": ""}
+        except HostUnreachable as err:
+            return {"leaves": False, "away": str(err)}
+
+    def decide(self, now: Facts, step: Step[FlushParams], past: Past) -> Decision:
+        if step.params.poweroff:
+            if now["away"] and step.id not in past:
+                return Blocked(now["away"], f"orchestrator hosts check {step.node}")
+            return Done("powers off") if now["leaves"] or now["away"] else Needed(f"and power off {POWEROFF_S} s later")
+        return Done("written") if step.id in self._flushed else Needed("so that the power may be cut")
+
+    def apply(self, hands: ClusterWriter, step: Step[FlushParams], now: Facts, run: StepContext) -> None:
+        _run(hands, step, run, ["sh", "-c", self._POWEROFF] if step.params.poweroff else ["sync"])
+        self._flushed.add(step.id)
+
+
+class WakeParams(Params, frozen=True):
+    """What starts on a host."""
+
+    ACTION = "power.wake"
+
+    units: tuple[str, ...]
+
+
+class Wake:
+    """Start units, whether a stop keeps them down or not. Later steps wait until they work."""
+
+    params = WakeParams
+
+    def probe(self, view: ClusterReader, step: Step[WakeParams]) -> Facts:
+        host = read_activity(view, step.node, step.params.units)
+        return {"down": [u for u, state in host.states.items() if u in host.held or state in ("inactive", "failed")]}
+
+    def decide(self, now: Facts, step: Step[WakeParams], past: Past) -> Decision:
+        if not now["down"]:
+            return Done("started")
+        if step.id in past:
+            return Needed(f"{', '.join(now['down'])} does not start; see journalctl -u {now['down'][0]}")
+        return Needed(", ".join(now["down"]))
+
+    def apply(self, hands: ClusterWriter, step: Step[WakeParams], now: Facts, run: StepContext) -> None:
+        _run(hands, step, run, _shell("wake.sh", " ".join(now["down"])))
+
+
+class AwaitServerParams(Params, frozen=True):
+    """The host's own API server."""
+
+    ACTION = "power.server"
+
+
+class AwaitServer:
+    """Wait until the API server of a control plane is ready, which it is only with a quorum of etcd."""
+
+    params = AwaitServerParams
+
+    def probe(self, view: ClusterReader, step: Step[AwaitServerParams]) -> Facts:
+        return {"problem": parse_api(view.ask(step.node, queries.API, "0"))[0]}
+
+    def decide(self, now: Facts, step: Step[AwaitServerParams], past: Past) -> Decision:
+        if not now["problem"]:
+            return Done("ready")
+        return Needed(now["problem"] if past else "until it is ready")
+
+    def apply(self, hands: ClusterWriter, step: Step[AwaitServerParams], now: Facts, run: StepContext) -> None:
+        poll_until_clear(run, lambda: self.probe(hands, step)["problem"], step.timeout_s or math.inf)

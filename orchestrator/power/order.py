@@ -1,0 +1,249 @@
+"""In which stage each application stops, whether its pods are deleted, and when it is back. Pure.
+
+A pod is deleted only if that loses nothing: its controller creates another one, which waits for a node. Its kubelet
+then ends the pod as in a drain, and its volumes are detached. All other pods stay in the API and on their nodes, and
+only their containers are stopped. Those need neither the scheduler nor an admission webhook to start again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+import msgspec
+
+from orchestrator.errors import BadUsage
+from orchestrator.kube.model import Node, Pod, Service, Taint, Workload
+from orchestrator.kube.workloads import LISTED, SYSTEM_NAMESPACE, ApplicationKey, Owners, replicated
+from orchestrator.text import names
+
+#: In the order in which they stop.
+STAGES = CLIENTS, STATEFUL, DATABASES, STORAGE, SYSTEM = ("clients", "stateful", "databases", "storage", "system")
+#: On all nodes from the stop until the start has ended. Unlike a cordon, it leaves the cordons of others as they are.
+STOPPED = Taint("kube-orchestrator.io/stopped", "", "NoSchedule")
+#: Source: `pkg/apis/scheduling/types.go`, SystemCriticalPriority: the classes `system-…-critical` begin here.
+_CRITICAL = 2_000_000_000
+#: Why pods stay, where a flag changes that, and where the stage says it all.
+EMPTY_DIR, NEEDED = "emptyDir data", "needed by others"
+
+
+class StagedApplication(msgspec.Struct, frozen=True, omit_defaults=True):
+    """An application as it was before the stop."""
+
+    namespace: str
+    kind: str
+    name: str
+    stage: str
+    ready_on: tuple[str, ...] = ()  # the node of each ready pod
+    stays: str = ""  # why its pods are not deleted; "" if they are
+    ordered: bool = False  # its pods end from the highest ordinal down, and start from the lowest
+
+    @property
+    def key(self) -> ApplicationKey:
+        """The key of its pods in `group_pods`."""
+        return ApplicationKey(self.namespace, self.kind, self.name)
+
+    def __str__(self) -> str:
+        return f"{self.namespace}/{self.name}"
+
+
+@dataclass(frozen=True, slots=True)
+class RunningCluster:
+    """What the order is derived from."""
+
+    nodes: Sequence[Node]
+    pods: Sequence[Pod]  # without those of hosts that are left out
+    workloads: Sequence[Workload]
+    webhooks: Sequence[Service] = ()  # the Services of admission webhooks
+    drivers: Collection[str] = ()  # the namespaces of CSI drivers
+    ordered: Collection[ApplicationKey] = ()  # the StatefulSets with the policy OrderedReady
+    #: `namespace/name` of a claim -> the name of its volume in the status of a node.
+    volumes: Mapping[str, str] = field(default_factory=dict)
+
+
+def group_pods(pods: Iterable[Pod], workloads: Iterable[Workload]) -> dict[ApplicationKey, list[Pod]]:
+    """Return the pods of each application, but static pods. The StatefulSet of an operator is an application."""
+
+    def listed(workload: Workload) -> bool:
+        owner = workload.controller
+        return owner is None or (owner.kind, owner.api_version.rpartition("/")[0]) in LISTED
+
+    owners = Owners(w if listed(w) else replace(w, controller=None) for w in workloads)
+    found: dict[ApplicationKey, list[Pod]] = {}
+    for pod in pods:
+        if not pod.mirror:
+            found.setdefault(owners.identity(pod), []).append(pod)
+    return dict(sorted(found.items()))
+
+
+# ---- the stop -------------------------------------------------------------------------------------------------------
+
+
+def parse_stages(texts: Iterable[str]) -> dict[str, str]:
+    """Parse the values of `--stage`."""
+    chosen = {}
+    for text in texts:
+        what, _, stage = text.strip().lower().partition("=")
+        if not what or stage not in STAGES:
+            raise BadUsage(
+                f'invalid --stage "{text}": must be NAMESPACE=STAGE or NAMESPACE/NAME=STAGE',
+                remedy=f"stages are {', '.join(STAGES)}; for example --stage shop/mysql={DATABASES}",
+            )
+        chosen[what] = stage
+    return chosen
+
+
+def stage_applications(
+    cluster: RunningCluster, chosen: Mapping[str, str], *, delete_emptydir_data: bool
+) -> tuple[StagedApplication, ...]:
+    """Return all applications that have pods, in the order in which they stop. `chosen` is `--stage`."""
+    groups = group_pods((pod for pod in cluster.pods if not pod.finished), cluster.workloads)
+    known = {name for key in groups for name in (key.namespace, f"{key.namespace}/{key.name}")}
+    if unknown := sorted(chosen.keys() - known):
+        raise BadUsage(
+            f"--stage names no application that has pods: {names(unknown)}",
+            remedy="orchestrator cluster stop --dry-run    # without --stage, it lists them",
+        )
+    nodes, owners = {node.name: node for node in cluster.nodes}, Owners(cluster.workloads)
+    found = []
+    for key, pods in groups.items():
+        stage = chosen.get(f"{key.namespace}/{key.name}") or chosen.get(key.namespace) or _stage(key, pods, cluster)
+        reasons = (_why_stays(pod, nodes.get(pod.node), owners) for pod in pods)
+        stays = NEEDED if stage in (STORAGE, SYSTEM) else next(filter(None, reasons), "")
+        if not stays and not delete_emptydir_data and any(pod.empty_dir and pod.node for pod in pods):
+            stays = EMPTY_DIR
+        ready_on = tuple(pod.node for pod in pods if _serves(pod))
+        found.append(
+            StagedApplication(key.namespace, key.kind, key.name, stage, ready_on, stays, key in cluster.ordered)
+        )
+    return _behind_those_that_stay(sorted(found, key=lambda application: STAGES.index(application.stage)))
+
+
+def _behind_those_that_stay(applications: Iterable[StagedApplication]) -> tuple[StagedApplication, ...]:
+    """Let the later stages of a namespace stay if an earlier one does: all deleted pods end before those that stay."""
+    first: dict[str, StagedApplication] = {}
+    found = []
+    for each in applications:
+        earlier = first.setdefault(each.namespace, each) if each.stays else first.get(each.namespace, each)
+        waits = not each.stays and earlier.stage != each.stage
+        found.append(msgspec.structs.replace(each, stays=f"after {earlier.name}") if waits else each)
+    return tuple(found)
+
+
+def _stage(key: ApplicationKey, pods: Sequence[Pod], cluster: RunningCluster) -> str:
+    """Derive the stage of an application."""
+    if key.namespace in cluster.drivers and key.namespace != SYSTEM_NAMESPACE:
+        return STORAGE
+    hooks = [service.selector.items() for service in cluster.webhooks if service.namespace == key.namespace]
+    if any(selector <= pod.labels.items() for selector in hooks for pod in pods):
+        return SYSTEM
+    if any(pod.claims for pod in pods):
+        return STATEFUL if key.kind in ("Deployment", "ReplicaSet", "DaemonSet", "Job", "Pod") else DATABASES
+    critical = any(pod.scheduling.priority >= _CRITICAL for pod in pods)
+    if critical or key.namespace == SYSTEM_NAMESPACE or key.kind == "DaemonSet":
+        return SYSTEM
+    return DATABASES if key.kind == "StatefulSet" else CLIENTS
+
+
+def _why_stays(pod: Pod, node: Node | None, owners: Owners) -> str:
+    """Return why the pod that replaces this one would not wait for the start, or might never run; "" if it would."""
+    if pod.controller is None or owners.missing(pod.controller):
+        return "no controller"
+    if replicated(pod) is None:
+        return f"run by a {pod.controller.kind}"
+    # The toleration that a start has added is not in the template.
+    tolerations = [toleration for toleration in pod.tolerations if toleration.key != STOPPED.key]
+    if pod.pinned or any(toleration.covers(STOPPED) for toleration in tolerations):
+        return "ignores taints"
+    if node is None:
+        return ""
+    repelling = [taint for taint in node.taints if taint.effect == "NoSchedule" and taint.key != STOPPED.key]
+    tolerated = all(any(toleration.covers(taint) for toleration in tolerations) for taint in repelling)
+    return "" if tolerated and node.ready and not node.unschedulable else f"{node.name} takes no new pods"
+
+
+def as_first_found(
+    now: Iterable[StagedApplication], earlier: Iterable[StagedApplication]
+) -> tuple[StagedApplication, ...]:
+    """Return the applications with the ready pods that an earlier stop found, unless they have more by now."""
+    found = {application.key: application.ready_on for application in earlier}
+    return tuple(
+        msgspec.structs.replace(each, ready_on=max(each.ready_on, found.get(each.key, ()), key=len)) for each in now
+    )
+
+
+def next_to_delete(application: StagedApplication, pods: Iterable[Pod]) -> list[Pod]:
+    """Return which of the pods that are left on nodes are deleted now."""
+    due = sorted(pods, key=_ordinal)[-1:] if application.ordered else pods
+    return [pod for pod in due if pod.deleting_since is None]
+
+
+def _ordinal(pod: Pod) -> tuple[int, str]:
+    """Sort the pods of a StatefulSet. Their names differ only in a number at the end."""
+    return len(pod.name), pod.name
+
+
+# ---- the start ------------------------------------------------------------------------------------------------------
+
+
+def next_to_admit(pods: Iterable[Pod], *, ordered: bool) -> list[Pod]:
+    """Return the pods that get a toleration of the taint now, so that the scheduler places them."""
+    unready = sorted((pod for pod in pods if not pod.ready and not pod.finished), key=_ordinal)
+    due = [pod for pod in (unready[:1] if ordered else unready) if not pod.node and pod.deleting_since is None]
+    return [pod for pod in due if not any(toleration.covers(STOPPED) for toleration in pod.tolerations)]
+
+
+@dataclass(frozen=True, slots=True)
+class Comeback:
+    """An application after the start."""
+
+    application: StagedApplication
+    ready: int
+    expected: int
+    unready: tuple[Pod, ...]
+
+    @property
+    def whole(self) -> bool:
+        """Whether it has all the ready pods that are waited for."""
+        return self.ready >= self.expected
+
+    def __str__(self) -> str:
+        return f"{self.application} {self.ready}/{self.expected}"
+
+
+def comebacks(
+    applications: Iterable[StagedApplication],
+    pods: Iterable[Pod],
+    workloads: Sequence[Workload],
+    nodes: Collection[str],
+) -> tuple[Comeback, ...]:
+    """Compare applications with what they were. `nodes` are those that were started: others report nothing new."""
+    groups = group_pods((p for p in pods if not p.finished and (not p.node or p.node in nodes)), workloads)
+    wanted = {ApplicationKey(w.namespace, w.kind, w.name): w.wanted for w in workloads if w.kind != "Job"}
+    found = []
+    for application in applications:
+        own = groups.get(application.key, [])
+        expected = sum(node in nodes or not application.stays for node in application.ready_on)
+        # An application may have been scaled down or deleted since, and a Job or a pod may have ended. The taint makes
+        # a DaemonSet want no pods.
+        most = wanted.get(application.key)
+        if application.kind != "DaemonSet" or most is None:
+            expected = min(expected, len(own) if most is None else most)
+        unready = tuple(pod for pod in own if not pod.ready)
+        found.append(Comeback(application, sum(map(_serves, own)), expected, unready))
+    return tuple(found)
+
+
+def as_wanted(workloads: Iterable[Workload], absent: Collection[str]) -> tuple[StagedApplication, ...]:
+    """Return what a start waits for if no stop recorded anything, as after a power cut: all replicas."""
+    listed = tuple(workloads)
+    uids = {workload.uid for workload in listed}
+    return tuple(
+        StagedApplication(w.namespace, w.kind, w.name, "", ("",) * (w.wanted - len(absent) * (w.kind == "DaemonSet")))
+        for w in listed
+        if w.wanted and w.kind != "Job" and (w.controller is None or w.controller.uid not in uids)
+    )
+
+
+def _serves(pod: Pod) -> bool:
+    return pod.ready and pod.deleting_since is None

@@ -1,0 +1,33 @@
+# The containers of pods, without a kubelet. `client` is the program that reaches the runtime, or nothing.
+# `running [NAMESPACE/POD]` prints the IDs of the containers that run; a pod's sandbox is none of them.
+# `end_container ID SECONDS` sends the stop signal of the image, and kills the container after that time.
+# Source: kubeadm's packages do not depend on cri-tools since 1.32, so a host may have containerd's ctr alone.
+# Source: kubelet, `newContainerLabels`. containerd's CRI plugin has the namespace `k8s.io`, and keeps `StopSignal` in
+# the extension `io.cri-containerd.container.metadata`, which ctr prints in base64.
+k8s() { ctr --namespace k8s.io "$@"; }
+client=
+if crictl ps -q > /dev/null 2>&1; then client=crictl; elif k8s tasks ls > /dev/null 2>&1; then client=ctr; fi
+running() (
+  pod=${1:-}; space=io.kubernetes.pod.namespace name=io.kubernetes.pod.name
+  case $client in
+    crictl) crictl ps -q ${pod:+--label "$space=${pod%/*}" --label "$name=${pod#*/}"} 2> /dev/null ;;
+    ctr)
+      filter='labels."io.cri-containerd.kind"==container'
+      [ -z "$pod" ] || filter="$filter,labels.\"$space\"==\"${pod%/*}\",labels.\"$name\"==\"${pod#*/}\""
+      { k8s tasks ls | awk '$3 == "RUNNING" { print $1 }'; k8s containers ls -q "$filter"; } | sort | uniq -d ;;
+  esac
+)
+end_container() (
+  if [ "$client" = crictl ]; then crictl stop --timeout "$2" "$1" > /dev/null; exit; fi
+  process=$(k8s tasks ls | awk -v id="$1" '$1 == id { print $2 }')
+  signal=$(k8s containers info "$1" | sed -n '/"io.cri-containerd.container.metadata"/,/}/s/.*"value": "\(.*\)".*/\1/p' |
+    base64 -d | sed -n 's/.*"StopSignal":"\([^"]*\)".*/\1/p')
+  k8s tasks kill --signal "${signal:-SIGTERM}" "$1"
+  timeout "$2" tail -s 0.1 --pid="$process" -f /dev/null || k8s tasks kill --all --signal SIGKILL "$1"
+)
+# `volume_mounts` prints where the kubelet has mounted volumes of storage systems, the newest first.
+# Source: kubelet, `GetPodVolumeDir` and `getPodVolumeSubpathsDir`; `pkg/volume/csi`, `makeDeviceMountPath`.
+volume_mounts() {
+  own='/pods/[^/]+/(volumes/kubernetes\.io~(csi|nfs|iscsi|fc)|volume-subpaths)/'
+  awk '{ print $2 }' /proc/1/mounts | grep -E "$own|/plugins/kubernetes\.io/(csi|iscsi|fc)/" | tac
+}

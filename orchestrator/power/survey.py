@@ -1,0 +1,188 @@
+"""Find the hosts of a cluster and the record of its stop, with or without the API."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.services import API_SERVER
+from orchestrator.cluster.inventory import saved_nodes, saved_other_hosts
+from orchestrator.cluster.services import find_services
+from orchestrator.engine.events import Event
+from orchestrator.engine.parallel import attempt_all
+from orchestrator.errors import ApiError, ApiForbidden, BadUsage, HostUnreachable, Refused
+from orchestrator.hosts.locate import parse_destination
+from orchestrator.kube.managed import managed_cluster
+from orchestrator.kube.model import Node
+from orchestrator.output.bodies import utc
+from orchestrator.power.facts import ClusterHost, HostNotes, StopRecord
+from orchestrator.power.host_steps import read_notes
+from orchestrator.text import names
+
+#: Between two looks at hosts that are waited for.
+PAUSE_S = 2.0
+#: A clock may be corrected by this much while its host is off.
+CLOCK_S = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class PowerSurvey:
+    """The hosts of a cluster, all of which answer."""
+
+    nodes: tuple[Node, ...]  # by the API; none if it is down
+    silence: ApiError | None  # why the API does not answer
+    hosts: tuple[ClusterHost, ...]  # without those that are left out
+    notes: Mapping[str, HostNotes]
+    record: StopRecord | None
+
+
+def survey(app: Connection, named: str, without: Sequence[str], wait_s: float | None) -> PowerSurvey:
+    """Ask all hosts but `without`, and wait up to `wait_s` for those that are off. `named` is `--node`."""
+    if named and (parse_destination(named) is None or len(named.split()) != 1):
+        raise BadUsage(f'invalid --node "{named}": must be [USER@]HOST[:PORT]', remedy="name a control plane")
+    nodes, silence = _read_nodes(app)
+    listed = nodes or saved_nodes(app.session)
+    known = {host.name: host for host in (*listed, *saved_other_hosts(app.session))}
+    if silence and named:
+        known = {named: known.get(named) or Node.at(named, "", f"ssh://{named}")}
+    elif silence and not known:
+        silence.remedy += "\nif the cluster is stopped, name one of its control planes: --node [USER@]HOST"
+        raise silence
+    else:
+        _check_without(without, [*known])
+    notes = _wait_for_hosts(app, known, without, wait_s, by_record=bool(silence))
+    record = _newest_record(app, notes)
+    if silence and record:
+        hosts = tuple(host for host in record.hosts if host.name not in without)
+    elif silence and named:
+        raise Refused(
+            f"{named} has no record of a stop, and the API does not answer: {silence}",
+            remedy="name a control plane of this cluster; after a power cut, wait until the API answers",
+        )
+    else:
+        hosts = _find_hosts(app, listed, without, api=not silence)
+        notes |= {host.name: read_notes(app.reader, host.name) for host in hosts if host.name not in notes}
+    if not any(host.has(API_SERVER) for host in hosts):
+        raise Refused(
+            f"none of these hosts has an API server: {names([host.name for host in hosts]) or 'all are left out'}",
+            remedy="leave fewer out; list control planes that are no nodes in services.hosts: orchestrator help settings",
+        )
+    return PowerSurvey(nodes, silence, hosts, notes, _newest_record(app, notes))
+
+
+def _wait_for_hosts(
+    app: Connection, known: Mapping[str, Node], without: Sequence[str], wait_s: float | None, *, by_record: bool
+) -> dict[str, HostNotes]:
+    """Return the notes of all hosts. With `by_record`, the hosts are those of the first record that is found."""
+    end = app.clock.now() + (math.inf if wait_s is None else wait_s)
+    notes: dict[str, HostNotes] = {}
+    while True:
+        silent = _ask(app, [host for name, host in known.items() if name not in without], notes)
+        record = _newest_record(app, notes)
+        if record and by_record:
+            recorded = {host.name: host.place for host in record.hosts}
+            _check_without(without, [*known, *(name for name in recorded if name not in known)])
+            known, notes, by_record = recorded, {name: notes[name] for name in recorded if name in notes}, False
+            continue
+        problems = silent | _unfit(notes, record)
+        if not problems:
+            return notes
+        if app.clock.now() >= end:
+            raise _not_there(problems, everyone=notes.keys() <= problems.keys())
+        app.sink.emit(Event("status.waiting", {"why": _waiting_text(problems, silent)}))
+        app.clock.sleep(PAUSE_S)
+        notes = {name: each for name, each in notes.items() if name not in problems}
+
+
+def _read_nodes(app: Connection) -> tuple[tuple[Node, ...], ApiError | None]:
+    """List the nodes, or return why the API does not answer."""
+    reader = app.reader  # without a kubeconfig, nothing tells which cluster is meant
+    try:
+        reader.ping_api()
+    except ApiForbidden:
+        raise
+    except ApiError as err:
+        app.session.answered = True  # so that an API server that comes back gets its time to start
+        return (), err
+    nodes = reader.nodes()
+    if (managed := managed_cluster(nodes)) is not None:
+        raise Refused(
+            f"{managed.name} runs this cluster: {managed.evidence}",
+            remedy="stop and start it with its own tools; `cluster` needs kubeadm, or components that are services",
+        )
+    return nodes, None
+
+
+def _ask(app: Connection, hosts: Sequence[Node], notes: dict[str, HostNotes]) -> dict[str, str]:
+    """Add the notes of the hosts that have not answered yet. Return why the others do not answer."""
+
+    def ask(name: str) -> HostNotes:
+        if not (answer := app.reader.ask_whether_up(name)).alive:  # a query would try for half a minute
+            raise HostUnreachable(answer.text, remedy="")
+        return read_notes(app.reader, name)
+
+    new = [host for host in hosts if host.name not in notes]
+    app.machines.add_nodes(new)
+    silent = {}
+    for outcome in attempt_all([host.name for host in new], ask):
+        if outcome.value:
+            notes[outcome.item] = outcome.value
+        elif isinstance(outcome.error, HostUnreachable):
+            silent[outcome.item] = str(outcome.error)
+        elif outcome.error:
+            raise outcome.error
+    return silent
+
+
+def _newest_record(app: Connection, notes: Mapping[str, HostNotes]) -> StopRecord | None:
+    records = {name: each.record for name, each in notes.items() if each.record}
+    ours = app.session.authority
+    for name, record in records.items():
+        if ours and record.authority not in ("", ours):
+            raise Refused(
+                f"{name} belongs to another cluster: its certificate authority is not that of this context",
+                remedy="check --node, --kubeconfig and --context",
+            )
+    return max(records.values(), key=lambda record: record.at, default=None)
+
+
+def _check_without(without: Sequence[str], known: Sequence[str]) -> None:
+    """Refuse names of no host. A host that is no node may be known only by its address or its name in DNS."""
+    if unknown := [name for name in without if name not in known and not {".", ":"} & {*name}]:
+        raise BadUsage(f"--without names no host: {names(unknown)}", remedy=f"the hosts are {names(known, 20)}")
+
+
+def _unfit(notes: Mapping[str, HostNotes], record: StopRecord | None) -> dict[str, str]:
+    """Return the hosts that answer, but on which nothing may start yet, with the reason."""
+    found = {name: f"{name} is about to power off" for name, each in notes.items() if each.powers_off}
+    for name, each in notes.items():
+        if record and each.clock < record.at - CLOCK_S:  # certificates would not be valid yet
+            found[name] = f"the clock of {name} shows {utc(each.clock)}, which is before the stop: set it"
+    return found
+
+
+def _waiting_text(problems: Mapping[str, str], silent: Mapping[str, str]) -> str:
+    off = [f"power on {names(sorted(silent))}"] if silent else []
+    return "; ".join([*off, *(text for name, text in problems.items() if name not in silent)][:3])
+
+
+def _not_there(problems: Mapping[str, str], *, everyone: bool) -> HostUnreachable:
+    flags = " ".join(f"--without {name}" for name in sorted(problems))
+    remedy = "power the hosts on, then: orchestrator cluster start" if everyone else f"mend that, or go on {flags}"
+    return HostUnreachable("\n".join(problems[name] for name in sorted(problems)), remedy=remedy)
+
+
+def _find_hosts(
+    app: Connection, nodes: Sequence[Node], without: Sequence[str], *, api: bool
+) -> tuple[ClusterHost, ...]:
+    """Ask the hosts what they run. This also finds hosts of API servers and of etcd that are no nodes."""
+    services = find_services(app, [node for node in nodes if node.name not in without], api=api)
+    places = [host for host in (*nodes, *saved_other_hosts(app.session)) if host.name in without]
+    left_out = {*without, *(host.internal_ip or host.provider_id.removeprefix("ssh://") for host in places)}
+    for name, (why, remedy) in services.unreached.items():
+        if name not in left_out:
+            raise HostUnreachable(why, remedy=f"{remedy}\nor leave that host as it is: --without {name}")
+    hosts = (ClusterHost.of(services.places[name], host) for name, host in sorted(services.hosts.items()))
+    return tuple(host for host in hosts if host.name not in without)
