@@ -5,6 +5,7 @@ from __future__ import annotations
 from orchestrator.etcd.restore.schema import RestoreReportShape
 from orchestrator.node.lost.schema import LostNodeShape
 from orchestrator.output.schema import Document, Shape
+from orchestrator.power.schema import PowerApplicationShape
 from orchestrator.resources.restore.schema import RestoredObject
 from orchestrator.system.schema import HostUpdatesShape
 from orchestrator.upgrade.schema import UpgradeFinding
@@ -35,6 +36,9 @@ class StepShape(Shape):
     #: Updates and reboots of hosts also: `system.fetch`, `system.install`, `system.update`, `system.check`,
     #: `system.reboot`, `cluster.soak`. Playbooks: `playbook.command`, `playbook.shell`, `playbook.release`. Restored
     #: resources: `resources.apply`, `resources.finish`, `resources.discard`.
+    #: Stops and starts of the cluster: `power.record`, `power.taint`, `power.delete`, `power.halt`, `power.resign`,
+    #: `power.unmount`, `power.flush`, `power.wake`, `power.server`, `power.nodes`, `power.admit`, `power.untaint`,
+    #: `power.applications`, `power.forget`.
     action: str
     node: str  # The node of the step.
     decision: str  # `needed`, or `done` if there is nothing to do.
@@ -45,8 +49,9 @@ class RunResult(Document):
     """The result of commands that change something.
 
     These are `cordon`, `uncordon`, `drain`, `upgrade apply`, `upgrade rollback`, `os-upgrade`, `reboot`, `etcd defrag`,
-    `etcd disarm`, `etcd restore`, `resources restore`, `node lost`, `node found`, `resume` and `release`. In a dry run,
-    it is also the result of `etcd backup`. `upgrade finish` has that of `upgrade apply`.
+    `etcd disarm`, `etcd restore`, `resources restore`, `node lost`, `node found`, `cluster stop`, `cluster start`,
+    `resume` and `release`. In a dry run, it is also the result of `etcd backup`. `upgrade finish` has that of
+    `upgrade apply`.
     """
 
     #: The id of the run. Null if none was started: in a dry run, or if there was nothing to do. `release` is a run of
@@ -54,13 +59,14 @@ class RunResult(Document):
     run: str | None
     #: `cordon`, `uncordon`, `drain`, `upgrade`, `rollback`, `os-upgrade`, `reboot`, `backup`, `defrag`, `disarm`,
     #: `restore`, `rebuild` (of `etcd restore --onto`), `resources-restore`, `node-add`, `node-remove`, `node-lost`,
-    #: `node-found` or `release`. For `resume`, this is the command that began the run.
+    #: `node-found`, `cluster-stop`, `cluster-start` or `release`. For `resume`, this is the command that began the run.
     command: str
     #: `cordoned`, `uncordoned`, `drained`, `upgraded`, `rolled back`, `updated` (of `os-upgrade`), `rebooted`, `backed
     #: up`, `defragmented`, `cared for` (of `etcd disarm`), `restored`, `restored in part` (of `resources restore`),
     #: `confirmed` (of `etcd restore --confirm`), `rebuilt` (of `etcd restore --onto`), `added`, `removed`, `evacuated`
     #: (of `node lost`) or `returned` (of `node found`). After `release`, it is `as it was found`, or `ended` for a
     #: `resources restore`. After `resume`, it is `finished`. If a dry run found something to do, it is `needed`.
+    #: `cluster` has `stopped` and `started`.
     outcome: str
     dry_run: str | None = None  # `none`, `client` or `server`. `resume` leaves it out.
     #: All steps, with what was decided before the first one began. `resume` leaves it out.
@@ -68,6 +74,8 @@ class RunResult(Document):
     #: Of `etcd restore`, and of a `resume` that finished one. Others leave it out.
     restore: RestoreReportShape | None = None
     lost: LostNodeShape | None = None  # Of `node lost`. Others leave it out.
+    #: Of `cluster stop` and `cluster start`, and of a `resume` that finished a start. Others leave it out.
+    applications: list[PowerApplicationShape] | None = None
     hosts: list[HostUpdatesShape] | None = None  # Of `os-upgrade` and `reboot`. Others leave it out.
     #: Of `os-upgrade` and `reboot`: what would not work on the hosts after a boot, and who works there. Others leave it
     #: out.

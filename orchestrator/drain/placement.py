@@ -12,6 +12,8 @@ from orchestrator.text import names
 REPELLING = frozenset({"NoSchedule", "NoExecute"})
 #: The taint of a node that somebody has given up.
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
+#: The taint of all nodes from `cluster stop` until `cluster start` has ended.
+CLUSTER_STOPPED = "kube-orchestrator.io/stopped"
 #: How long a new node may have taints of Kubernetes.
 SETTLING_S = 120.0
 _UNSCHEDULABLE_TAINT = "node.kubernetes.io/unschedulable"
@@ -73,7 +75,7 @@ def shut_out(node: Node, now: float) -> str:
     """Return the taint by which Kubernetes itself keeps pods off a node that is Ready; "" if there is none.
 
     The taint `out-of-service` stays when a lost machine returns, until somebody removes it. The others, such as that
-    for a full disk, go with their cause. On new nodes some last for a moment.
+    for a full disk, go with their cause. On new nodes some last for a moment. The taint of `cluster stop` counts, too.
     """
     if not node.ready:
         return ""
@@ -81,8 +83,8 @@ def shut_out(node: Node, now: float) -> str:
     return ", ".join(
         str(t)
         for t in node.taints
-        if t.key in _TAINTS_OF_KUBERNETES and t.effect in REPELLING
-        if t.key == OUT_OF_SERVICE or now - max(ready_since, t.since or 0.0) > SETTLING_S
+        if t.key in (*_TAINTS_OF_KUBERNETES, CLUSTER_STOPPED) and t.effect in REPELLING
+        if t.key in (OUT_OF_SERVICE, CLUSTER_STOPPED) or now - max(ready_since, t.since or 0.0) > SETTLING_S
     )
 
 

@@ -1,4 +1,5 @@
 """Steps that go through the API: the taint, pods that are deleted, and nodes and applications that come back."""
+# ruff: noqa: D102  engine.runner.Action describes the methods of steps
 
 from __future__ import annotations
 

@@ -19,7 +19,6 @@ from orchestrator.etcd.backup import command as backups
 from orchestrator.etcd.backup.plan import BackupRequest
 from orchestrator.hosts.local import is_this_machine
 from orchestrator.kube.model import Node
-from orchestrator.kube.objects import ApiObjects
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.output.bodies import utc
 from orchestrator.output.text import ago, day
@@ -34,7 +33,7 @@ from orchestrator.text import names
 
 #: A stop warns of certificates that end within this time.
 SOON_S = 30 * 86400.0
-RENEW = "orchestrator certificates renew"
+RENEW = "renew the certificates: orchestrator help cluster"
 
 Say = Callable[[str], None]
 
@@ -87,7 +86,7 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
 
 def _read_cluster(app: Connection, nodes: Sequence[Node], without: Sequence[str]) -> RunningCluster:
     """Read what the order of the applications is derived from."""
-    reader, api = app.reader, ApiObjects(app.session, app.clock, app.sink, patience_s=app.settings.patience_s)
+    reader, api = app.reader, app.hands.objects()
     pods = [pod for pod in reader.pods() if pod.node not in without]
     hooks = {
         (service["namespace"], service["name"])

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 
 import msgspec
 
+from orchestrator.drain.placement import CLUSTER_STOPPED
 from orchestrator.errors import BadUsage
 from orchestrator.kube.model import Node, Pod, Service, Taint, Workload
 from orchestrator.kube.workloads import LISTED, SYSTEM_NAMESPACE, ApplicationKey, Owners, replicated
@@ -20,7 +21,7 @@ from orchestrator.text import names
 #: In the order in which they stop.
 STAGES = CLIENTS, STATEFUL, DATABASES, STORAGE, SYSTEM = ("clients", "stateful", "databases", "storage", "system")
 #: On all nodes from the stop until the start has ended. Unlike a cordon, it leaves the cordons of others as they are.
-STOPPED = Taint("kube-orchestrator.io/stopped", "", "NoSchedule")
+STOPPED = Taint(CLUSTER_STOPPED, "", "NoSchedule")
 #: Source: `pkg/apis/scheduling/types.go`, SystemCriticalPriority: the classes `system-…-critical` begin here.
 _CRITICAL = 2_000_000_000
 #: Why pods stay, where a flag changes that, and where the stage says it all.

@@ -67,7 +67,7 @@ def survey(app: Connection, named: str, without: Sequence[str], wait_s: float | 
     if not any(host.has(API_SERVER) for host in hosts):
         raise Refused(
             f"none of these hosts has an API server: {names([host.name for host in hosts]) or 'all are left out'}",
-            remedy="leave fewer out; list control planes that are no nodes in services.hosts: orchestrator help settings",
+            remedy="leave fewer out; list hosts that are no nodes in services.hosts: orchestrator help settings",
         )
     return PowerSurvey(nodes, silence, hosts, notes, _newest_record(app, notes))
 

@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from orchestrator.cluster.facts.reboot import RebootNeed
 from orchestrator.drain.moves.candidates import way_back
-from orchestrator.drain.placement import OUT_OF_SERVICE, NodeCordon
+from orchestrator.drain.placement import CLUSTER_STOPPED, OUT_OF_SERVICE, NodeCordon
 from orchestrator.drain.unmanaged import Consequence, Unmanaged, UnmanagedResult
 from orchestrator.kube.model import Pod
 from orchestrator.kube.server_info import Credentials
@@ -185,7 +185,9 @@ def _node_troubles(nodes: Iterable[NodeState], stopped_runs: Mapping[str, str], 
             run = stopped_runs.get(state.cordon.run)
             unfinished = f"; its run has not finished: orchestrator resume {run}, or release it" if run else ""
             yield f"node {name} is {state.cordon}{_since(state.cordon.since, at)}{unfinished}"
-        if state.shut_out:
+        if any(taint.key == CLUSTER_STOPPED for taint in state.node.taints):
+            yield f"node {name} was stopped with the cluster: orchestrator cluster start"
+        elif state.shut_out:
             back = f"; it has returned: orchestrator node found {name}" if OUT_OF_SERVICE in state.shut_out else ""
             yield f"node {name} is ready, but takes no pods: taint {state.shut_out}{back}"
         if state.skew is Skew.NEWER:

@@ -4,7 +4,6 @@
 """
 
 import json
-import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -12,9 +11,10 @@ import pytest
 
 from lab import cluster, progress
 from lab.state import Shape
-from tests.lab.powering import DIARY, ROWS, Customer, in_order, namespaces, open_shop, take_diary
-from tests.lab.real import Real, lab, ready, since, until
-from tests.lab.upgrading import Site, ended, events, own_cluster, until_told
+from lab.upgrades.access import Access
+from tests.lab.powering import ROWS, Customer, in_order, namespaces, open_shop, take_diary
+from tests.lab.real import ready, since, until
+from tests.lab.upgrading import ended, own_cluster
 
 pytestmark = pytest.mark.lab
 STOP, START = ("cluster", "stop", "--yes"), ("cluster", "start", "--yes")
@@ -35,8 +35,6 @@ def whole(result):
 
 
 def test_a_cluster_stops_and_starts_in_order_and_no_confirmed_write_is_lost(real, orchestrator):
-    from lab.upgrades.access import Access
-
     access = Access(real.cluster)
     one, two = access.workers()
     with namespaces(real, "cluster-power") as (shop, office, storage):
@@ -137,9 +135,8 @@ def test_five_hosts_go_off_and_a_colleague_starts_them_beside_poweroff_on_all_at
             until_off(site)
             power_on(site, reversed(hosts))
             began = time.monotonic()
-            progress.say(
-                f"after poweroff: {whole(json.loads(site.command(*START, '--ssh', '-o', 'json', timeout_s=600).stdout))} in {since(began)} s"
-            )
+            result = json.loads(site.command(*START, "--ssh", "-o", "json", timeout_s=600).stdout)
+            progress.say(f"after poweroff: {whole(result)} in {since(began)} s")
 
         ordered = writes(site, shop, in_order_off_and_on)
         diary = take_diary(site.access)

@@ -91,7 +91,8 @@ def test_the_table_explains_each_permission_of_each_command():
 
 
 def test_commands_that_leave_kubeadm_alone_need_only_the_run_lock_and_the_autoscalers_status_in_a_namespace():
-    others = [c for c in permissions() if c not in ("upgrade", "os-upgrade", "reboot", "etcd", "node", "rehearse")]
+    on_hosts = ("upgrade", "os-upgrade", "reboot", "etcd", "node", "rehearse", "cluster")
+    others = [c for c in permissions() if c not in on_hosts]
     roles = [role for command in others for role in manifests(command) if role["kind"] == "Role"]
 
     assert {"kube-system"} == {role["metadata"]["namespace"] for role in roles}

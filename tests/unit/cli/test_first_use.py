@@ -19,7 +19,7 @@ from orchestrator.output.text import in_colour
 
 ROOT = Path(__file__).parents[3]
 WIDTH = 80
-GROUPS = [("node",), ("upgrade",), ("etcd",), ("resources",), ("schedule",), ("hosts",), ("config",)]
+GROUPS = [("node",), ("cluster",), ("upgrade",), ("etcd",), ("resources",), ("schedule",), ("hosts",), ("config",)]
 
 
 @pytest.fixture
