@@ -1,0 +1,93 @@
+"""Have the API server of each version of an upgrade read a copy of the data, and add what it finds to the findings."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from dataclasses import replace
+from pathlib import Path
+
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.cluster.facts.services import API_SERVER
+from orchestrator.engine.host import check_result
+from orchestrator.engine.plan import Plan
+from orchestrator.errors import CommandFailed, HostError
+from orchestrator.etcd.backup import recovery_set
+from orchestrator.shell import script
+from orchestrator.steps.packages import PrefetchParams
+from orchestrator.steps.stage_files import IMPORT_IMAGE, StageFilesParams
+from orchestrator.upgrade.command import PreparedUpgrade
+from orchestrator.upgrade.plan import FETCH_S
+from orchestrator.upgrade.preflight import all_checks
+from orchestrator.upgrade.try_data import facts
+from orchestrator.upgrade.try_data.schema import TriedData
+
+FIND_IMAGE = define("next image", script(__file__, "find_image.sh"), 60.0)
+#: Leaves nothing behind, so a dry run may ask it.
+TRY_DATA = define("try data", script(__file__, "try_data.sh"), 1800.0)
+_PULL_IMAGES = script(__file__, "pull_images.sh")
+
+
+def with_tried_data(
+    app: Connection, upgrade: PreparedUpgrade, accept: Collection[str], say: Callable[[str], None], *, fetch: bool
+) -> PreparedUpgrade:
+    """Try each new version on today's data. With `fetch`, a control plane may get images, and keeps them."""
+    tries: list[TriedData] = []
+    for version in (str(hop.to) for hop in upgrade.hops if hop.to > upgrade.current):
+        node, program = _place(upgrade.plan, version)
+        if not node:  # no control plane is upgraded
+            continue
+        say(f"trying {version} on a copy of the data, on {node}")
+        try:
+            if program:
+                tried = facts.parse_try(version, node, app.view.ask(node, TRY_DATA, "", "", "", stdin=program))
+            else:
+                tried = _try_image(app, upgrade.plan, node, version, say, fetch=fetch)
+        except (CommandFailed, HostError) as err:
+            tried = facts.not_tried(version, node, f"the command there {str(err).rpartition('`')[2].strip()}")
+        tries.append(facts.without_known(tried, tries))
+    found = [finding for tried in tries for finding in facts.findings(tried)]
+    return replace(
+        upgrade,
+        findings=all_checks.worst_first([*upgrade.findings, *found]),
+        unaccepted=all_checks.worst_first([*upgrade.unaccepted, *all_checks.unaccepted(found, accept)]),
+        accepted=tuple(sorted({*upgrade.accepted, *(f.check for f in found if f.check in accept)})),
+        tried_data=tuple(tries),
+    )
+
+
+def _place(plan: Plan, version: str) -> tuple[str, Path | None]:
+    """Return the first control plane that gets a version, which is not etcd's leader; for a service, also its program."""
+    for step in plan.steps_of(StageFilesParams):
+        for program in step.params.programs:
+            if (program.name, program.version) == (API_SERVER, version):
+                return step.node, Path(program.path)
+    pulling = (s.node for s in plan.steps_of(PrefetchParams) if s.params.images and s.params.version == version)
+    return next(pulling, ""), None
+
+
+def _try_image(
+    app: Connection, plan: Plan, node: str, version: str, say: Callable[[str], None], *, fetch: bool
+) -> TriedData:
+    parts = sections(app.view.ask(node, FIND_IMAGE, version))
+    image, manifest = parts.text("wanted"), parts.text("manifest")
+    if not image:
+        return facts.not_tried(version, node, f"kubeadm does not name the image: {parts.text('said')}")
+    if image not in parts.text("there").split():
+        if not fetch:
+            why = "a dry run fetches no image; `orchestrator upgrade plan --try-data` does"
+            return facts.not_tried(version, node, why)
+        say(f"fetching the images of {version} to {node}")
+        _fetch(app, plan, node, version, image)
+    keys_at, sockets = recovery_set.encryption_config_path(manifest), recovery_set.kms_socket_script(manifest)
+    return facts.parse_try(version, node, app.view.ask(node, TRY_DATA, image, keys_at, sockets))
+
+
+def _fetch(app: Connection, plan: Plan, node: str, version: str, image: str) -> None:
+    """Get an image from where the upgrade would: an archive of `--files`, else the registry."""
+    host, staged = app.host(node), (s.params for s in plan.steps_of(StageFilesParams) if s.node == node)
+    if archive := next((each for params in staged for each in params.images if image in each.names), None):
+        argv = ["sh", "-c", IMPORT_IMAGE, "sh", *archive.images]
+        check_result(host, host.run(argv, timeout_s=FETCH_S, stdin=Path(archive.path), repeatable=True))
+    else:
+        check_result(host, host.run(["sh", "-c", _PULL_IMAGES, "sh", version], timeout_s=FETCH_S, repeatable=True))

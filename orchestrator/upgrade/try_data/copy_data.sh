@@ -1,0 +1,44 @@
+# Makes the directory `$dir` with a snapshot of the cluster's etcd, if the host has room to serve it. `$size` is that of
+# the database. `$objects` is a directory in memory: Secrets that are encrypted at rest stay off the disk.
+# `impossible KIND TEXT` ends the script. One try runs at a time; it removes what a killed one left.
+# Source: proc(5), `oom_score_adj`: children inherit it, and the kernel ends them before any other process.
+# Source: kubelet, `DefaultEvictionHard`: it evicts pods below 10 % of free disk, with images on that disk below 15 %.
+. ./at_exit.sh; . ./cluster/facts/frame.sh; . ./etcd/external_member.sh
+umask 077
+impossible() { head failed "$1"; printf '%s\n' "$2" | body; exit 0; }
+lacks() { head missing "$1"; exit 0; }
+for name in curl flock ip nsenter unshare; do command -v "$name" > /dev/null || lacks "$name"; done
+for name in etcd etcdctl; do [ -n "$(tool "$name")" ] || lacks "$name"; done
+unshare --net true 2> /dev/null || impossible host "unshare --net fails, so the copy would not be isolated"
+exec 8> /run/orchestrator-try-data.lock
+flock -w 30 8 || impossible host "another try of the data runs there"
+dir=/var/lib/orchestrator/try-data
+clear_objects() { find /dev/shm/ -maxdepth 1 -user "$(id -u)" -name 'orchestrator-try.*' -exec rm -rf -- '{}' +; }
+clear_copy() { cd /; rm -rf -- "$dir"; clear_objects; }
+clear_copy
+at_exit clear_copy
+echo 1000 2> /dev/null > /proc/self/oom_score_adj
+mkdir -p "$dir" && cd "$dir" || exit
+
+size=$(etcdctl endpoint status 2> said | sed -n 's/.*"dbSize":\([0-9]*\).*/\1/p')
+[ -n "$size" ] || impossible snapshot "$(tail -n 1 said)"
+mib=$((size / 1048576))
+free=$(awk '$1 == "MemAvailable:" { print int($2 / 1024) }' /proc/meminfo) needed=$((3 * mib + 600))
+[ "$free" -ge "$needed" ] || impossible room "$free MiB of memory are available, and $needed MiB are needed"
+# The snapshot, its restored copy, etcd's log, and the programs.
+needed=$((2 * mib + 600))
+said=$(df -P -m . | awk -v needed="$needed" 'NR == 2 {
+  if ($4 < 2 * needed) kept = needed
+  for (percent = 10; percent <= 15; percent += 5) {
+    limit = $2 * percent / 100
+    if ($4 >= limit && $4 - needed < limit) kept = limit
+  }
+  if (kept) printf "%s has %d MiB free; the copy needs %d MiB, and %d MiB have to stay free", $6, $4, needed, kept
+}')
+[ -z "$said" ] || impossible room "$said"
+
+# At the pace of a backup.
+save() (
+. ./etcd/backup/save_snapshot.sh
+)
+save "$dir/snapshot.db" 900s "$size" 10% 2> said || impossible snapshot "$(tail -n 1 said)"

@@ -1,0 +1,203 @@
+"""Read what the new and the present API server said about a copy of the data, and compare them. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+import msgspec
+
+from orchestrator.cluster.facts.sections import Section, Sections, sections
+from orchestrator.etcd.backup.snapshot.contents import ROOT, parse_key
+from orchestrator.output.text import count
+from orchestrator.upgrade.preflight.facts import CLUSTER, Finding, Severity
+from orchestrator.upgrade.try_data.schema import ObjectProblem, TriedData
+
+UNREADABLE, REFUSED, NOT_CREATABLE = "DataUnreadable", "DataRefused", "DataNotCreatable"
+DAMAGED, NOT_TRIED, TRIED = "DataDamaged", "DataNotTried", "DataTried"
+HELP = "orchestrator help upgrade-try-data"
+#: Check -> its severity, its text and its remedy.
+_FINDINGS = {
+    UNREADABLE: (
+        Severity.ERROR,
+        "{version} cannot read {objects}; each makes the whole list of its kind fail",
+        f"delete each object, or store it anew: {HELP}",
+    ),
+    REFUSED: (
+        Severity.ERROR,
+        "{version} refuses {objects} that the present version takes",
+        "correct these fields, for a Pod in its controller's template; or delete the objects",
+    ),
+    NOT_CREATABLE: (
+        Severity.WARNING,
+        "{version} keeps {objects} that it would not create again, as from Git or from an export",
+        "correct these fields in the manifests",
+    ),
+    DAMAGED: (
+        Severity.WARNING,
+        "neither {version} nor the present version takes {objects}",
+        f"correct or delete them: {HELP}",
+    ),
+    NOT_TRIED: (Severity.WARNING, "{version} could not be asked about {objects}", ""),
+}
+#: Lines of a finding's details, of which 40 are printed; and the length of a message.
+_MOST_LINES, _MOST_CHARACTERS = 39, 400
+#: Errors of the copy, not of the object. Source: k8s.io/apiextensions-apiserver 1.36; etcd's and gRPC's clients.
+_OF_THE_COPY = re.compile(r"conversion webhook for |etcdserver: |rpc error: |context (deadline|canceled)|Timeout: ")
+#: Source: k8s.io/apimachinery 1.36, `runtime/error.go`: these two errors quote the whole stored value.
+_STORED_VALUE = re.compile(r"(is missing) in \\?'.*", re.DOTALL)
+_QUOTED = re.compile(r"""["'`{\[](.*["'`}\]]|.*)""", re.DOTALL)
+_FAILED = {
+    "snapshot": "no snapshot of etcd",
+    "restore": "the snapshot was not restored",
+    "start": "the copy's etcd does not answer",
+    "keys": "the EncryptionConfiguration cannot be read",
+}
+
+
+class _StatusCause(msgspec.Struct):
+    field: str = ""
+    message: str = ""
+
+
+class _StatusDetails(msgspec.Struct):
+    causes: list[_StatusCause] = []
+
+
+class _FailureStatus(msgspec.Struct):
+    message: str = ""
+    details: _StatusDetails | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Objection:
+    """Why an API server did not pass an object."""
+
+    request: str  # `update` or `create`; `unserved` if the server has no such kind
+    status: int  # of HTTP
+    causes: tuple[tuple[str, str], ...]  # field and message; the field may be ""
+
+    @property
+    def invalid(self) -> bool:
+        """The server read the object, and refuses it."""
+        return self.status in (400, 403, 422)
+
+    @property
+    def unreadable(self) -> bool:
+        """The server cannot decrypt or decode the object."""
+        return (self.request, self.status) == ("update", 500) and not _OF_THE_COPY.search(self.causes[0][1])
+
+
+def not_tried(version: str, node: str, why: str) -> TriedData:
+    """Return the result of a try that was impossible."""
+    return TriedData(version, node, 0, why, [])
+
+
+def parse_try(version: str, node: str, answer: str) -> TriedData:
+    """Parse the answer of `try_data.sh`."""
+    parts = sections(answer)
+    done = {section.words[0] for section in parts.get("done", ())}
+    if "new" not in done:
+        return not_tried(version, node, _failure(parts))
+    unready = {section.words[0] for section in parts.get("unready", ())}
+    new, present = (dict(map(_objection, parts.get(role, ()))) for role in ("new", "present"))
+    objects, prefix = parts["objects"][0].words
+    problems = []
+    for key, objection in new.items():
+        before = present.get(key)
+        check, causes = judge(objection, before, pod=key.startswith("pods/"))
+        if objection.request == "unserved" and "new" in unready and causes:
+            check, causes = NOT_TRIED, (("", "the server did not list all of its kinds"),)
+        elif "present" not in done:
+            # Without a comparison, the copy may be at fault; and most that cannot be created never could.
+            check = NOT_TRIED
+            causes = tuple((field, f"{text}; the present version could not be asked") for field, text in causes)
+        named = parse_key(f"{ROOT}{key}".encode())
+        problems += [
+            ObjectProblem(check, named.kind, named.namespace, named.name, prefix + key, field, _shown(text, named.kind))
+            for field, text in causes
+        ]
+    return TriedData(version, node, int(objects), "", problems)
+
+
+def judge(new: Objection, present: Objection | None, *, pod: bool) -> tuple[str, tuple[tuple[str, str], ...]]:
+    """Return the check that an objection of the new server counts for, and the causes to report; often none."""
+    if new.request == "unserved":
+        # Keys that no server has a kind for are left over from removed kinds, or belong to aggregated APIs.
+        lost = present is None or present.request != "unserved"
+        return UNREADABLE, (("", "this version does not serve the kind"),) if lost else ()
+    if new.request == "create":
+        # Many stored objects never could be created as they are, such as Pods with ephemeral containers. Fields are
+        # compared, because versions word their messages differently.
+        known = {field for field, _ in present.causes} if present and present.request == "create" else set()
+        causes = tuple(cause for cause in new.causes if cause[0] not in known)
+        # A drain evicts each Pod, and its controller has to create it again.
+        return NOT_TRIED if not new.invalid else REFUSED if pod else NOT_CREATABLE, causes
+    if not new.invalid and not new.unreadable:
+        return NOT_TRIED, new.causes
+    as_bad = present and present.request == "update" and (present.unreadable or (present.invalid and new.invalid))
+    return DAMAGED if as_bad else REFUSED if new.invalid else UNREADABLE, new.causes
+
+
+def _objection(section: Section) -> tuple[str, Objection]:
+    key, _, text = section.text.partition("\n")
+    request, code = section.words
+    try:
+        status = msgspec.json.decode(text.encode(), type=_FailureStatus)
+    except msgspec.DecodeError:  # none, or cut off
+        status = _FailureStatus()
+    causes = tuple((c.field, c.message) for c in status.details.causes if c.field) if status.details else ()
+    return key, Objection(request, int(code), causes or (("", status.message or f"the server answers {code}"),))
+
+
+def _shown(message: str, kind: str = "") -> str:
+    """Return a message of a server as one short line, without stored values."""
+    message = _STORED_VALUE.sub(r"\1", message).removeprefix("Internal error occurred: ")
+    if kind == "Secret":
+        message = _QUOTED.sub("…", message)
+    if "conversion webhook for " in message:
+        message = "it needs a conversion webhook, which the copy does not call"
+    line = " ".join("".join(c if c.isprintable() else " " for c in message).split())
+    return line if len(line) <= _MOST_CHARACTERS else f"{line[: _MOST_CHARACTERS - 1]}…"
+
+
+def _failure(parts: Sections) -> str:
+    for section in parts.get("missing", ()):
+        return f"the host has no {section.words[0]}"
+    for section in parts.get("failed", ()):
+        last = section.text.strip().rpartition("\n")[2]
+        return f"{_FAILED[section.words[0]]}: {last}" if section.words[0] in _FAILED else last
+    said = re.sub(r"^[EF]\d{4} [^]]*\] |^[Ee]rror: ", "", parts.text("ended"))
+    return f"the API server stopped: {_shown(said)}" if said else "the API server did not answer"
+
+
+def without_known(tried: TriedData, earlier: Sequence[TriedData]) -> TriedData:
+    """Leave out the problems that earlier versions have, too."""
+    known = {(problem.check, problem.key, problem.field) for each in earlier for problem in each.problems}
+    return msgspec.structs.replace(tried, problems=[p for p in tried.problems if (p.check, p.key, p.field) not in known])
+
+
+def findings(tried: TriedData) -> Iterator[Finding]:
+    """Return what a try found. One that was impossible is only a warning."""
+    if tried.failure:
+        text = f"{tried.version} could not be tried on the data: {tried.failure}"
+        yield Finding(NOT_TRIED, Severity.WARNING, tried.node, text, f"what the try needs: {HELP}")
+        return
+    text = f"{tried.version} was tried on a copy of {count(tried.objects, 'object')}"
+    yield Finding(TRIED, Severity.NOTE, tried.node, text, "")
+    for check, (severity, text, remedy) in _FINDINGS.items():
+        if problems := [problem for problem in tried.problems if problem.check == check]:
+            objects = count(len({problem.key for problem in problems}), "object")
+            said = text.format(version=tried.version, objects=objects)
+            yield Finding(check, severity, CLUSTER, said, remedy, _detail(problems))
+
+
+def _detail(problems: Sequence[ObjectProblem]) -> str:
+    lines = [
+        ": ".join(filter(None, (f"{p.kind} {f'{p.namespace}/{p.name}'.lstrip('/')}", p.field, p.message)))
+        for p in problems[:_MOST_LINES]
+    ]
+    if more := len(problems) - len(lines):
+        lines.append(f"and {more} more: orchestrator upgrade plan --try-data -o json")
+    return "\n".join(lines)
