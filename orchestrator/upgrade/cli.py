@@ -33,6 +33,7 @@ from orchestrator.upgrade.command import HookCommand, UpgradeOptions
 from orchestrator.upgrade.rollback import command as rollbacks
 from orchestrator.upgrade.trial.facts import TrialPhase
 from orchestrator.upgrade.trial.output import WAYS_OUT
+from orchestrator.upgrade.try_data.command import with_tried_data
 
 To = Annotated[
     str,
@@ -79,6 +80,9 @@ Reboot = Annotated[
 ]
 Before = Annotated[str, typer.Option("--before-node", metavar="COMMAND", help="Run this before each node.")]
 After = Annotated[str, typer.Option("--after-node", metavar="COMMAND", help="Run this after each node.")]
+TryData = Annotated[
+    bool, typer.Option("--try-data/--no-try-data", help="Have the new API server read a copy of the data first.")
+]
 OnNode = Annotated[bool, typer.Option("--hooks-on-node", help="Run both commands on the node, as root.")]
 OnTrial = Annotated[
     bool,
@@ -129,14 +133,24 @@ class FinishFlags(UpgradeFlags):
 
 @command("orchestrator upgrade plan --to 1.37 -o json", ssh=True)
 def plan(
-    *, flags: UpgradeFlags, trial: OnTrial = False, machines: MachineFlags, drains: DrainFlags, common: Common
+    *,
+    flags: UpgradeFlags,
+    trial: OnTrial = False,
+    try_data: TryData = False,
+    machines: MachineFlags,
+    drains: DrainFlags,
+    common: Common,
 ) -> None:
     """Show the steps of an upgrade, and what prevents it. Nothing is changed.
 
-    The exit code is 20 if something has to be fixed or accepted first, else 0.
+    The exit code is 20 if something has to be fixed or accepted first, else 0. With --try-data, one control plane
+    gets the images of the new version.
     """
     app = application(common, dry_run=DryRun.CLIENT)
-    prepared = upgrades.prepare(app, _options(app, flags, machines, drains, trial=trial), say)
+    options = _options(app, flags, machines, drains, trial=trial)
+    prepared = upgrades.prepare(app, options, say)
+    if try_data:
+        prepared = with_tried_data(app, prepared, options.accept, say, fetch=True)
     took = report.durations(runs.durations("upgrade"))
     text = "\n".join([*report.trial_lines(prepared, app.clock.wall()), report.table(prepared, took)])
     if prepared.work.targets:
@@ -153,6 +167,7 @@ def apply(
     *,
     flags: UpgradeFlags,
     trial: OnTrial = False,
+    try_data: TryData = True,
     machines: MachineFlags,
     drains: DrainFlags,
     metrics_file: MetricsFile = None,
@@ -170,13 +185,14 @@ def apply(
     """
     metadata = run_metrics.begin(metrics_file, common, command="upgrade apply")
     app = application(common, quiet=quiet)
-    _carry_out(app, _options(app, flags, machines, drains, trial=trial), common.output, metadata)
+    _carry_out(app, _options(app, flags, machines, drains, trial=trial), common.output, metadata, try_data=try_data)
 
 
 @command("orchestrator upgrade finish --dry-run", ssh=True, changes=True, window=True)
 def finish(
     *,
     flags: FinishFlags,
+    try_data: TryData = True,
     machines: MachineFlags,
     drains: DrainFlags,
     metrics_file: MetricsFile = None,
@@ -191,10 +207,12 @@ def finish(
     metadata = run_metrics.begin(metrics_file, common, command="upgrade finish")
     app = application(common, quiet=quiet)
     options = replace(read_options(app, flags, machines, drains), trial=TrialPhase.FINISH)
-    _carry_out(app, options, common.output, metadata)
+    _carry_out(app, options, common.output, metadata, try_data=try_data)
 
 
-def _carry_out(app: App, options: UpgradeOptions, output: Output, metadata: Mapping[str, Any] | None) -> None:
+def _carry_out(
+    app: App, options: UpgradeOptions, output: Output, metadata: Mapping[str, Any] | None, *, try_data: bool
+) -> None:
     """Run the preflight checks, show the plan, and upgrade."""
     log = discard if app.settings.quiet else say
     prepared = upgrades.prepare(app, options, log)
@@ -202,6 +220,8 @@ def _carry_out(app: App, options: UpgradeOptions, output: Output, metadata: Mapp
         log(line)
     if prepared.trial and not prepared.phase:
         raise Refused(f"{prepared.findings[0].text}; nothing was changed", remedy=prepared.findings[0].remedy)
+    if try_data and not prepared.unaccepted:
+        prepared = with_tried_data(app, prepared, options.accept, log, fetch=app.settings.dry_run is DryRun.NONE)
     if prepared.unaccepted:
         why, remedy = report.refusal(prepared.unaccepted)
         if hint := _resume_hint(app):

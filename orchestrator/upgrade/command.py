@@ -56,6 +56,7 @@ from orchestrator.upgrade.trial.output import WAYS_OUT
 from orchestrator.upgrade.trial.plan import FinishBuilder, TrialBuilder
 
 _BUILDERS = {TrialPhase.NONE: planner.UpgradeBuilder, TrialPhase.BEGIN: TrialBuilder, TrialPhase.FINISH: FinishBuilder}
+from orchestrator.upgrade.try_data.schema import TriedData
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +109,7 @@ class PreparedUpgrade:
     etcd: tuple[Version, ...] = ()  # the versions that an etcd that is a service goes through
     trial: Trial | None = None  # the trial that is on
     phase: TrialPhase = TrialPhase.NONE  # what the plan does with a trial
+    tried_data: tuple[TriedData, ...] = ()  # what the new API servers made of a copy of the data
 
 
 @dataclass(frozen=True, slots=True)

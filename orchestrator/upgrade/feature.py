@@ -54,6 +54,7 @@ FEATURE = Feature(
     pages={
         "upgrade": "Upgrade Kubernetes: checks, steps, and the way back",
         "upgrade-trial": "Upgrades that can be taken back without a loss",
+        "upgrade-try-data": "Have the next version read your data first",
         "strategies": "Upgrade workers in place, or replace them",
     },
     permissions={

@@ -7,6 +7,7 @@ import msgspec
 from orchestrator.output.schema import Document, Shape
 from orchestrator.system.schema import HostUpdatesShape
 from orchestrator.upgrade.trial.schema import TrialShape
+from orchestrator.upgrade.try_data.schema import TriedData
 
 
 class HopShape(Shape):
@@ -67,6 +68,8 @@ class UpgradePlan(Document):
     services: list[RecognisedService] = msgspec.field(default_factory=list)
     #: The versions that an etcd that is a service goes through, before Kubernetes.
     etcd_hops: list[str] = msgspec.field(default_factory=list)
+    #: With `--try-data`: an entry for each new version. Else empty.
+    tried_data: list[TriedData] = msgspec.field(default_factory=list)
     #: With `--os-packages` or `--reboot`: what else is done to the hosts. Else null.
     hosts: list[HostUpdatesShape] | None = None
     trial: TrialShape | None = None  # The trial that is on. Null without one.

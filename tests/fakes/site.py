@@ -289,9 +289,9 @@ class FakeSiteView(FakeView):
         self._site.wait_for_api()
         return super()._asked(what, of)
 
-    def ask(self, node, query, *words):
+    def ask(self, node, query, *words, stdin=None):
         self._life.check()
-        return self.machines.ask(self.machines.machine(self, node), node, query, words)
+        return self.machines.ask(self.machines.machine(self, node), node, query, words, stdin)
 
     def job_status(self, node, errand):
         self._life.check()

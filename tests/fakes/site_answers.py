@@ -13,6 +13,7 @@ from orchestrator.steps.package_holds import HOLDS
 from orchestrator.system.facts import INSTALLED, UPDATES
 from orchestrator.system.readiness import OTHERS, READINESS
 from orchestrator.system.reboot_steps import BOOT
+from orchestrator.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
 from tests.fakes import apt_scripts
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.site_machines import MANIFESTS, minors_named, snapshot_of
@@ -53,6 +54,8 @@ def answer(machine, query, words, since):
         apt_scripts.PREFLIGHT: lambda: _section("preflight", "0", text="") + _section("end", text="done"),
         queries.OTHER_DATA: lambda: _other_data(machine, *words),
         queries.ADDONS: lambda: _section("job", text=""),
+        FIND_IMAGE: lambda: "".join(_section(n, text=f"k8s.io/kube-apiserver:{words[0]}") for n in ("wanted", "there")),
+        TRY_DATA: lambda: "@@objects 300 /registry/\n@@asked new\n@@asked present\n",
         queries.EDITED: lambda: _section("diff", "0", text="") + _section("why", text=""),
     }
     return (answers | machine.answers)[query]()

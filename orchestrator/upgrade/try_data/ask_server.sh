@@ -5,8 +5,10 @@
 # patch reads, converts and validates the object as an update. Its answer is sent back as a new object, because
 # validation ratchets: an update may keep what a new object may not have.
 # Source: k8s.io/apiserver 1.36, `DryRunnableStorage.Create`: 409 comes after validation and admission, so it is a pass.
+# 405 is for kinds that only the server creates.
 # Source: Kubernetes 1.34, `SpecialDefaultResourcePrefixes`, for the keys that are not named like their resource.
 # Source: k8s.io/apiextensions-apiserver 1.36: a custom resource needs no webhook in the version that it is stored in.
+# shellcheck disable=SC2154 # `try_data.sh` sets the directories, the port and the token
 paths='
 . ./upgrade/try_data/paths.awk
 '
@@ -14,6 +16,7 @@ versions='{.spec.versions[?(@.storage==true)].name} {.spec.versions[?(@.served==
 # The API server indents its answers for clients that are named curl.
 cat > options << END
 silent
+http1.1
 noproxy = "*"
 max-time = 30
 user-agent = "orchestrator"
@@ -51,10 +54,9 @@ note_refusals() {
   awk -v role="$1" -v at="$objects" '{
     verb = "update"; getline status < "update.codes"
     if (status == 200) { verb = "create"; getline status < "create.codes" }
-    if (status == 201 || (status == 409 && verb == "create")) next
+    if (status == 201 || (status ~ /^40[59]$/ && verb == "create")) next
     sub(/^[^ ]* [^ ]* /, ""); file = at "/" verb "." NR
     text = ""; getline text < file; close(file)
-    if (verb == "update" && text ~ /"reason":"NotFound","details":."name"/) next  # it expired, or the server removed it
     print "@@" role " " verb " " status "\n " $0 "\n " substr(text, 1, 65536)
   }' "$2" >> answers
 }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection
 from dataclasses import replace
 from pathlib import Path
@@ -11,7 +12,7 @@ from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.engine.host import check_result
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import CommandFailed, HostError
+from orchestrator.errors import HostError
 from orchestrator.etcd.backup import recovery_set
 from orchestrator.shell import script
 from orchestrator.steps.packages import PrefetchParams
@@ -19,6 +20,7 @@ from orchestrator.steps.stage_files import IMPORT_IMAGE, StageFilesParams
 from orchestrator.upgrade.command import PreparedUpgrade
 from orchestrator.upgrade.plan import FETCH_S
 from orchestrator.upgrade.preflight import all_checks
+from orchestrator.upgrade.trial.facts import TrialPhase
 from orchestrator.upgrade.try_data import facts
 from orchestrator.upgrade.try_data.schema import TriedData
 
@@ -33,18 +35,20 @@ def with_tried_data(
 ) -> PreparedUpgrade:
     """Try each new version on today's data. With `fetch`, a control plane may get images, and keeps them."""
     tries: list[TriedData] = []
-    for version in (str(hop.to) for hop in upgrade.hops if hop.to > upgrade.current):
+    # After a trial the version stays, and begins to behave like itself.
+    new = (hop.to for hop in upgrade.hops if hop.to > upgrade.current or upgrade.phase is TrialPhase.FINISH)
+    for version in map(str, new):
         node, program = _place(upgrade.plan, version)
         if not node:  # no control plane is upgraded
             continue
         say(f"trying {version} on a copy of the data, on {node}")
         try:
             if program:
-                tried = facts.parse_try(version, node, app.view.ask(node, TRY_DATA, "", "", "", stdin=program))
+                tried = facts.parse_try(version, node, app.reader.ask(node, TRY_DATA, "", "", "", stdin=program))
             else:
                 tried = _try_image(app, upgrade.plan, node, version, say, fetch=fetch)
-        except (CommandFailed, HostError) as err:
-            tried = facts.not_tried(version, node, f"the command there {str(err).rpartition('`')[2].strip()}")
+        except HostError as err:
+            tried = facts.not_tried(version, node, re.sub(r"`sh -c .*?…`", "a script", str(err)))
         tries.append(facts.without_known(tried, tries))
     found = [finding for tried in tries for finding in facts.findings(tried)]
     return replace(
@@ -57,7 +61,7 @@ def with_tried_data(
 
 
 def _place(plan: Plan, version: str) -> tuple[str, Path | None]:
-    """Return the first control plane that gets a version, which is not etcd's leader; for a service, also its program."""
+    """Return the first control plane that gets a version, not etcd's leader; for a service, also its program."""
     for step in plan.steps_of(StageFilesParams):
         for program in step.params.programs:
             if (program.name, program.version) == (API_SERVER, version):
@@ -69,7 +73,7 @@ def _place(plan: Plan, version: str) -> tuple[str, Path | None]:
 def _try_image(
     app: Connection, plan: Plan, node: str, version: str, say: Callable[[str], None], *, fetch: bool
 ) -> TriedData:
-    parts = sections(app.view.ask(node, FIND_IMAGE, version))
+    parts = sections(app.reader.ask(node, FIND_IMAGE, version))
     image, manifest = parts.text("wanted"), parts.text("manifest")
     if not image:
         return facts.not_tried(version, node, f"kubeadm does not name the image: {parts.text('said')}")
@@ -80,7 +84,7 @@ def _try_image(
         say(f"fetching the images of {version} to {node}")
         _fetch(app, plan, node, version, image)
     keys_at, sockets = recovery_set.encryption_config_path(manifest), recovery_set.kms_socket_script(manifest)
-    return facts.parse_try(version, node, app.view.ask(node, TRY_DATA, image, keys_at, sockets))
+    return facts.parse_try(version, node, app.reader.ask(node, TRY_DATA, image, keys_at, sockets))
 
 
 def _fetch(app: Connection, plan: Plan, node: str, version: str, image: str) -> None:

@@ -47,6 +47,7 @@ _MOST_LINES, _MOST_CHARACTERS = 39, 400
 _OF_THE_COPY = re.compile(r"conversion webhook for |etcdserver: |rpc error: |context (deadline|canceled)|Timeout: ")
 #: Source: k8s.io/apimachinery 1.36, `runtime/error.go`: these two errors quote the whole stored value.
 _STORED_VALUE = re.compile(r"(is missing) in \\?'.*", re.DOTALL)
+_NOISE = re.compile(r'^Internal error occurred: | in scheme "[^"]*"')
 _QUOTED = re.compile(r"""["'`{\[](.*["'`}\]]|.*)""", re.DOTALL)
 _FAILED = {
     "snapshot": "no snapshot of etcd",
@@ -88,6 +89,11 @@ class Objection:
         """The server cannot decrypt or decode the object."""
         return (self.request, self.status) == ("update", 500) and not _OF_THE_COPY.search(self.causes[0][1])
 
+    @property
+    def decides(self) -> bool:
+        """The answer is about the object, and not about the state of the server."""
+        return self.invalid or self.unreadable or self.request == "unserved"
+
 
 def not_tried(version: str, node: str, why: str) -> TriedData:
     """Return the result of a try that was impossible."""
@@ -97,8 +103,8 @@ def not_tried(version: str, node: str, why: str) -> TriedData:
 def parse_try(version: str, node: str, answer: str) -> TriedData:
     """Parse the answer of `try_data.sh`."""
     parts = sections(answer)
-    done = {section.words[0] for section in parts.get("done", ())}
-    if "new" not in done:
+    asked = {section.words[0] for section in parts.get("asked", ())}
+    if "new" not in asked:
         return not_tried(version, node, _failure(parts))
     unready = {section.words[0] for section in parts.get("unready", ())}
     new, present = (dict(map(_objection, parts.get(role, ()))) for role in ("new", "present"))
@@ -109,7 +115,7 @@ def parse_try(version: str, node: str, answer: str) -> TriedData:
         check, causes = judge(objection, before, pod=key.startswith("pods/"))
         if objection.request == "unserved" and "new" in unready and causes:
             check, causes = NOT_TRIED, (("", "the server did not list all of its kinds"),)
-        elif "present" not in done:
+        elif "present" not in asked:
             # Without a comparison, the copy may be at fault; and most that cannot be created never could.
             check = NOT_TRIED
             causes = tuple((field, f"{text}; the present version could not be asked") for field, text in causes)
@@ -127,15 +133,17 @@ def judge(new: Objection, present: Objection | None, *, pod: bool) -> tuple[str,
         # Keys that no server has a kind for are left over from removed kinds, or belong to aggregated APIs.
         lost = present is None or present.request != "unserved"
         return UNREADABLE, (("", "this version does not serve the kind"),) if lost else ()
+    if not new.decides or (present and not present.decides):
+        return NOT_TRIED, (present if present and new.decides else new).causes
     if new.request == "create":
         # Many stored objects never could be created as they are, such as Pods with ephemeral containers. Fields are
         # compared, because versions word their messages differently.
         known = {field for field, _ in present.causes} if present and present.request == "create" else set()
         causes = tuple(cause for cause in new.causes if cause[0] not in known)
         # A drain evicts each Pod, and its controller has to create it again.
-        return NOT_TRIED if not new.invalid else REFUSED if pod else NOT_CREATABLE, causes
-    if not new.invalid and not new.unreadable:
-        return NOT_TRIED, new.causes
+        return REFUSED if pod else NOT_CREATABLE, causes
+    if new.unreadable and present and present.request == "unserved":
+        return UNREADABLE, tuple((field, f"{text}; only etcdctl reaches it now") for field, text in new.causes)
     as_bad = present and present.request == "update" and (present.unreadable or (present.invalid and new.invalid))
     return DAMAGED if as_bad else REFUSED if new.invalid else UNREADABLE, new.causes
 
@@ -147,13 +155,14 @@ def _objection(section: Section) -> tuple[str, Objection]:
         status = msgspec.json.decode(text.encode(), type=_FailureStatus)
     except msgspec.DecodeError:  # none, or cut off
         status = _FailureStatus()
-    causes = tuple((c.field, c.message) for c in status.details.causes if c.field) if status.details else ()
+    listed = status.details.causes if status.details else []
+    causes = tuple(dict.fromkeys((cause.field, cause.message) for cause in listed if cause.field))
     return key, Objection(request, int(code), causes or (("", status.message or f"the server answers {code}"),))
 
 
 def _shown(message: str, kind: str = "") -> str:
     """Return a message of a server as one short line, without stored values."""
-    message = _STORED_VALUE.sub(r"\1", message).removeprefix("Internal error occurred: ")
+    message = _NOISE.sub("", _STORED_VALUE.sub(r"\1", message))
     if kind == "Secret":
         message = _QUOTED.sub("…", message)
     if "conversion webhook for " in message:
@@ -175,7 +184,9 @@ def _failure(parts: Sections) -> str:
 def without_known(tried: TriedData, earlier: Sequence[TriedData]) -> TriedData:
     """Leave out the problems that earlier versions have, too."""
     known = {(problem.check, problem.key, problem.field) for each in earlier for problem in each.problems}
-    return msgspec.structs.replace(tried, problems=[p for p in tried.problems if (p.check, p.key, p.field) not in known])
+    return msgspec.structs.replace(
+        tried, problems=[p for p in tried.problems if (p.check, p.key, p.field) not in known]
+    )
 
 
 def findings(tried: TriedData) -> Iterator[Finding]:

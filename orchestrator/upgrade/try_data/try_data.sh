@@ -60,21 +60,26 @@ restart() {
 }
 # The last error of the server.
 ended() { head ended "$1"; grep -E '^[EF][0-9]|^[Ee]rror|^panic' server.log | tail -n 1 | body; exit 0; }
-refused_keys() { sed -n '/^@@/{n;s/^ //p;}' answers > refused; }
+prefix=$(echo "/$(setting etcd-prefix | grep . || echo registry)/" | tr -s /)
+# Without the API servers' own notes, which no client sees.
+list_keys() {
+  ask_it get --prefix --keys-only "$prefix" > listed 2> said || impossible start "$(tail -n 1 said)"
+  awk -v prefix="$prefix" 'index($0, prefix) == 1 { print substr($0, length(prefix) + 1) }' listed |
+    grep -v -E '^(masterleases|peerserverleases|ranges)/' > keys
+}
+# Events expire in the copy, too, and a server removes the defaults of its predecessor.
+refused_keys() { list_keys; sed -n '/^@@/{n;s/^ //p;}' answers | grep -x -F -f - keys > refused; : > answers; }
 
-prefix=/$(setting etcd-prefix | grep . || echo registry)/
-prefix=$(echo "$prefix" | tr -s /)
-ask_it get --prefix --keys-only "$prefix" > listed 2> said || impossible start "$(tail -n 1 said)"
-# The last three are the API servers' own notes, which no client sees.
-awk -v prefix="$prefix" 'index($0, prefix) == 1 { print substr($0, length(prefix) + 1) }' listed |
-  grep -v -E '^(masterleases|peerserverleases|ranges)/' > keys
+list_keys
 head objects "$(wc -l < keys)" "$prefix"
-ask elsewhere setting etcd-servers-overrides
 restart new && ask_all new keys || ended new
 refused_keys
 # Only what fails twice counts: a server that has just started may not list all of its kinds yet.
 [ ! -s refused ] || ask_all new refused || ended new
-cat answers; head done new
-refused_keys
-[ ! -s refused ] || { restart present && ask_all present refused; } || ended present
-cat answers; head done present
+cat answers; head asked new
+if [ -s answers ]; then
+  refused_keys
+  restart present && ask_all present refused || ended present
+  cat answers
+fi
+head asked present

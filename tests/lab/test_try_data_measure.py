@@ -1,0 +1,284 @@
+"""The next API server on a copy of the data: what it finds, how long it takes, and what others notice of it."""
+
+import http.client
+import json
+import threading
+import time
+from contextlib import contextmanager
+from pathlib import Path
+from statistics import median
+
+import pytest
+
+from lab import kms, progress, releasefiles
+from lab.bench.measure import at_rest, percentile, probing
+from lab.state import Shape
+from tests.lab import planted_data as planted
+from tests.lab.planted_data import described, pod_spec, workload
+from tests.lab.real import until
+from tests.lab.test_etcd_rebuild import ENCRYPT, aescbc, reaching
+from tests.lab.upgrading import ACCEPTED, NEW, OLD, own_cluster
+
+pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
+
+PLAN = ("upgrade", "plan", "--try-data", "--ssh", *ACCEPTED)
+APPLY = ("upgrade", "apply", "--yes", "--ssh", *ACCEPTED)
+IMAGE = f"registry.k8s.io/kube-apiserver:v{NEW}"
+PATIENCE_S = 900
+OBJECTS, LIMIT_S, ROUNDS = 5000, 60, 3
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    with own_cluster("try-data", tmp_path_factory.mktemp("try-data"), shape=Shape(1, 0)) as made:
+        yield made
+
+
+def tried(site, *words, code=0):
+    """What the new version said."""
+    done = site.command(*PLAN, *words, "-o", "json", code=code, timeout_s=PATIENCE_S)
+    assert planted.PASSWORD not in done.stdout + done.stderr
+    assert site.access.ssh(site.plane, planted.LEFT) == ""
+    [result] = json.loads(done.stdout)["triedData"]
+    return result
+
+
+def create(site, *objects):
+    site.real.kubectl("create", "-f", "-", stdin=json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}))
+
+
+def define(site, kind, stored, others=(), **spec):
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    versions = [
+        {"name": name, "served": True, "storage": name == stored, "schema": schema} for name in (stored, *others)
+    ]
+    names = {"plural": f"{kind.lower()}s", "kind": kind}
+    spec |= {"group": "example.com", "scope": "Namespaced", "names": names, "versions": versions}
+    name = f"{names['plural']}.example.com"
+    create(site, described("apiextensions.k8s.io/v1", "CustomResourceDefinition", name, "", spec=spec))
+    site.real.kubectl("wait", "--for=condition=Established", f"crd/{name}")
+
+
+def test_a_new_cluster_raises_no_alarm(site):
+    result = tried(site)
+
+    assert (result["version"], result["failure"], result["problems"]) == (f"v{NEW}", "", [])
+    assert result["objects"] > 250
+
+
+def test_objects_of_every_kind_raise_no_alarm(site):
+    text = (Path(__file__).parents[1] / "api" / "every_kind.yaml").read_text()
+    # 1.33 does not serve the newest of these kinds.
+    created = site.real.attempt("create", "-f", "-", stdin=text.replace("TRUST_BUNDLE", "none")).stdout.splitlines()
+    define(site, "Widget", "v1")
+    create(site, described("example.com/v1", "Widget", "good", "default", size=3))
+
+    result = tried(site, "--despite", "never,lost", "--force")
+
+    progress.say(f"{len(created)} objects of every_kind.yaml, {result['objects']} in all")
+    assert len(created) > 40
+    assert (result["failure"], result["problems"]) == ("", [])
+    site.real.attempt("delete", "--wait=false", "-f", "-", stdin=text.replace("TRUST_BUNDLE", "none"))
+    until("them to go", lambda: not site.real.kubectl("get", "pods", "-n", "restored", "-o", "name"))
+
+
+def test_no_webhook_is_called_and_what_needs_one_is_told(site):
+    hook = {"url": "https://127.0.0.1:9443/"}
+    conversion = {"strategy": "Webhook", "webhook": {"clientConfig": hook, "conversionReviewVersions": ["v1"]}}
+    define(site, "Gadget", "v1beta1", ["v1"])
+    create(site, described("example.com/v1beta1", "Gadget", "old", "default"))
+    stored = [{"op": "replace", "path": f"/spec/versions/{n}/storage", "value": n == 1} for n in (0, 1)]
+    site.real.kubectl("patch", "crd/gadgets.example.com", "--type=json", "-p", json.dumps(stored))
+    until("the new storage", lambda: "v1" in site.real.read("crd/gadgets.example.com")["status"]["storedVersions"])
+    create(site, described("example.com/v1", "Gadget", "new", "default"))
+    site.real.kubectl("replace", "-f", "-", stdin=site.real.kubectl("get", "gadget/new", "-o", "json"))
+    site.real.kubectl(
+        "patch", "crd/gadgets.example.com", "--type=merge", "-p", json.dumps({"spec": {"conversion": conversion}})
+    )
+    rule = {"apiGroups": ["example.com"], "apiVersions": ["*"], "operations": ["*"], "resources": ["widgets"]}
+    webhook = {"name": "no.example.com", "clientConfig": {"url": "https://127.0.0.1:9444/"}, "rules": [rule]}
+    webhook |= {"sideEffects": "None", "admissionReviewVersions": ["v1"]}
+    create(
+        site,
+        described("admissionregistration.k8s.io/v1", "ValidatingWebhookConfiguration", "no", "", webhooks=[webhook]),
+    )
+
+    result = tried(site)
+
+    assert [(p["check"], p["name"], p["message"]) for p in result["problems"]] == [
+        ("DataNotTried", "old", "it needs a conversion webhook, which the copy does not call")
+    ]
+    site.real.kubectl(
+        "patch", "crd/gadgets.example.com", "-p", '{"spec": {"conversion": {"strategy": "None", "webhook": null}}}'
+    )
+    site.real.kubectl("delete", "validatingwebhookconfiguration/no", "crd/gadgets.example.com")
+
+
+def test_twenty_planted_objects_are_named_and_stop_the_upgrade(site):
+    objects = (*planted.DIFFERENCES, *planted.DAMAGE)
+
+    with planted.planting(site.real, site.plane, objects):
+        result = tried(site, code=20)
+        refused = site.command(*APPLY, code=20, timeout_s=PATIENCE_S)
+        rewritten = site.real.kubectl("get", "ipaddress/198.19.200.7", "servicecidr/planted", "-o", "json")
+        site.real.kubectl("replace", "-f", "-", stdin=rewritten)
+        mended = tried(site, "--accept", "DataUnreadable,DataRefused")
+
+    assert len(objects) == 20
+    # A server that cannot read an IPAddress gives no Service an address.
+    planted.check_named(result, objects, untried=["Service"])
+    planted.check_named(mended, [each for each in objects if not each.key.startswith(("ipaddresses", "servicecidrs"))])
+    assert "DeviceClass planted-gpu" in refused.stderr
+    assert site.running()["kube-apiserver"] == f"v{OLD}"
+    assert not site.command.runs.exists() or not list(site.command.runs.glob("*/journal*"))
+
+
+def server_of_copy(site):
+    found = []
+    until("the new server", lambda: found.append(site.access.ssh(site.plane, "pidof next-server || true")) or found[-1])
+    return found[-1].split()[-1]
+
+
+def test_the_copy_has_no_network_and_goes_when_the_command_is_killed(site):
+    process = site.command.start(*PLAN)
+    server = server_of_copy(site)
+    until(
+        "its own network",
+        lambda: "eth0" not in site.access.ssh(site.plane, "cat /proc/$(pidof -s next-server)/net/dev || echo eth0"),
+    )
+    listening = site.access.ssh(site.plane, "ss -ltnp")
+
+    process.kill()
+
+    assert server
+    assert "next-server" not in listening
+    until("the host to be tidy", lambda: site.access.ssh(site.plane, planted.LEFT) == "", 60)
+
+
+def test_the_next_try_removes_what_a_killed_script_left(site):
+    process = site.command.start(*PLAN)
+    server_of_copy(site)
+    # The oldest process in the directory is the script's shell.
+    shell = "$(find /proc/[0-9]*/cwd -maxdepth 0 -lname '*/try-data' 2> /dev/null | cut -d / -f 3 | sort -n | sed 1q)"
+    site.access.ssh(site.plane, f"kill -9 {shell}")
+
+    assert process.wait(PATIENCE_S) == 0
+    assert "DataNotTried" in (site.command.home / "stdout").read_text()
+    until("its servers to end", lambda: "/cwd" not in site.access.ssh(site.plane, planted.LEFT), 30)
+    assert tried(site)["failure"] == ""
+
+
+def test_a_dry_run_fetches_no_image_and_a_missing_one_is_a_warning(site):
+    ctr = "ctr --namespace k8s.io images"
+    site.access.ssh(site.plane, f"{ctr} tag {IMAGE} lab/kept:1; {ctr} rm {IMAGE}")
+    try:
+        dry = site.command(*APPLY, "--dry-run", timeout_s=PATIENCE_S)
+        unfetched = tried(site)  # nodes of the lab reach no registry
+    finally:
+        site.access.ssh(site.plane, f"{ctr} tag lab/kept:1 {IMAGE}")
+
+    assert "a dry run fetches no image" in " ".join(dry.stderr.split())
+    assert "fetching" not in dry.stderr
+    assert "pull" in unfetched["failure"]
+
+
+def fill(site, number):
+    """Add objects of six kinds; each Deployment brings a ReplicaSet."""
+    create(site, described("v1", "Namespace", "many", ""))
+    until("its account", lambda: site.real.attempt("get", "-n", "many", "serviceaccount/default").returncode == 0)
+    for start in range(0, number // 10, 50):
+        create(site, *(each for n in range(start, start + 50) for each in (
+            *(described("v1", "ConfigMap", f"map-{n}-{m}", "many", data={"text": "x" * 2000}) for m in range(3)),
+            *(described("v1", "Secret", f"secret-{n}-{m}", "many", stringData={"text": "x" * 2000}) for m in range(2)),
+            *(described("v1", "Pod", f"pod-{n}-{m}", "many", spec=pod_spec()) for m in range(2)),
+            workload("Deployment", f"app-{n}", pod_spec(), "many"),
+            described("example.com/v1", "Widget", f"widget-{n}", "many", size=n),
+        )))  # fmt: skip
+    until(
+        "ReplicaSets", lambda: len(site.real.kubectl("get", "rs", "-n", "many", "-o", "name").split()) == number // 10
+    )
+
+
+@contextmanager
+def other_client(site):
+    """A small request through a connection that stays open."""
+    api = site.access.api()
+    connection = http.client.HTTPSConnection(api.host, api.port, context=api.tls, timeout=30.0)
+
+    def ask():
+        connection.request("GET", "/api/v1/namespaces/kube-system/configmaps/kubeadm-config")
+        answer = connection.getresponse()
+        assert (answer.status, bool(answer.read())) == (200, True)
+
+    try:
+        yield ask
+    finally:
+        connection.close()
+
+
+def beside(ask, work):
+    """The other client's waits in milliseconds while something is done, and the seconds that it takes."""
+    waits, over, began = [], threading.Event(), time.monotonic()
+    thread = threading.Thread(target=probing, args=(ask, waits, over))
+    thread.start()
+    try:
+        work()
+    finally:
+        over.set()
+        thread.join()
+    return waits, time.monotonic() - began
+
+
+def test_five_thousand_objects_take_less_than_a_minute_and_others_wait_as_during_a_backup(site, tmp_path):
+    fill(site, OBJECTS)
+    results, waits, times = [], {"rest": [], "backup": [], "try": []}, []
+
+    with other_client(site) as ask:
+        for _ in range(ROUNDS):
+            waits["rest"] += at_rest(ask, 10.0)
+            for _ in range(3):  # a backup is short
+                waits["backup"] += beside(ask, lambda: site.command("etcd", "backup", "--ssh", "--to", str(tmp_path)))[
+                    0
+                ]
+            during, took_s = beside(ask, lambda: results.append(tried(site)))
+            waits["try"] += during
+            times.append(round(took_s))
+
+    figures = {name: [round(percentile(sorted(each), p), 1) for p in (50, 99, 100)] for name, each in waits.items()}
+    progress.say(f"{results[0]['objects']} objects: whole plans took {times} s; waits in ms, p50, p99, most: {figures}")
+    assert [(r["objects"] > OBJECTS, r["failure"], r["problems"]) for r in results] == [(True, "", [])] * ROUNDS
+    assert median(times) < LIMIT_S
+    # The bound that the benchmark of backups has for their own effect.
+    assert figures["try"][1] <= 1.5 * figures["backup"][1]
+
+
+def test_secrets_are_read_with_the_keys_of_a_kms_plugin(tmp_path):
+    provider = kms.provider("unix:///etc/kubernetes/enc/kms.sock")
+    with (
+        own_cluster("try-kms", tmp_path, shape=Shape(1, 0)) as site,
+        kms.running(tmp_path / "kms") as plugin,
+        reaching(site, plugin),
+    ):
+        before = site.access.ssh(site.plane, "pidof kube-apiserver")
+        configuration = json.dumps(kms.configuration(provider, aescbc(), {"identity": {}}))
+        site.access.ssh(site.plane, ENCRYPT.replace("CONFIGURATION", configuration))
+        until("a new server", lambda: site.access.ssh(site.plane, "pidof kube-apiserver || true") not in ("", before))
+        until("the API", lambda: site.real.attempt("get", "--raw", "/readyz").returncode == 0)
+        create(site, described("v1", "Secret", "kept", "default", stringData={"password": planted.PASSWORD}))
+        stored = site.access.ssh(
+            site.plane, f"{planted.ETCDCTL} get /registry/secrets/default/kept | grep -a -c k8s:enc:kms"
+        )
+
+        result = tried(site, "--accept", "EditedManifests")
+
+    assert (stored.strip(), result["failure"], result["problems"]) == ("1", "", [])
+
+
+def test_an_api_server_that_is_a_service_is_tried_with_the_program_of_the_files(tmp_path):
+    with own_cluster("try-units", tmp_path, shape=Shape(1, 0), scratch="services", packages="none") as site:
+        create(site, described("v1", "Secret", "encrypted", "default", stringData={"password": planted.PASSWORD}))
+        create(site, described("v1", "Namespace", planted.NAMESPACE, ""), planted.AUTOSCALER.value)
+
+        result = tried(site, "--files", str(releasefiles.directory([NEW])))
+
+    planted.check_named(result, [planted.AUTOSCALER])

@@ -1,0 +1,118 @@
+"""`--try-data` on the command line: when it runs, where, what it fetches, and what stops an upgrade."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from orchestrator.cli.main import main
+from orchestrator.errors import CommandTimedOut
+from orchestrator.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
+from tests.fakes.application import SiteApps
+from tests.fakes.site import FakeSite
+from tests.fakes.time import FakeClock
+
+UNREADABLE = """@@objects 300 /registry/
+@@new update 500
+ deviceclasses/gpu
+ {"message": "no kind is registered"}
+@@asked new
+@@asked present
+"""
+
+
+@pytest.fixture
+def apps(tmp_path):
+    return SiteApps(FakeSite(FakeClock(), tmp_path / "site", planes=3, workers=1))
+
+
+@pytest.fixture
+def run(apps, kubeconfig, capsys):
+    def called(*words):
+        with pytest.raises(SystemExit) as end:
+            main(["upgrade", *words], make_app=apps)
+        said = capsys.readouterr()
+        return SimpleNamespace(code=end.value.code, out=said.out, err=" ".join(said.err.split()))
+
+    return called
+
+
+def answering(apps, query, answer):
+    for machine in apps.site.machines.values():
+        machine.answers[query] = answer
+
+
+def tries(apps):
+    return {name: n for name, machine in apps.site.machines.items() if (n := machine.looks[TRY_DATA.name])}
+
+
+@pytest.mark.parametrize(
+    ("words", "tried"),
+    [
+        (("plan",), False),
+        (("plan", "--try-data"), True),
+        (("apply",), True),
+        (("apply", "--dry-run"), True),
+        (("apply", "--no-try-data"), False),
+        (("apply", "--to", "1.36.3"), False),
+    ],
+)
+def test_one_control_plane_that_does_not_lead_etcd_tries_a_new_version(run, apps, words, tried):
+    run(*words)
+
+    assert list(tries(apps).values()) == ([1] if tried else [])
+    assert apps.site.leader not in tries(apps)
+
+
+def test_an_unreadable_object_stops_plan_and_apply_until_it_is_accepted(run, apps):
+    answering(apps, TRY_DATA, lambda: UNREADABLE)
+
+    plan, apply = run("plan", "--try-data", "-o", "json"), run("apply")
+    accepted = run("plan", "--try-data", "--accept", "DataUnreadable")
+    run("apply", "--accept", "DataUnreadable")
+
+    assert (plan.code, apply.code, accepted.code) == (20, 20, 0)
+    assert [problem["key"] for problem in json.loads(plan.out)["triedData"][0]["problems"]] == [
+        "/registry/deviceclasses/gpu"
+    ]
+    assert "DeviceClass gpu: no kind is registered" in apply.err
+    assert "--accept DataUnreadable" in apply.err
+    assert "DataUnreadable, accepted" in accepted.out
+    assert [app.plan is not None for app in apps] == [False, False, False, True]
+
+
+def test_an_upgrade_that_other_findings_prevent_tries_nothing(run, apps):
+    apps.site.machines["cp-1"].files["/etc/kubernetes/manifests/etcd.yaml.backup"] = b""
+
+    assert (run("apply").code, tries(apps)) == (20, {})
+
+
+def too_slow():
+    raise CommandTimedOut("cp-2: `sh -c '# Have a new…` did not end within 1800 s", remedy="")
+
+
+@pytest.mark.parametrize(
+    ("query", "answer", "why"),
+    [
+        (TRY_DATA, lambda: "@@missing curl\n", "the host has no curl"),
+        (TRY_DATA, too_slow, "cp-2: a script did not end within 1800 s"),
+        (FIND_IMAGE, lambda: "@@said\n kubectl: not found\n", "kubeadm does not name the image: kubectl: not found"),
+    ],
+)
+def test_where_the_try_is_impossible_the_upgrade_goes_on_with_a_warning(run, apps, query, answer, why):
+    answering(apps, query, answer)
+
+    said = run("apply")
+
+    assert "WARNING DataNotTried" in said.err
+    assert f"v1.37.2 could not be tried on the data: {why}" in said.err
+    assert apps[0].plan is not None
+
+
+def test_a_dry_run_does_not_fetch_the_image(run, apps):
+    answering(apps, FIND_IMAGE, lambda: "@@wanted\n registry.k8s.io/kube-apiserver:v1.37.2\n@@there\n")
+
+    said = run("apply", "--dry-run")
+
+    assert (said.code, tries(apps)) == (3, {})
+    assert "a dry run fetches no image" in said.err
