@@ -54,9 +54,9 @@ from orchestrator.upgrade.trial import facts as trials
 from orchestrator.upgrade.trial.facts import TrialPhase
 from orchestrator.upgrade.trial.output import WAYS_OUT
 from orchestrator.upgrade.trial.plan import FinishBuilder, TrialBuilder
+from orchestrator.upgrade.try_data.schema import TriedData
 
 _BUILDERS = {TrialPhase.NONE: planner.UpgradeBuilder, TrialPhase.BEGIN: TrialBuilder, TrialPhase.FINISH: FinishBuilder}
-from orchestrator.upgrade.try_data.schema import TriedData
 
 
 @dataclass(frozen=True, slots=True)
