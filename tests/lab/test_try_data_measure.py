@@ -75,11 +75,11 @@ def test_objects_of_every_kind_raise_no_alarm(site):
 
     result = tried(site, "--despite", "never,lost", "--force")
 
+    site.real.attempt("delete", "--wait=false", "-f", "-", stdin=text.replace("TRUST_BUNDLE", "none"))
+    until("them to go", lambda: not site.real.kubectl("get", "pods", "-n", "restored", "-o", "name"))
     progress.say(f"{len(created)} objects of every_kind.yaml, {result['objects']} in all")
     assert len(created) > 40
     assert (result["failure"], result["problems"]) == ("", [])
-    site.real.attempt("delete", "--wait=false", "-f", "-", stdin=text.replace("TRUST_BUNDLE", "none"))
-    until("them to go", lambda: not site.real.kubectl("get", "pods", "-n", "restored", "-o", "name"))
 
 
 def test_no_webhook_is_called_and_what_needs_one_is_told(site):

@@ -2,7 +2,8 @@
 # the database. `$objects` is a directory in memory: Secrets that are encrypted at rest stay off the disk.
 # `impossible KIND TEXT` ends the script. One try runs at a time; it removes what a killed one left.
 # Source: proc(5), `oom_score_adj`: children inherit it, and the kernel ends them before any other process.
-# Source: kubelet, `DefaultEvictionHard`: it evicts pods below 10 % of free disk, with images on that disk below 15 %.
+# Source: kubelet, `DefaultEvictionHard`: unless its configuration has other limits, it evicts pods below 10 % of free
+# disk, and with images on that disk below 15 %.
 . ./at_exit.sh; . ./cluster/facts/frame.sh; . ./etcd/external_member.sh
 umask 077
 impossible() { head failed "$1"; printf '%s\n' "$2" | body; exit 0; }
@@ -27,10 +28,13 @@ free=$(awk '$1 == "MemAvailable:" { print int($2 / 1024) }' /proc/meminfo) neede
 [ "$free" -ge "$needed" ] || impossible room "$free MiB of memory are available, and $needed MiB are needed"
 # The snapshot, its restored copy, etcd's log, and the programs.
 needed=$((2 * mib + 600))
-said=$(df -P -m . | awk -v needed="$needed" 'NR == 2 {
+limits=$(cat /var/lib/kubelet/*.yaml 2> /dev/null | grep -o -E '(node|image)fs\.available"?: *.?[0-9.]+(%|[GM])' |
+  sed 's/.*: *[^0-9]*//' | tr '\n' ' ')
+[ -n "$(programs kubelet)" ] || limits=0
+said=$(df -P -m . | awk -v needed="$needed" -v limits="${limits:-10% 15%}" 'NR == 2 {
   if ($4 < 2 * needed) kept = needed
-  for (percent = 10; percent <= 15; percent += 5) {
-    limit = $2 * percent / 100
+  for (i = split(limits, each, " "); i; i--) {
+    limit = each[i] * (each[i] ~ /%/ ? $2 / 100 : each[i] ~ /G/ ? 1024 : 1)
     if ($4 >= limit && $4 - needed < limit) kept = limit
   }
   if (kept) printf "%s has %d MiB free; the copy needs %d MiB, and %d MiB have to stay free", $6, $4, needed, kept
