@@ -3,11 +3,22 @@
 import pytest
 
 from lab.state import Shape
-from tests.lab.trials import TRIAL, asked_meanwhile, killed_at_each_step, take_back, undisturbed
-from tests.lab.upgrading import ACCEPTED, COMPONENTS, NEW, own_cluster
+from tests.lab.real import until
+from tests.lab.test_upgrade_without_packages import NEWER, OLDER, from_image, with_docker
+from tests.lab.trials import (
+    ROLLBACK,
+    TRIAL,
+    asked_meanwhile,
+    create_objects,
+    killed_at_each_step,
+    take_back,
+    undisturbed,
+)
+from tests.lab.upgrading import ACCEPTED, COMPONENTS, NEW, PATIENCE_S, RESUME, own_cluster
 
-pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
+pytestmark = pytest.mark.lab
 FINISH = ("upgrade", "finish", *ACCEPTED, "--yes", "--ssh", "--log-format", "json")
+ON_NEWER = ("upgrade", "apply", "--trial", "--accept", "SystemVerification", "--yes", "--ssh")
 #: The longest time without an API, by the number of control planes. A load balancer takes up to 2 s to notice a server
 #: that is gone, and the others answer meanwhile: a request may fail, but not all of a second.
 AWAY_S = {1: 60.0, 3: 1.0}
@@ -19,6 +30,12 @@ def site(request, tmp_path_factory):
         yield made
 
 
+def test_a_trial_is_taken_back(tmp_path):
+    with own_cluster("uf-trial-short", tmp_path, shape=Shape(1, 0)) as site:
+        take_back(site, "short")
+
+
+@pytest.mark.lab_full
 @pytest.mark.parametrize("carry_out", [undisturbed, killed_at_each_step])
 def test_a_rollback_keeps_all_that_was_written_during_the_trial(site, carry_out):
     there, back = take_back(site, carry_out.__name__.replace("_", "-"), carry_out)
@@ -26,6 +43,7 @@ def test_a_rollback_keeps_all_that_was_written_during_the_trial(site, carry_out)
     assert max(there.longest_outage_s, back.longest_outage_s) < AWAY_S[len(site.planes)]
 
 
+@pytest.mark.lab_full
 def test_a_trial_survives_kubeadm_and_is_finished(site):
     undisturbed(site.command, TRIAL)
     site.access.ssh(site.plane, "kubeadm upgrade node phase control-plane --etcd-upgrade=false", timeout_s=600)
@@ -41,3 +59,39 @@ def test_a_trial_survives_kubeadm_and_is_finished(site):
     assert len(site.real.read("widgets", "-A")["items"]) == 20
     proxy = ("-n", "kube-system", "daemonset/kube-proxy")
     assert site.real.read(*proxy)["spec"]["template"]["spec"]["containers"][0]["image"].endswith(NEW)
+
+
+@pytest.mark.lab_full
+def test_with_dnf_a_trial_goes_back_while_its_only_api_server_is_down(tmp_path):
+    versions = {"version": OLDER, "offered": (OLDER, NEWER)}
+    with own_cluster("uf-trial-dnf", tmp_path, shape=Shape(1, 0), packages="dnf", **versions) as site:
+        before = site.running()
+        undisturbed(site.command, ON_NEWER)
+        listed = create_objects(site.real, "dnf")
+        site.access.ssh(site.plane, "sed -i s/--allow-privileged/--no-such-flag/ /etc/kubernetes/manifests/kube-api*")
+        until("the API to be gone", lambda: site.real.attempt("get", "nodes").returncode)
+
+        unnamed = site.command(*ROLLBACK, code=12, timeout_s=PATIENCE_S).stderr
+        undisturbed(site.command, (*ROLLBACK, site.plane))
+
+        assert "orchestrator upgrade rollback NODE" in unnamed
+        assert site.running() == before
+        assert len(site.real.read(*listed)["items"]) == 200
+        assert "emulated" not in site.real.kubectl("-n", "kube-system", "get", "cm/kubeadm-config", "-o", "yaml")
+
+
+@pytest.mark.lab_full
+def test_without_packages_a_trial_goes_back_once_the_old_images_are_there(tmp_path):
+    with own_cluster("uf-trial-plain", tmp_path, shape=Shape(1, 0), version=OLDER, offered=(), packages="none") as site:
+        before, ctr, image = site.running(), "ctr --namespace k8s.io images", f"registry.k8s.io/kube-apiserver:v{OLDER}"
+        with_docker(site)
+        undisturbed(site.command, (*ON_NEWER, *from_image(NEWER)))
+        site.access.ssh(site.plane, f"{ctr} tag {image} localhost/kept:1 && {ctr} rm {image}")
+
+        site.command(*ROLLBACK, code=11, timeout_s=PATIENCE_S)  # the lab has no registry
+        still = site.running()["kube-apiserver"]
+        site.access.ssh(site.plane, f"{ctr} tag localhost/kept:1 {image}")
+        undisturbed(site.command, RESUME)
+
+        assert (still, site.running()) == (f"v{NEWER}", before)
+        assert site.access.ssh(site.plane, "kubeadm version -o short").strip() == f"v{OLDER}"
