@@ -12,6 +12,8 @@ from lab.state import Shape
 from tests.api.command import Command
 from tests.lab.real import NAME, VERSION, Place, Real
 
+pytest.register_assert_rewrite("tests.lab.trials")
+
 #: The shared cluster while it is there.
 _shared = ExitStack()
 _there = []
