@@ -27,7 +27,11 @@ _KINDS = {
     "v1 LimitRange": {"spec": {"limits": [{"type": "Container", "default": {"cpu": "1"}}]}},
     "v1 ResourceQuota": {"spec": {"hard": {"pods": "9"}}},
     "v1 PersistentVolumeClaim": {
-        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+        "spec": {
+            "storageClassName": "",
+            "accessModes": ["ReadWriteOnce"],
+            "resources": {"requests": {"storage": "1Gi"}},
+        }
     },
     "v1 PodTemplate": {"template": _POD},
     "apps/v1 Deployment": {"spec": _NO_PODS},
