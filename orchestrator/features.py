@@ -34,6 +34,7 @@ DIRECTORIES = (
     "upgrade",
     "system",
     "power",
+    "certificates",
     "etcd.backup",
     "etcd.drill",
     "etcd.restore",
@@ -86,9 +87,10 @@ class Rule:
 class Run(NamedTuple):
     """What is special about the runs of one kind."""
 
-    undo: str = "drain.plan:undo"  # (run, plan, past) -> the plan that undoes a run, as far as it came
+    undo: str = "drain.plan:undo"  # (run, plan, past) -> the plan that undoes a run so far; "" if none can
     maintenance: bool = False  # takes nodes out of service one after another, so applications are watched
     knows_all_nodes: bool = False  # such a run recorded the hosts of all nodes
+    changes_authority: bool = False  # the run gives the kubeconfig another certificate authority than it began with
     shows_progress: bool = True  # False if its steps are commands, which show their own
     look: str = ""  # (app, plan) -> what stops the run before its first step, after it has said what else it found
     question: str = ""  # what follows the title where the plan has to be confirmed

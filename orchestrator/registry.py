@@ -10,6 +10,7 @@ from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import Workers
 from orchestrator.engine.plan import Past, Plan
 from orchestrator.engine.runner import Action, Tools
+from orchestrator.errors import Refused
 from orchestrator.features import features, load, run_kind
 from orchestrator.steps.package_holds import hold_again
 
@@ -43,5 +44,7 @@ def actions(
 
 def undo(run: str, plan: Plan, past: Past) -> Plan:
     """Return the plan that undoes `run`, as far as it came."""
+    if not run_kind(plan.kind).undo:
+        raise Refused(f"run {run} cannot be undone: {plan.title}", remedy=f"finish it: orchestrator resume {run}")
     undone: Plan = load(run_kind(plan.kind).undo)(run, plan, past)
     return replace(undone, waves=(*undone.waves, *hold_again(run, plan, past)))

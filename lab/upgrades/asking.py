@@ -26,6 +26,7 @@ def fetch(
     *,
     timeout_s: float,
     wrap: Callable[[socket.socket], socket.socket] | None = None,
+    headers: str = "",
 ) -> tuple[int, bytes]:
     """Ask over a connection of its own, and return the status and the body of the answer.
 
@@ -35,6 +36,7 @@ def fetch(
         path: What is asked for.
         timeout_s: For all of it: connecting, TLS, the last byte.
         wrap: Makes a TLS connection of a plain one.
+        headers: More lines of the request, each with its end.
 
     Raises:
         OSError: There was none in that time.
@@ -47,7 +49,7 @@ def fetch(
         connection = wrap(plain) if wrap else plain
         with connection:
             # With HTTP/1.0 the end of the connection is the end of the answer.
-            connection.sendall(f"GET {path} HTTP/1.0\r\nHost: {host}:{port}\r\n\r\n".encode())
+            connection.sendall(f"GET {path} HTTP/1.0\r\nHost: {host}:{port}\r\n{headers}\r\n".encode())
             answer = b""
             while True:
                 _hurry(connection, deadline)

@@ -59,14 +59,15 @@ class RunResult(Document):
     run: str | None
     #: `cordon`, `uncordon`, `drain`, `upgrade`, `rollback`, `os-upgrade`, `reboot`, `backup`, `defrag`, `disarm`,
     #: `restore`, `rebuild` (of `etcd restore --onto`), `resources-restore`, `node-add`, `node-remove`, `node-lost`,
-    #: `node-found`, `cluster-stop`, `cluster-start` or `release`. For `resume`, this is the command that began the run.
+    #: `node-found`, `cluster-stop`, `cluster-start`, `certificates-renew`, `certificates-replace-ca` or `release`. For
+    #: `resume`, this is the command that began the run.
     command: str
     #: `cordoned`, `uncordoned`, `drained`, `upgraded`, `rolled back`, `updated` (of `os-upgrade`), `rebooted`, `backed
     #: up`, `defragmented`, `cared for` (of `etcd disarm`), `restored`, `restored in part` (of `resources restore`),
     #: `confirmed` (of `etcd restore --confirm`), `rebuilt` (of `etcd restore --onto`), `added`, `removed`, `evacuated`
     #: (of `node lost`) or `returned` (of `node found`). After `release`, it is `as it was found`, or `ended` for a
     #: `resources restore`. After `resume`, it is `finished`. If a dry run found something to do, it is `needed`.
-    #: `cluster` has `stopped` and `started`.
+    #: `cluster` has `stopped` and `started`, `certificates` has `renewed` and `switched to the new authorities`.
     outcome: str
     dry_run: str | None = None  # `none`, `client` or `server`. `resume` leaves it out.
     #: All steps, with what was decided before the first one began. `resume` leaves it out.

@@ -18,6 +18,7 @@ from orchestrator.engine.journal import Contents
 from orchestrator.engine.lease import locked
 from orchestrator.engine.plan import Params, Plan
 from orchestrator.errors import ApiError, ApiUnreachable, BadUsage
+from orchestrator.features import run_kind
 from orchestrator.hosts import locate
 from orchestrator.hosts.local import is_this_machine, may_work_here
 from orchestrator.hosts.secrets import Secrets
@@ -227,13 +228,13 @@ class Connection:
         steps = [step.read(Params) for step in run.plan.steps()]
         without_api = any(s.params.without_api for s in steps)
         try:
-            self._open_session(without_api=without_api)
+            self._open_session(without_api=without_api, had_server=run.meta.get("server") != "")
         except ApiUnreachable as err:  # there is no kubeconfig
             err.remedy, err.with_flags = _kubeconfig_of(run)
             raise
         self.session.answered = True  # when the run began
-        if not is_of_cluster(run, self.session):
-            server, here = run.meta.get("server"), self.session.server
+        server, here = run.meta.get("server"), self.session.server
+        if not is_of_cluster(run, self.session) and not (server == here and run_kind(run.plan.kind).changes_authority):
             which = f"the cluster at {server}, this context is {here}"
             if server == here:
                 which = f"another cluster at {server}: its certificate authority is not that of this context"
@@ -248,15 +249,15 @@ class Connection:
         nodes = [Node.at(name, address, provider) for name, (address, provider) in places.items()]
         self.machines.add_nodes([replace(node, boot_id=boot_ids.get(node.name, "")) for node in nodes])
 
-    def _open_session(self, *, without_api: bool) -> None:
-        """Open the session. A run without the API only needs the server's URL."""
+    def _open_session(self, *, without_api: bool, had_server: bool) -> None:
+        """Open the session. A run without the API only needs the server's URL, if it began with one."""
         try:
             _ = self.session
         except ApiError as err:
             if not without_api:
                 raise
             self.use_offline_session(err)
-            if not self.session.server:
+            if had_server and not self.session.server:
                 raise
 
 

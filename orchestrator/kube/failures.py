@@ -42,10 +42,7 @@ _KINDS: Mapping[int, tuple[type[ApiError], str]] = {
 
 #: The remedy for ended certificates of kubeadm. All end on the same day: with a new one for the API server only, that
 #: server could not log in to etcd any more.
-RENEWAL = (
-    "on each control plane `kubeadm certs renew all`, then restart its four static pods; then copy its admin.conf."
-    " `orchestrator help disaster-recovery` has the lines"
-)
+RENEWAL = "orchestrator certificates renew"
 #: Source: "Certificate Management" in the documentation of each.
 RENEWAL_BY_RESTART = "k3s and RKE2 renew them when their service restarts"
 

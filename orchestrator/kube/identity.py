@@ -6,17 +6,22 @@ import base64
 import contextlib
 import math
 import os
+import re
 import subprocess
 import threading
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import msgspec
+
 from orchestrator import child_process
 from orchestrator.errors import ApiUnauthorized, ApiUnreachable, BadUsage
 from orchestrator.kube import expiry, kubeconfig, plugins
 from orchestrator.kube.kubeconfig import Choice
 from orchestrator.kube.kubeconfig_file import Cluster, Plugin, Provider, User
+
+_CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]+")
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +80,22 @@ class Identities:
             elif not self._given:
                 self._read_again()
         return self.current() != refused
+
+    def authority_renewed(self) -> bool:
+        """Take over the authorities that the kubeconfig has now, and return whether they are others.
+
+        One of the known ones has to be among them, as during `certificates replace-ca`. Else it is another cluster.
+        """
+        with self._lock, contextlib.suppress(BadUsage):  # another program is writing the file
+            cluster = kubeconfig.again(self._choice).server if self._choice.files else None
+            known, listed = (
+                self.server.certificate_authority_data,
+                cluster.certificate_authority_data if cluster else b"",
+            )
+            if known != listed and set(_CERTIFICATE.findall(known)) & set(_CERTIFICATE.findall(listed)):
+                self.server = msgspec.structs.replace(self.server, certificate_authority_data=listed)
+                return True
+        return False
 
     def _own(self) -> UserIdentity:
         """Return the credentials in the kubeconfig and in the files that it names."""

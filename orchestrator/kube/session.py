@@ -179,7 +179,12 @@ class Session:
             return answer
 
         identity = self.identities.current()
-        answer = attempt(identity)
+        try:
+            answer = attempt(identity)
+        except ApiUnauthorized:  # the request was not sent
+            if not self.identities.authority_renewed():
+                raise
+            answer = attempt(identity)
         if answer.status == 401 and self.identities.renewed(identity):
             answer.response.drain_conn()
             answer = attempt(self.identities.current())

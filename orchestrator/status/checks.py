@@ -113,7 +113,7 @@ def credentials(found: Credentials, now: float, *, encrypted: bool = True, remed
     """Check the user's credentials. They are not sent over plain HTTP. `remedy` replaces the usual one."""
     if not encrypted:
         return CheckResult("credentials", Level.WARNING, "none are sent: the server's address is plain http")
-    remedy = remedy or "get a fresh kubeconfig, or log in again (kubeadm: kubeadm certs renew admin.conf)"
+    remedy = remedy or "get a fresh kubeconfig, or log in again (kubeadm: orchestrator certificates renew)"
     if found.kind == "none":
         return CheckResult("credentials", Level.WARNING, "none: every request is anonymous", remedy)
     if found.renews:

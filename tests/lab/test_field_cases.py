@@ -190,13 +190,6 @@ export KUBECONFIG=/etc/kubernetes/admin.conf
 } > /root/short.yaml
 kubeadm certs renew all --config /root/short.yaml
 """
-# The lines of docs/disaster-recovery.md.
-RENEW = """
-kubeadm certs renew all
-cd /etc/kubernetes/manifests && mkdir /root/manifests && mv *.yaml /root/manifests/
-while pidof kube-apiserver etcd; do sleep 1; done
-mv /root/manifests/*.yaml . && rmdir /root/manifests
-"""
 
 
 def fetch_kubeconfig(site):
@@ -222,12 +215,10 @@ def test_ended_certificates_have_one_way_out_which_brings_the_api_back(tmp_path)
             "doctor": run("doctor", code=20).stdout,
             "etcd status": run("etcd", "status", "--ssh").stdout,
         }
-        site.access.ssh(site.plane, RENEW)
-        site.real.until_served(SERVED_S)
-        fetch_kubeconfig(site)
+        run("certificates", "renew", "--yes", "--ssh", timeout_s=600)
 
         assert [name for name, text in said.items() if RENEWAL not in plain(text)] == []
-        assert [name for name, text in said.items() if re.search("certs renew (?!all)", plain(text))] == []
+        assert [name for name, text in said.items() if "certs renew" in plain(text)] == []
         run("status")
         assert run.json("etcd", "status", "--ssh")["troubles"] == []
 

@@ -301,10 +301,10 @@ def _certificate(node: str, certificate: Certificate, left_s: float, *, renewed:
     name = certificate.name
     if certificate.authority:
         check, soon_s, text = "Authority", AUTHORITY_ENDS_S, f"the CA {name}"
-        remedy = "https://kubernetes.io/docs/tasks/tls/manual-rotation-of-ca-certificates/"
+        remedy = "orchestrator certificates replace-ca"
     else:
         check, soon_s, text = "Certificate", CERTIFICATE_ENDS_S, f"the certificate {name}"
-        remedy = f"kubeadm certs renew {name}, then restart the control plane of {node}"
+        remedy = "orchestrator certificates renew"
         if certificate.external:
             remedy = f"have {name} of {node} signed by its CA: kubeadm cannot renew it, for the CA's key is elsewhere"
     if left_s <= 0:

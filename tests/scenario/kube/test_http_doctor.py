@@ -140,7 +140,7 @@ def test_a_server_certificate_that_has_ended_is_found_although_the_server_is_not
 
     assert found["connection"].level is found["server certificate"].level is Level.FAILED
     assert "ended 2 days ago" in found["server certificate"].evidence.replace("48 hours", "2 days")
-    assert "kubeadm certs renew all" in found["server certificate"].remedy
+    assert "orchestrator certificates renew" in found["server certificate"].remedy
 
 
 def test_a_client_certificate_that_ends_soon_is_a_warning(tmp_path):

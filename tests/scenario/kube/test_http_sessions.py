@@ -5,6 +5,7 @@ import hashlib
 import json
 import os
 import sys
+from contextlib import nullcontext
 
 import pytest
 
@@ -365,6 +366,26 @@ def test_a_server_of_another_authority_is_not_trusted(tmp_path, certificates):
     assert "certificate-authority is not that server's" in caught.value.remedy
 
 
+@pytest.mark.parametrize("keeps_the_old_one", [True, False])
+def test_a_session_follows_its_kubeconfig_to_a_new_authority_but_not_to_another_cluster(
+    tmp_path, certificates, keeps_the_old_one
+):
+    (tmp_path / "old").mkdir()
+    old, new = Certificates(tmp_path / "old").authority.read_bytes(), certificates.authority.read_bytes()
+    with ApiServer(tls=certificates) as server:
+        server.on("GET", NODE, ok(wire.node()))
+
+        def trusting(authorities):
+            cluster = {"certificate-authority-data": base64.b64encode(authorities).decode()}
+            return written(tmp_path / "k", server=server.url, cluster=cluster)
+
+        session = connect(trusting(old), None)
+        trusting(new + old * keeps_the_old_one)
+
+        with nullcontext() if keeps_the_old_one else pytest.raises(ApiUnauthorized):
+            assert asked(server, session).status == 200
+
+
 def test_a_server_certificate_that_has_ended_is_the_servers_fault_not_the_kubeconfigs(tmp_path):
     with ApiServer(tls=Certificates(tmp_path, valid_s=-60.0)) as server:
         session = server.session(tmp_path)
@@ -372,7 +393,7 @@ def test_a_server_certificate_that_has_ended_is_the_servers_fault_not_the_kubeco
         with pytest.raises(ApiUnauthorized, match="cannot be trusted: certificate has expired") as caught:
             session.send("GET", NODE, timeout_s=5.0)
 
-    assert "kubeadm certs renew all" in caught.value.remedy
+    assert "orchestrator certificates renew" in caught.value.remedy
     assert "kubeconfig" not in caught.value.remedy
 
 

@@ -379,9 +379,7 @@ def test_ended_certificates_have_one_way_out_for_all_control_planes():
 
     [ended, *_] = Etcd("dev", 200.0, hosts, EtcdFacts()).troubles
 
-    assert ended.startswith(
-        "the certificates of etcd on cp-1, cp-2 have ended: on each control plane `kubeadm certs renew all`"
-    )
+    assert ended.startswith("the certificates of etcd on cp-1, cp-2 have ended: orchestrator certificates renew")
     assert not [text for text in Etcd("dev", 50.0, hosts, EtcdFacts()).troubles if "certificates" in text]
 
 

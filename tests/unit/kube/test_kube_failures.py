@@ -75,7 +75,7 @@ def test_a_pause_is_kept_only_where_trying_again_helps():
 @pytest.mark.parametrize(
     ("why", "remedy"),
     [
-        ("certificate has expired", "kubeadm certs renew all"),
+        ("certificate has expired", "orchestrator certificates renew"),
         ("certificate is not yet valid", "this machine's clock"),
         ("Hostname mismatch, certificate is not valid for 'x'.", "tls-server-name"),
         ("IP address mismatch, certificate is not valid for '10.0.0.1'.", "tls-server-name"),

@@ -1,0 +1,1 @@
+"""`certificates`: when they end, their renewal, and new certificate authorities."""

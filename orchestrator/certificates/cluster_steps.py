@@ -1,0 +1,225 @@
+"""The steps that wait for the cluster or change its objects, through the API server of a control plane."""
+
+from __future__ import annotations
+
+import json
+from datetime import datetime
+from typing import Any
+
+from orchestrator.certificates import queries
+from orchestrator.certificates.facts import Authority, Phase
+from orchestrator.certificates.pods import find_stale_pods, parse_tokens
+from orchestrator.certificates.steps import OVERTAKEN, CertificateParams, read_replacement, run_script
+from orchestrator.cluster.facts.sections import Sections, sections
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Past, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import GoalNotReached
+from orchestrator.output.text import count
+from orchestrator.steps.poll import poll_until_clear
+from orchestrator.text import names
+
+LEADERS = ("kube-controller-manager", "kube-scheduler")
+#: Source: client-go `transport/token_source.go`: a token is read from its file again after a minute.
+REREAD_S = 70.0
+#: For the pods of one controller to be replaced.
+ROLLOUT_S = 900.0
+#: On a Secret, as in list_tokens.sh: the key for which its token was renewed.
+SIGNING_KEY = "kube-orchestrator.io/signing-key"
+
+
+def _pairs(answer: Sections, name: str) -> dict[str, str]:
+    return {key: value for key, _, value in (line.partition(" ") for line in answer.text(name).splitlines())}
+
+
+def _silent(now: Facts, step: Step[Any]) -> Needed:
+    return Needed(f"the API server of {step.node} does not answer: {now['broken']}", again=True)
+
+
+def _patch(hands: ClusterWriter, node: str, name: str, patch: dict[str, Any]) -> None:
+    """Change the object `NAMESPACE/KIND/NAME`."""
+    run_script(hands, node, "patch.sh", *name.split("/", 1), json.dumps(patch))
+
+
+class AwaitHeartbeatsParams(CertificateParams, frozen=True, kw_only=True):
+    """The nodes that have to be Ready."""
+
+    ACTION = "certificates.gate"
+
+    nodes: tuple[str, ...] = ()
+    leaders: bool = False  # the controller manager and the scheduler have to work, too
+
+
+class AwaitHeartbeats:
+    """Wait until kubelets and controllers have logged in anew. A node stays Ready while nobody can say otherwise."""
+
+    params = AwaitHeartbeatsParams
+    only_waits = True
+
+    def __init__(self) -> None:
+        self._first: dict[str, dict[str, str]] = {}  # step -> the leases at the first answer
+
+    def probe(self, view: ClusterReader, step: Step[AwaitHeartbeatsParams]) -> Facts:
+        answer = sections(view.ask(step.node, queries.HEARTBEATS))
+        if "broken" in answer:
+            return {"broken": answer.text("broken")}
+        kubelets, leaders, ready = (_pairs(answer, name) for name in ("kubelets", "leaders", "ready"))
+        nodes = [node for node in step.params.nodes if node in ready]
+        leases = {f"the kubelet of {node}": kubelets.get(node, "") for node in nodes}
+        leases |= {name: leaders[name] for name in LEADERS if step.params.leaders and name in leaders}
+        first = self._first.setdefault(step.id, leases)
+        return {
+            "silent": [name for name, renewed in leases.items() if renewed == first.get(name)],
+            "unready": [node for node in nodes if ready[node] != "True"],
+        }
+
+    def decide(self, now: Facts, step: Step[AwaitHeartbeatsParams], past: Past) -> Decision:
+        """Done when each has renewed its lease, and the nodes are Ready."""
+        if not now:
+            return Needed("the nodes have to be Ready")
+        if "broken" in now:
+            return _silent(now, step)
+        if now["silent"]:
+            return Needed(f"no heartbeat yet of {names(now['silent'])}")
+        if now["unready"]:
+            return Needed(f"not Ready: {names(now['unready'])}")
+        return Done(f"{count(len(step.params.nodes), 'node')} Ready")
+
+    def apply(self, hands: ClusterWriter, step: Step[AwaitHeartbeatsParams], now: Facts, run: StepContext) -> None:
+        """Change nothing."""
+
+
+class PublishAuthoritiesParams(CertificateParams, frozen=True, kw_only=True):
+    """The authorities are those in the files of the step's node."""
+
+    ACTION = "certificates.publish"
+
+
+class PublishAuthorities:
+    """Put the authorities into the ConfigMaps from which pods, joining nodes and extension API servers take them."""
+
+    params = PublishAuthoritiesParams
+
+    def probe(self, view: ClusterReader, step: Step[PublishAuthoritiesParams]) -> Facts:
+        answer = sections(view.ask(step.node, queries.PUBLISHED))
+        return {"broken": answer.text("broken"), "old": sorted(set(answer.text("unpublished").split()))}
+
+    def decide(self, now: Facts, step: Step[PublishAuthoritiesParams], past: Past) -> Decision:
+        """Done when the ConfigMaps have what the files have."""
+        everything = "cluster-info, extension-apiserver-authentication, kube-root-ca.crt"
+        if not past:
+            return Needed(everything)
+        if now["broken"]:
+            return _silent(now, step)
+        by_controller = now["old"] == ["kube-root-ca.crt"]
+        return Needed(", ".join(now["old"]), again=not by_controller) if now["old"] else Done(everything)
+
+    def apply(self, hands: ClusterWriter, step: Step[PublishAuthoritiesParams], now: Facts, run: StepContext) -> None:
+        run.guard()
+        if not now["broken"]:
+            run_script(hands, step.node, "publish.sh")
+
+
+class RenewTokensParams(CertificateParams, frozen=True, kw_only=True):
+    """All Secrets with a token of a service account."""
+
+    ACTION = "certificates.tokens"
+
+
+class RenewTokens:
+    """Have the controller manager sign the tokens in Secrets anew.
+
+    Source: `pkg/controller/serviceaccount/tokens_controller.go`, `secretUpdateNeeded`: it fills in a missing token.
+    """
+
+    params = RenewTokensParams
+
+    def probe(self, view: ClusterReader, step: Step[RenewTokensParams]) -> Facts:
+        answer = sections(view.ask(step.node, queries.TOKENS))
+        key = read_replacement(view, step.node).keys.get(f"{Authority.SERVICE_ACCOUNTS}.key", "")[:16]
+        tokens = parse_tokens(answer)
+        return {
+            "broken": answer.text("broken"),
+            "key": key,
+            "old": [name for name, words in tokens.items() if key not in words],
+            "empty": [name for name, words in tokens.items() if "filled" not in words],
+        }
+
+    def decide(self, now: Facts, step: Step[RenewTokensParams], past: Past) -> Decision:
+        """Done when each Secret has a token of the new key."""
+        if now["broken"]:
+            return _silent(now, step) if past else Needed("those in Secrets")
+        if past and not now["key"]:
+            return OVERTAKEN
+        if now["old"] or now["empty"]:
+            return Needed(names(now["old"] or now["empty"]), again=bool(now["old"]))
+        return Done("no Secret has a token of the old key")
+
+    def apply(self, hands: ClusterWriter, step: Step[RenewTokensParams], now: Facts, run: StepContext) -> None:
+        patch = {"metadata": {"annotations": {SIGNING_KEY: now["key"]}}, "data": {"token": None}}
+        for name in now["old"]:
+            run.guard()
+            _patch(hands, step.node, name.replace("/", "/secret/"), patch)
+
+
+class RestartPodsParams(CertificateParams, frozen=True, kw_only=True):
+    """Whether pods are replaced."""
+
+    ACTION = "certificates.pods"
+
+    restart: bool = False  # else they only get the time to read their new tokens
+
+
+class RestartPods:
+    """Replace the pods that started with an old authority or token, one controller after another."""
+
+    params = RestartPodsParams
+
+    def probe(self, view: ClusterReader, step: Step[RestartPodsParams]) -> Facts:
+        since = read_replacement(view, step.node).began.get(Phase.PODS, "")
+        tokens, answer = (sections(view.ask(step.node, query)) for query in (queries.TOKENS, queries.PODS))
+        if broken := tokens.text("broken") or answer.text("broken"):
+            return {"broken": broken}
+        stale = find_stale_pods(answer, since, parse_tokens(tokens))
+        clock = answer["clock"][0].words[0]
+        age_s = (datetime.fromisoformat(clock) - datetime.fromisoformat(since or clock)).total_seconds()
+        staying = stale.others or (not step.params.restart and stale.controllers)
+        return {
+            "since": since,
+            "controllers": list(stale.controllers) if step.params.restart else [],
+            "rereading": bool(staying) and age_s < REREAD_S,
+        }
+
+    def decide(self, now: Facts, step: Step[RestartPodsParams], past: Past) -> Decision:
+        """Done when no rollout is left, and the pods that stay have had the time to read their tokens."""
+        if "broken" in now:
+            return _silent(now, step) if past else Needed("those with a token of a service account")
+        if past and not now["since"]:
+            return OVERTAKEN
+        if now["controllers"]:
+            return Needed(names(now["controllers"]), again=True)
+        if now["rereading"]:
+            return Needed("the pods that stay get a minute to read their new tokens")
+        return Done("no rollout is left" if step.params.restart else "none, as asked")
+
+    def apply(self, hands: ClusterWriter, step: Step[RestartPodsParams], now: Facts, run: StepContext) -> None:
+        """Replace the pods of the first controller."""
+        if not now.get("controllers"):
+            return
+        controller = now["controllers"][0]
+        run.waiting()
+        # Source: kubectl, `polymorphichelpers/objectrestarter.go`. The same time again starts no second rollout.
+        template = {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": now["since"]}}}
+        _patch(hands, step.node, controller, {"spec": {"template": template}})
+
+        def check() -> str:
+            left = self.probe(hands, step).get("controllers", [controller])
+            return f"{controller} still has old pods" if controller in left else ""
+
+        if why := poll_until_clear(run, check, ROLLOUT_S):
+            namespace, name = controller.split("/", 1)
+            raise GoalNotReached(
+                f"{why} after {ROLLOUT_S:g} s",
+                remedy=f"kubectl -n {namespace} rollout status {name}; repair it, then orchestrator resume {run.run}\n"
+                "or go on without restarts: orchestrator certificates replace-ca --no-restart-pods",
+            )

@@ -1,0 +1,2 @@
+. ./certificates/published.sh
+section unpublished unpublished

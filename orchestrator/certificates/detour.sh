@@ -1,0 +1,39 @@
+# `detour PORT SERVICE PEER` sends new connections for this host's API server to PEER, which is `ADDRESS:PORT`.
+# `end_detour` ends that. An API server closes its port as soon as it is told to stop, and load balancers and kube-proxy
+# go on sending it clients until they notice.
+# SERVICE is the address of the Service `kubernetes`: for pods of this host, kube-proxy's rule would be the only one that
+# applies. Programs of root on this host keep their way, for they expect this host's certificate.
+# Source: iptables-extensions(8): only the first packet of a connection passes the table nat, so open connections stay as
+# they are, at the beginning and at the end.
+chain=ORCHESTRATOR-DETOUR
+end_detour() {
+  for program in iptables ip6tables; do
+    for hook in nat/PREROUTING nat/OUTPUT nat/POSTROUTING filter/FORWARD; do
+      set -- "$program" -w -t "${hook%/*}"
+      while "$@" -D "${hook#*/}" -j "$chain-$(short "$hook")"; do :; done
+      "$@" -F "$chain-$(short "$hook")" && "$@" -X "$chain-$(short "$hook")"
+    done
+  done 2> /dev/null
+  true
+}
+short() { printf '%.4s' "${1#*/}"; }
+rule() {
+  hook=$1 own=$chain-$(short "$1"); shift
+  if "$program" -w -t "${hook%/*}" -N "$own" 2> /dev/null; then
+    "$program" -w -t "${hook%/*}" -I "${hook#*/}" -j "$own" || return
+  fi
+  "$program" -w -t "${hook%/*}" -A "$own" -p tcp "$@"
+}
+detour() {
+  case $3 in \[*) program=ip6tables loopback=::1 ;; *) program=iptables loopback=127.0.0.0/8 ;; esac
+  to=$(echo "${3%:*}" | tr -d '[]')
+  rule filter/FORWARD -m conntrack --ctstate DNAT --ctreplsrc "$to" --ctreplsrcport "${3##*:}" -j ACCEPT &&
+    rule nat/POSTROUTING -d "$to" --dport "${3##*:}" -m conntrack --ctstate DNAT -j MASQUERADE &&
+    rule nat/PREROUTING -m addrtype --dst-type LOCAL --dport "$1" -j DNAT --to-destination "$3" || return
+  [ -z "$2" ] || for from in nat/PREROUTING nat/OUTPUT; do
+    rule "$from" -d "$2" --dport 443 -j DNAT --to-destination "$3"
+  done
+  rule nat/OUTPUT ! -d "$loopback" -m addrtype --dst-type LOCAL --dport "$1" -m owner ! --uid-owner 0 \
+    -j DNAT --to-destination "$3"
+  true
+}

@@ -1,0 +1,49 @@
+"""`certificates`, `certificates renew` and `certificates replace-ca`."""
+
+from orchestrator.features import Actions, Command, Feature, Run, Tools
+from orchestrator.kube import permissions as need
+
+
+def _actions(_: Tools) -> Actions:
+    from orchestrator.certificates import cluster_steps, steps
+
+    return (
+        steps.BeginPhase(),
+        steps.WriteFiles(),
+        steps.RestartReaders(),
+        steps.UpdateKubeconfig(),
+        steps.FinishReplacement(),
+        cluster_steps.AwaitHeartbeats(),
+        cluster_steps.PublishAuthorities(),
+        cluster_steps.RenewTokens(),
+        cluster_steps.RestartPods(),
+    )
+
+
+_RESULT = "certificates.cli:result"
+
+FEATURE = Feature(
+    commands=(
+        Command("certificates", "List, renew and replace certificates", "certificates.cli:certificates", group=True),
+        Command("certificates renew", "Renew certificates, also when all have ended", "certificates.cli:renew"),
+        Command("certificates replace-ca", "Replace the certificate authorities", "certificates.cli:replace_ca"),
+    ),
+    pages={"certificates": "When certificates end; renewal; new authorities"},
+    permissions={"certificates": (*need.FINDING, *need.LEASE)},
+    steps={
+        "certificates.begin": "begin a phase",
+        "certificates.write": "write certificates",
+        "certificates.restart": "restart",
+        "certificates.kubeconfig": "update your kubeconfig",
+        "certificates.finish": "finish the replacement",
+        "certificates.gate": "wait for heartbeats",
+        "certificates.publish": "publish the authorities",
+        "certificates.tokens": "renew tokens",
+        "certificates.pods": "restart pods",
+    },
+    actions=_actions,
+    runs={
+        "certificates-renew": Run(undo="", result=_RESULT, resume="certificates.cli:resume_renewal"),
+        "certificates-replace-ca": Run(undo="", result=_RESULT, changes_authority=True),
+    },
+)

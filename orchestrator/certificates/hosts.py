@@ -1,0 +1,157 @@
+"""Find the hosts of a cluster and read their certificates, also if the API server accepts nobody."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from urllib.parse import urlsplit
+
+import msgspec
+
+from orchestrator.certificates import queries
+from orchestrator.certificates.facts import Authority, HostCertificates, PemCertificate, parse_certificates
+from orchestrator.certificates.steps import read_host
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.inventory import known_nodes, node_at, saved_nodes, saved_other_hosts
+from orchestrator.cluster.services import find_services
+from orchestrator.decoding import decoder
+from orchestrator.engine.parallel import attempt_all
+from orchestrator.errors import ApiError, BadUsage, OrchestratorError, Refused
+from orchestrator.hosts.locate import parse_destination
+from orchestrator.kube import wire
+from orchestrator.kube.model import Node
+
+
+@dataclass(slots=True)
+class Survey:
+    """The hosts of a cluster."""
+
+    nodes: dict[str, Node] = field(default_factory=dict)  # also the hosts that are no nodes
+    hosts: dict[str, HostCertificates] = field(default_factory=dict)
+    unreached: dict[str, OrchestratorError] = field(default_factory=dict)
+    skipped: set[str] = field(default_factory=set)
+    listed: bool = False  # an API server has listed the nodes, so none is missing
+
+    @property
+    def control_planes(self) -> list[HostCertificates]:
+        """The control planes of kubeadm that answered."""
+        return [host for _, host in sorted(self.hosts.items()) if host.is_control_plane]
+
+    def read(self, app: Connection, nodes: Iterable[Node], skip: Collection[str]) -> None:
+        """Read the hosts that were not asked yet."""
+        new = {node.name: node for node in nodes if node.name not in self.nodes}
+        self.nodes |= new
+        self.skipped |= new.keys() & set(skip)
+        asked = [node for node in new.values() if node.name not in skip]
+        for outcome in attempt_all(asked, lambda node: _read(app, node)):
+            if outcome.value:
+                self.hosts[outcome.item.name] = outcome.value
+            elif outcome.error:
+                self.unreached[outcome.item.name] = outcome.error
+
+
+def _read(app: Connection, node: Node) -> HostCertificates:
+    app.machines.add_nodes([node])
+    return read_host(app.reader, node.name)
+
+
+def survey(app: Connection, named: Sequence[str], skip: Collection[str], say: Callable[[str], None]) -> Survey:
+    """Read all hosts but those to `skip`. `named` has control planes for SSH, which matter if the API does not tell."""
+    for text in named:
+        if parse_destination(text) is None or len(text.split()) != 1 or text.startswith("-"):
+            raise BadUsage(f'invalid --node "{text}": must be [USER@]HOST[:PORT]', remedy="name a control plane")
+    found = Survey()
+    try:
+        nodes = app.reader.nodes()
+    except ApiError as err:
+        app.use_offline_session(err)
+        _read_without_api(app, found, named, skip, err, say)
+    else:
+        found.listed = True
+        found.read(app, nodes, skip)
+        if not _has_only_static_pods(found):
+            with contextlib.suppress(ApiError):
+                found.read(app, find_services(app, nodes, all_nodes=False).places.values(), skip)
+    if unknown := sorted(set(skip) - found.skipped):
+        raise BadUsage(f"--skip: there is no node {unknown[0]}", remedy=f"known nodes: {', '.join(found.nodes)}")
+    return found
+
+
+def _has_only_static_pods(found: Survey) -> bool:
+    """Return whether API servers and etcd are on the nodes, so that no other host has certificates."""
+    return any("etcd" in host.flags or host.rancher for host in found.hosts.values())
+
+
+def _read_without_api(
+    app: Connection,
+    found: Survey,
+    named: Sequence[str],
+    skip: Collection[str],
+    why: ApiError,
+    say: Callable[[str], None],
+) -> None:
+    """Begin with the named and the saved control planes. They know the nodes, or at least the members of etcd."""
+    saved = saved_nodes(app.session) or tuple(known_nodes(app).values())
+    others = saved_other_hosts(app.session)
+    if not named and not saved:
+        why.remedy = "name a control plane, which is asked over SSH: --node [USER@]HOST"
+        raise why
+    say(f"the API is of no help ({why}): going on over SSH alone")
+    found.read(app, [_identify(app, text) for text in named], skip)
+    found.read(app, (node for node in saved if node.control_plane), skip)
+    _refuse_other_cluster(app, found)
+    if nodes := next(filter(None, (list_nodes(app, host.node) for host in found.control_planes)), ()):
+        gone = found.unreached.keys() - {node.name for node in nodes}
+        found.unreached = {name: err for name, err in found.unreached.items() if name not in gone}
+        found.read(app, nodes, skip)
+        found.nodes |= {node.name: replace(found.nodes[node.name], ready=node.ready) for node in nodes}
+        found.listed = True
+    else:
+        found.read(app, saved, skip)
+        if not saved:
+            found.read(app, _members(app, found), skip)
+    found.read(app, others, skip)
+    _refuse_other_cluster(app, found)
+
+
+def _identify(app: Connection, text: str) -> Node:
+    """Return the node at an SSH destination. Its kubelet's certificate has its name."""
+    place = node_at(text, "", f"ssh://{text.removeprefix('ssh://')}", control_plane=True)
+    return replace(place, name=_read(app, place).kubelet_name or text)
+
+
+def list_nodes(app: Connection, control_plane: str) -> tuple[Node, ...]:
+    """Return the nodes by the API server and the admin.conf of a control plane; none if these do not work."""
+    answer = sections(app.reader.ask(control_plane, queries.NODES))
+    try:
+        listed = decoder(wire.ListObject[wire.NodeObject]).decode(answer.text("nodes"))
+    except msgspec.MsgspecError:
+        return ()
+    return tuple(node.fact() for node in listed.items or ())
+
+
+def _members(app: Connection, found: Survey) -> list[Node]:
+    """Return the control planes by etcd's files. kubeadm names a member after its node."""
+    answers = (sections(app.reader.ask(host.node, queries.MEMBERS)) for host in found.control_planes[:1])
+    lines = [line.split() for answer in answers for line in answer.text("members").splitlines()]
+    return [node_at(words[1], urlsplit(words[0]).hostname or "", control_plane=True) for words in lines if words[1:]]
+
+
+def _refuse_other_cluster(app: Connection, found: Survey) -> None:
+    """Raise unless all nodes trust an authority of the kubeconfig, or without one that of the first control plane."""
+    known: tuple[PemCertificate, ...] = ()
+    whose = f"context {app.session.choice.context}"
+    with contextlib.suppress(ApiError):
+        known = parse_certificates(app.session.identities.authority.decode(errors="replace"))
+    for first in found.control_planes[:1]:
+        if not known and (file := first.file(Authority.CLUSTER.public)):
+            known, whose = file.chain, first.node
+    for host in found.hosts.values():
+        if known and (host.kubelet_name or host.is_control_plane) and not host.trusts(known):
+            raise Refused(
+                f"{host.node} does not trust the authority of {whose}: it is in another cluster, or the authority "
+                "was replaced",
+                remedy=f"check --context and --node; or fetch a fresh kubeconfig; or leave it out: --skip {host.node}",
+            )

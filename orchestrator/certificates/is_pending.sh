@@ -1,0 +1,2 @@
+. ./cluster/facts/frame.sh; . ./certificates/places.sh
+[ ! -e "$pending" ] || head pending

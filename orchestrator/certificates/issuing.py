@@ -1,0 +1,129 @@
+"""Make keys and certificates. Private keys exist only in the memory of this process, on their way to a host.
+
+`kubeadm certs renew` cannot do this: it leaves out the kubelets, and writes one authority into each kubeconfig.
+Source: kubeadm 1.36, `phases/certs/renewal/readwriter.go`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
+
+from orchestrator.certificates.facts import Authority, PemCertificate
+from orchestrator.errors import Refused
+
+#: Source: kubeadm's constants: `CertificateValidityPeriod`, `CACertificateValidityPeriod`, `CertificateBackdate`.
+DAY_S = 86400.0
+YEAR_S, AUTHORITY_S, BACKDATE_S = 365 * DAY_S, 3650 * DAY_S, 300.0
+
+PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
+_PEM = serialization.Encoding.PEM
+
+
+@dataclass(frozen=True, slots=True)
+class Issuer:
+    """An authority with its private key."""
+
+    certificate: PemCertificate
+    key: PrivateKey = field(repr=False)
+
+    def reissue(self, old: PemCertificate, now: float, *, ends: float | None = None) -> tuple[bytes, bytes]:
+        """Return a certificate with the names and usages of `old`, and its new key.
+
+        Without `ends`, it is valid for a year, or as long as `old` was if that is longer. It never outlives the issuer.
+        """
+        key = new_key(old.parsed.public_key())
+        ends = ends or now + max(YEAR_S, (old.ends - old.begins) // DAY_S * DAY_S)
+        return self.certify(old.parsed, key.public_key(), now, ends), private_pem(key)
+
+    def certify(self, like: x509.Certificate, key: PublicKeyTypes, now: float, ends: float) -> bytes:
+        """Return a certificate for a key, with the subject and the extensions of `like`."""
+        own = self.certificate.parsed
+        builder = _builder(like.subject, own.subject, key, now, min(ends, self.certificate.ends))
+        same_key = key == like.public_key()
+        for extension in like.extensions:
+            if isinstance(extension.value, x509.SubjectKeyIdentifier) and not same_key:
+                continue
+            if not isinstance(extension.value, x509.AuthorityKeyIdentifier):
+                builder = builder.add_extension(extension.value, extension.critical)
+        for extension in own.extensions:
+            if isinstance(extension.value, x509.SubjectKeyIdentifier):
+                link = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(extension.value)
+                builder = builder.add_extension(link, critical=False)
+        return builder.sign(self.key, hashes.SHA256()).public_bytes(_PEM)
+
+
+def load_issuer(certificate: PemCertificate, key_pem: bytes, where: str) -> Issuer:
+    """Return an authority with its key. `where` names the key's file in errors."""
+    remedy = "copy the right key there, from another control plane or a recovery set"
+    try:
+        key = serialization.load_pem_private_key(key_pem, None)
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        key = None  # the library's error may quote the file
+    if not isinstance(key, PrivateKey):
+        raise Refused(f"{where} is no RSA or ECDSA key without a password", remedy=remedy)
+    if key.public_key() != certificate.parsed.public_key():
+        raise Refused(f"{where} is not the key of the authority {certificate.name}", remedy=remedy)
+    return Issuer(certificate, key)
+
+
+def new_key(like: PublicKeyTypes) -> PrivateKey:
+    """Return a new key of the same kind and size."""
+    if isinstance(like, ec.EllipticCurvePublicKey):
+        return ec.generate_private_key(like.curve)
+    return rsa.generate_private_key(65537, max(2048, like.key_size if isinstance(like, rsa.RSAPublicKey) else 0))
+
+
+def private_pem(key: PrivateKey) -> bytes:
+    """Return a key as kubeadm writes it."""
+    return key.private_bytes(_PEM, serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption())
+
+
+def next_authority(authority: Authority, old: Issuer, now: float) -> dict[str, bytes]:
+    """Return the files of the stage for an authority.
+
+    The old authority of the cluster also certifies the new one. Servers show that certificate until the old authority
+    goes, so that clients which know only the old one still trust them. Source: RFC 4210, 4.4, "NewWithOld".
+    """
+    key = new_key(old.key.public_key())
+    # Clients that find an issuer by its name alone can tell the two apart.
+    common_name = f"{old.certificate.name.partition('@')[0][:50]}@{now:.0f}"
+    others = [part for part in old.certificate.parsed.subject if part.oid != x509.NameOID.COMMON_NAME]
+    name = x509.Name([*others, x509.NameAttribute(x509.NameOID.COMMON_NAME, common_name)])
+    usage = x509.KeyUsage(
+        digital_signature=True, key_cert_sign=True, key_encipherment=isinstance(key, rsa.RSAPrivateKey),
+        crl_sign=False, content_commitment=False, data_encipherment=False, key_agreement=False, encipher_only=False,
+        decipher_only=False,
+    )  # fmt: skip
+    new = (
+        _builder(name, name, key.public_key(), now, now + AUTHORITY_S)
+        .add_extension(usage, critical=True)
+        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .sign(key, hashes.SHA256())
+    )
+    files = {"old": old.certificate.pem.encode(), "new": new.public_bytes(_PEM), "key": private_pem(key)}
+    if authority is Authority.CLUSTER and now < old.certificate.ends:
+        files["cross"] = old.certify(new, key.public_key(), now, old.certificate.ends)
+    return {f"{authority}.{which}": content for which, content in files.items()}
+
+
+def next_token_key(old: str) -> dict[str, bytes]:
+    """Return the files of the stage for the service accounts. `old` has their public keys."""
+    key = new_key(serialization.load_pem_public_key(old.encode()))
+    new = key.public_key().public_bytes(_PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
+    files = {"old": old.encode(), "new": new, "key": private_pem(key)}
+    return {f"{Authority.SERVICE_ACCOUNTS}.{which}": content for which, content in files.items()}
+
+
+def _builder(
+    subject: x509.Name, issuer: x509.Name, key: PublicKeyTypes, now: float, ends: float
+) -> x509.CertificateBuilder:
+    begins, end = (datetime.fromtimestamp(at, UTC) for at in (min(now, ends) - BACKDATE_S, ends))
+    return x509.CertificateBuilder(issuer, subject, key, x509.random_serial_number(), begins, end)  # type: ignore[arg-type]

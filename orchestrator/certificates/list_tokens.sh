@@ -1,0 +1,5 @@
+# The Secrets with a token of a service account: whether the token is there, and for which key it was renewed.
+. ./certificates/ask_cluster.sh
+section tokens rows '{{.metadata.namespace}}/{{.metadata.name}} {{if .data}}{{if .data.token}}filled{{end}}{{end}}
+  {{- range $name, $value := .metadata.annotations}}{{if eq $name "kube-orchestrator.io/signing-key"}} {{$value}}{{end}}
+  {{- end}}' secrets -A --field-selector type=kubernetes.io/service-account-token

@@ -1,0 +1,133 @@
+"""The order of a renewal, and of a replacement of the authorities. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from msgspec.structs import replace
+
+from orchestrator.certificates.cluster_steps import (
+    AwaitHeartbeatsParams,
+    PublishAuthoritiesParams,
+    RenewTokensParams,
+    RestartPodsParams,
+)
+from orchestrator.certificates.facts import Authority, Phase
+from orchestrator.certificates.steps import (
+    BeginPhaseParams,
+    FinishReplacementParams,
+    Renewal,
+    RestartReadersParams,
+    UpdateKubeconfigParams,
+    WriteFilesParams,
+)
+from orchestrator.engine.plan import Plan, PlanBuilder, Step
+
+RENEW, REPLACE = "certificates-renew", "certificates-replace-ca"
+FILES_S, RESTART_S, GATE_S = 120.0, 420.0, 300.0
+#: The workers restart their kubelets in this many waves at most.
+WORKER_WAVES = 10
+
+
+@dataclass(frozen=True, slots=True)
+class Rollout:
+    """The hosts of a run, and how they take turns."""
+
+    name: str  # of the plan
+    source: str  # the control plane that has the authorities
+    servers: Mapping[str, str]  # control plane -> `ADDRESS:PORT` of its API server, in the order of their restarts
+    workers: tuple[str, ...]
+    lock: str  # the control plane whose disk has the run lock
+    at_once: bool = False  # no API server serves, so nothing is gained by taking turns
+    detour: bool = True
+    service: str = ""  # the address of the Service `kubernetes`
+    unready: frozenset[str] = frozenset()  # nodes that are not Ready for another reason than their certificates
+    kubeconfig: UpdateKubeconfigParams | None = None  # None if the operator's kubeconfig stays as it is
+
+
+def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]]) -> Plan:
+    """Renew certificates on the nodes that have some to renew."""
+    build = _builder(rollout)
+    nodes = [node for node in (*rollout.servers, *rollout.workers) if renewals.get(node)]
+    planes = [node for node in nodes if node in rollout.servers]
+    _change_hosts(build, rollout, {node: WriteFilesParams(renewals=renewals[node]) for node in nodes})
+    if planes and rollout.kubeconfig:
+        build.add(planes[0], rollout.kubeconfig, FILES_S)
+    if nodes:
+        _wait_for_nodes(build, rollout, nodes)
+    return build.plan(RENEW, "renew certificates")
+
+
+def phases_left(began: Collection[str], *, at_once: bool, keep_old: bool) -> tuple[Phase, ...]:
+    """Return the phases of a run. The latest one that has begun is repeated."""
+    if at_once or Phase.DROP in began:  # without an API, no client is left to be spared, and pods can only come last
+        return Phase.DROP, Phase.PODS
+    phases = list(Phase)
+    first = max((phases.index(Phase(name)) for name in began), default=0)
+    return tuple(phases[first : phases.index(Phase.PODS) if keep_old else None])
+
+
+def replace_authorities(
+    rollout: Rollout, authorities: Sequence[Authority], phases: Sequence[Phase], *, restart_pods: bool, create: bool
+) -> Plan:
+    """Take the cluster through these phases. With `create`, the first one creates the new authorities."""
+    build, source = _builder(rollout), rollout.source
+    others = [node for node in rollout.servers if node != source]
+    for_pods = not {Authority.CLUSTER, Authority.SERVICE_ACCOUNTS}.isdisjoint(authorities)
+    # Kubelets ask for new tokens when they start. Source: `pkg/kubelet/token`: their tokens are only in memory.
+    nodes = [*rollout.servers, *(rollout.workers if for_pods else ())]
+    for phase in phases:
+        created = tuple(authorities) if create and phase is phases[0] else ()
+        build.add(source, BeginPhaseParams(phase=phase, create=created), FILES_S)
+        if others:
+            build.wave(*([build.step(node, BeginPhaseParams(phase=phase), FILES_S)] for node in others))
+        if phase is Phase.PODS:
+            if Authority.SERVICE_ACCOUNTS in authorities:
+                build.add(source, RenewTokensParams(), GATE_S)
+            if for_pods:
+                build.add(source, RestartPodsParams(restart=restart_pods), None)
+            continue
+        _change_hosts(build, rollout, dict.fromkeys(nodes, WriteFilesParams(phase=phase)))
+        if (own := rollout.kubeconfig) and Authority.CLUSTER in authorities:
+            login = "" if phase is Phase.TRUST else own.fingerprint
+            build.add(source, replace(own, phase=phase, fingerprint=login), FILES_S)
+        _wait_for_nodes(build, rollout, nodes)
+        build.add(source, PublishAuthoritiesParams(), GATE_S)
+    if Phase.DROP in phases:
+        for node in (*others, source):
+            build.add(node, FinishReplacementParams(), FILES_S)
+    return build.plan(REPLACE, "replace authorities")
+
+
+def _builder(rollout: Rollout) -> PlanBuilder:
+    return PlanBuilder(
+        plan=rollout.name, source=rollout.source, lock=rollout.lock, without_api=True,
+        control_planes=tuple(sorted(rollout.servers)),
+    )  # fmt: skip
+
+
+def _change_hosts(build: PlanBuilder, rollout: Rollout, files: Mapping[str, WriteFilesParams]) -> None:
+    """Write the files and restart their readers: control planes one after another, then the workers in waves."""
+
+    def restart(node: str) -> RestartReadersParams:
+        if node not in rollout.servers or rollout.at_once:
+            return RestartReadersParams()
+        peers = tuple(peer for peer in rollout.servers.items() if peer[0] != node)
+        return RestartReadersParams(peers=peers, detour=rollout.detour, service=rollout.service)
+
+    def lane(node: str) -> list[Step[Any]]:
+        return [build.step(node, files[node], FILES_S), build.step(node, restart(node), RESTART_S)]
+
+    planes, workers = [n for n in files if n in rollout.servers], [n for n in files if n not in rollout.servers]
+    for group, most in ((planes, len(planes)), (workers, WORKER_WAVES)):
+        waves = min(len(group), 1 if rollout.at_once else most)
+        for first in range(waves):
+            build.wave(*map(lane, group[first::waves]))
+
+
+def _wait_for_nodes(build: PlanBuilder, rollout: Rollout, nodes: Sequence[str]) -> None:
+    ready = tuple(node for node in nodes if node not in rollout.unready)
+    leaders = any(node in rollout.servers for node in nodes)
+    build.add(rollout.source, AwaitHeartbeatsParams(nodes=ready, leaders=leaders), GATE_S)

@@ -1,0 +1,48 @@
+"""The pods that may still have an old authority or an old token in their memory. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass
+
+from orchestrator.cluster.facts.sections import Sections
+
+
+@dataclass(frozen=True, slots=True)
+class StalePods:
+    """Pods with credentials of a service account, whose programs started before a time."""
+
+    controllers: tuple[str, ...]  # `NAMESPACE/KIND/NAME` of those that replace their pods in a rollout, in their order
+    others: tuple[str, ...]  # `NAMESPACE/NAME` of the pods that no rollout replaces
+
+
+def find_stale_pods(answer: Sections, since: str, token_secrets: Collection[str]) -> StalePods:
+    """Return the stale pods in an answer to `PODS`. `since` is in RFC 3339, and "" for all pods."""
+    # Source: client-go `rest.InClusterConfig` reads ca.crt once; kubelets renew the files of running pods.
+
+    def rows(name: str) -> list[list[str]]:
+        return [line.split("|") for line in answer.text(name).splitlines()]
+
+    deployments = {f"{namespace}/ReplicaSet/{name}": owner for namespace, name, owner in rows("replicasets")}
+    rolling = {f"{namespace}/{name}" for namespace, name, held in rows("controllers") if not held}
+    controllers, others = set(), []
+    for namespace, name, owner, created, started, volumes in rows("pods"):
+        mounted = (v == "token" or f"{namespace}/{v.removeprefix('secret:')}" in token_secrets for v in volumes.split())
+        # A node's clock may be behind, so a pod that the API server created later is never stale.
+        if any(mounted) and any(not since or max(created, start) < since for start in started.split()):
+            controller = f"{namespace}/{deployments.get(f'{namespace}/{owner}', owner)}"
+            if controller in rolling:
+                controllers.add(controller)
+            else:
+                others.append(f"{namespace}/{name}")
+
+    def order(controller: str) -> tuple[bool, bool, str]:
+        """The network and DNS come first: other pods need them to become ready."""
+        return "/DaemonSet/" not in controller, not controller.startswith("kube-system/"), controller
+
+    return StalePods(tuple(sorted(controllers, key=order)), tuple(others))
+
+
+def parse_tokens(answer: Sections) -> dict[str, tuple[str, ...]]:
+    """Return `NAMESPACE/NAME` of each Secret in an answer to `TOKENS` -> `filled` if it is, and its signing key."""
+    return {name: tuple(words) for name, *words in map(str.split, answer.text("tokens").splitlines())}

@@ -1,0 +1,20 @@
+"""What the commands for certificates ask hosts. No answer has a private key or a token."""
+
+from __future__ import annotations
+
+from orchestrator.cluster.facts.sections import define
+from orchestrator.shell import script
+
+CERTIFICATES = define("certificates", script(__file__, "describe_host.sh"), 60.0)
+STAGE = define("certificates-stage", script(__file__, "describe_stage.sh"), 30.0)
+PENDING = define("certificates-pending", script(__file__, "is_pending.sh"), 30.0)
+SERVES = define("certificates-serves", script(__file__, "serves.sh"), 30.0)
+MEMBERS = define("certificates-members", script(__file__, "list_members.sh"), 120.0)
+
+#: These ask the API server of a control plane.
+NODES = define("certificates-nodes", script(__file__, "list_nodes.sh"), 60.0)
+HEARTBEATS = define("certificates-heartbeats", script(__file__, "heartbeats.sh"), 120.0)
+PUBLISHED = define("certificates-published", script(__file__, "describe_published.sh"), 120.0)
+TOKENS = define("certificates-tokens", script(__file__, "list_tokens.sh"), 120.0)
+PODS = define("certificates-pods", script(__file__, "list_pods.sh"), 300.0)
+PEOPLE = define("certificates-people", script(__file__, "list_people.sh"), 120.0)

@@ -1,0 +1,395 @@
+"""The steps that change files and restart programs, on hosts and on this machine."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterable, Sequence
+from functools import cache, partial
+from typing import Any
+
+import msgspec
+
+from orchestrator.certificates import issuing, queries
+from orchestrator.certificates.contents import embedded_key, new_contents
+from orchestrator.certificates.facts import (
+    ADMIN_CONF,
+    STAGE_DIRECTORY,
+    Authority,
+    CertificateFile,
+    Edit,
+    FileChange,
+    HostCertificates,
+    Phase,
+    Replacement,
+    parse_host_certificates,
+    parse_replacement,
+    replacement_changes,
+    with_trust,
+)
+from orchestrator.certificates.own_kubeconfig import ADMIN, Credential, OwnKubeconfig, read_own, replace_credentials
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
+from orchestrator.engine.host import check_result
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import HostError, Refused
+from orchestrator.etcd.quorum import wait_for_quorum_without
+from orchestrator.shell import script
+from orchestrator.steps.poll import poll_until_clear
+from orchestrator.text import names
+
+FILES_S = 120.0
+#: How long a restart waits for another API server to serve.
+PEER_WAIT_S = 60.0
+#: Without a detour, load balancers get this long to notice an API server that is back. A kubelet has to last this long.
+NOTICE_S, KUBELET_S = 10, 2
+
+OVERTAKEN = Blocked(
+    "another run has continued or finished this replacement", "see what is left: orchestrator certificates"
+)
+_GOALS = {
+    Phase.TRUST: "trust the old and the new authorities",
+    Phase.SWITCH: "certificates and keys of the new authorities",
+    Phase.PODS: "new tokens and authorities for pods",
+    Phase.DROP: "trust only the new authorities",
+}
+
+
+class CertificateParams(Params, frozen=True, kw_only=True):
+    """What all steps for certificates have."""
+
+    LOCK = "both"
+
+    source: str = ""  # the control plane that has the authorities, and whose API server is asked
+    phase: Phase | None = None  # None in a renewal
+
+
+def read_host(view: ClusterReader, node: str) -> HostCertificates:
+    """Read the certificates of a host."""
+    return parse_host_certificates(node, view.ask(node, queries.CERTIFICATES))
+
+
+def read_replacement(view: ClusterReader, node: str) -> Replacement:
+    """Read the replacement that is in progress on a control plane."""
+    return parse_replacement(sections(view.ask(node, queries.STAGE)))
+
+
+def serves(view: ClusterReader, node: str) -> bool:
+    """Return whether the API server of a control plane answers. A host that is off has none."""
+    try:
+        return "serves" in sections(view.ask(node, queries.SERVES))
+    except HostError:
+        return False
+
+
+def run_script(hands: ClusterWriter, node: str, name: str, *words: str, lines: Iterable[str] = ()) -> None:
+    """Run a script on a host. Its input is not recorded."""
+    host, stdin = hands.host(node), "".join(f"{line}\n" for line in lines).encode()
+    done = host.run(["sh", "-c", script(__file__, name), "sh", *words], timeout_s=FILES_S, stdin=stdin, repeatable=True)
+    check_result(host, done, remedy=f"correct that on {node}, then resume")
+    hands.host(node)  # drops what was read of the host meanwhile
+
+
+def _read_file(hands: ClusterWriter, node: str, path: str) -> bytes:
+    return hands.host(node).read(path, timeout_s=FILES_S)
+
+
+def _is_current(replacement: Replacement, phase: Phase) -> bool:
+    """Return whether the phase is the latest that has begun. Steps of an earlier one would take the hosts back."""
+    return [each for each in Phase if each in replacement.began][-1:] == [phase]
+
+
+def _issuer(hands: ClusterWriter, source: str, name: str) -> issuing.Issuer:
+    """Return a new authority by its name, or one that is in use by the path of its certificate."""
+    if name.startswith("/"):
+        file = read_host(hands, source).file(name)
+        if not file or not file.key:
+            raise Refused(f"{source}: {name} or its key is gone", remedy="put it back, then resume")
+        certificate, key = file.first, file.key
+    else:
+        certificate = read_replacement(hands, source).certificate(Authority(name), "new")
+        key = f"{STAGE_DIRECTORY}/{name}.key"
+    return issuing.load_issuer(certificate, _read_file(hands, source, key), f"{key} on {source}")
+
+
+class BeginPhaseParams(CertificateParams, frozen=True, kw_only=True):
+    """The phase that begins."""
+
+    ACTION = "certificates.begin"
+    CONFIRMED = True
+
+    create: tuple[Authority, ...] = ()  # the authorities that this step creates
+
+
+class BeginPhase:
+    """Note on a control plane that a phase begins. The first phase brings the new authorities there."""
+
+    params = BeginPhaseParams
+
+    def probe(self, view: ClusterReader, step: Step[BeginPhaseParams]) -> Facts:
+        own, source = (read_replacement(view, node) for node in (step.node, step.params.source))
+        return {"began": sorted(own.began), "staged": bool(source.authorities), "same": own.keys in ({}, source.keys)}
+
+    def decide(self, now: Facts, step: Step[BeginPhaseParams], past: Past) -> Decision:
+        """Done when the host has the note."""
+        phase, create = step.params.phase or Phase.TRUST, step.params.create
+        if not now["same"]:
+            return Blocked(
+                f"{step.node} has other new authorities than {step.params.source}",
+                f"if no run has used them, on {step.node}: rm -r {STAGE_DIRECTORY}",
+            )
+        if phase in now["began"]:
+            return Done(_GOALS[phase])
+        if past and not now["staged"] and not create:
+            return OVERTAKEN
+        return Needed(f"create {', '.join(create)}" if create else _GOALS[phase])
+
+    def apply(self, hands: ClusterWriter, step: Step[BeginPhaseParams], now: Facts, run: StepContext) -> None:
+        run.guard()
+        source, files = step.params.source, {}
+        if not now["staged"]:
+            if not step.params.create:
+                raise Refused(OVERTAKEN.why, remedy=OVERTAKEN.remedy)
+            files = self._create(hands, source, step.params.create, run.clock.wall())
+        elif not now["began"]:
+            staged = read_replacement(hands, source)
+            files = {name: text.encode() for name, text in staged.public.items()}
+            files |= {name: _read_file(hands, source, f"{STAGE_DIRECTORY}/{name}") for name in staged.keys}
+        lines = (f"{name} {base64.b64encode(content).decode()}" for name, content in files.items())
+        run_script(hands, step.node, "create_stage.sh", str(step.params.phase), lines=lines)
+
+    def _create(self, hands: ClusterWriter, source: str, create: Sequence[Authority], now: float) -> dict[str, bytes]:
+        files: dict[str, bytes] = {}
+        for authority in create:
+            if authority is Authority.SERVICE_ACCOUNTS:
+                files |= issuing.next_token_key(read_host(hands, source).token_keys)
+            else:
+                files |= issuing.next_authority(authority, _issuer(hands, source, authority.public), now)
+        return files
+
+
+class Renewal(msgspec.Struct, frozen=True):
+    """A certificate that is renewed."""
+
+    path: str
+    fingerprint: str  # of the old certificate
+    authority: str  # the path of the authority on the source; "" if the kubelet makes the new certificate itself
+
+
+class WriteFilesParams(CertificateParams, frozen=True, kw_only=True):
+    """The certificates to renew, or the phase of a replacement."""
+
+    ACTION = "certificates.write"
+    CONFIRMED = True
+
+    renewals: tuple[Renewal, ...] = ()
+
+
+class WriteFiles:
+    """Replace certificates, keys and kubeconfigs on a host."""
+
+    params = WriteFilesParams
+
+    def probe(self, view: ClusterReader, step: Step[WriteFilesParams]) -> Facts:
+        changes = self._changes(view, step, read_host(view, step.node))
+        return {"files": changes and list(dict.fromkeys(change.path for change in changes))}
+
+    def decide(self, now: Facts, step: Step[WriteFilesParams], past: Past) -> Decision:
+        """Done when no file is left to change."""
+        if now["files"] is None:
+            return OVERTAKEN if past else Needed(_GOALS[step.params.phase or Phase.TRUST])
+        if now["files"]:
+            return Needed(names([short_path(path) for path in now["files"]], 20), again=True)
+        return Done(_GOALS[step.params.phase] if step.params.phase else f"{len(step.params.renewals)} renewed")
+
+    def apply(self, hands: ClusterWriter, step: Step[WriteFilesParams], now: Facts, run: StepContext) -> None:
+        source, phase, host = step.params.source, step.params.phase, read_host(hands, step.node)
+        issuer = cache(partial(_issuer, hands, source))
+        cross = read_replacement(hands, source).public.get("cluster.cross", "") if phase is Phase.SWITCH else ""
+
+        def issue(file: CertificateFile, authority: str) -> tuple[bytes, bytes]:
+            certificate, key = issuer(authority).reissue(file.first, run.clock.wall())
+            if phase is None:
+                return certificate + "".join(link.pem for link in file.chain[1:]).encode(), key
+            shown = cross if authority == Authority.CLUSTER and file.first.is_of_server else ""
+            return certificate + shown.encode(), key
+
+        files = new_contents(
+            host, self._changes(hands, step, host) or (), issue=issue,
+            read=partial(_read_file, hands, step.node), read_key=partial(_read_file, hands, source),
+        )  # fmt: skip
+        lines = (
+            f"{644 if path.endswith('.crt') else 600} {path} {base64.b64encode(content).decode()}"
+            if content
+            else f"remove {path}"
+            for path, content in files.items()
+        )
+        run.guard()
+        run_script(hands, step.node, "install_files.sh", step.params.plan, lines=lines)
+
+    def _changes(
+        self, view: ClusterReader, step: Step[WriteFilesParams], host: HostCertificates
+    ) -> Sequence[FileChange] | None:
+        """Return what is left to change; None if the replacement is not in the step's phase."""
+        if phase := step.params.phase:
+            replacement = read_replacement(view, step.params.source)
+            return replacement_changes(host, replacement, phase) if _is_current(replacement, phase) else None
+        there = {(file.path, file.first.fingerprint) for file in host.leaves}
+        return [
+            FileChange(renewal.path, Edit.ISSUE if renewal.authority else Edit.REMOVE, renewal.authority)
+            for renewal in step.params.renewals
+            if (renewal.path, renewal.fingerprint) in there
+        ]
+
+
+def short_path(path: str) -> str:
+    """Return a path without the directories in which everybody looks for it."""
+    for directory in ("/etc/kubernetes/pki/", "/etc/kubernetes/", "/var/lib/kubelet/pki/"):
+        path = path.removeprefix(directory)
+    return path
+
+
+class RestartReadersParams(CertificateParams, frozen=True, kw_only=True):
+    """How a control plane restarts. On a worker, only the kubelet does."""
+
+    ACTION = "certificates.restart"
+
+    peers: tuple[tuple[str, str], ...] = ()  # the other control planes, each with `ADDRESS:PORT`, if one has to serve
+    detour: bool = False  # send new connections to one of them meanwhile
+    service: str = ""  # the address of the Service `kubernetes`
+
+
+class RestartReaders:
+    """Restart the programs that read the changed files. The command goes on if this process ends."""
+
+    params = RestartReadersParams
+
+    def probe(self, view: ClusterReader, step: Step[RestartReadersParams]) -> Facts:
+        pending = "pending" in sections(view.ask(step.node, queries.PENDING))
+        return {"pending": pending, "trace": view.job_status(step.node, _job(step)).state if pending else ""}
+
+    def decide(self, now: Facts, step: Step[RestartReadersParams], past: Past) -> Decision:
+        """Done when the programs have started since the last change."""
+        what = "the static pods and the kubelet" if step.node in step.params.control_planes else "the kubelet"
+        return Needed(what) if now["pending"] or not past else Done(what)
+
+    def apply(self, hands: ClusterWriter, step: Step[RestartReadersParams], now: Facts, run: StepContext) -> None:
+        params, peer = step.params, ""
+        if params.peers and now["trace"] != "running":
+            if serves(hands, step.node):  # else no client loses anything, and the restart may be the repair
+                wait_for_quorum_without(hands, step, now, run)
+                peer = self._wait_for_peer(hands, step, run)
+            else:
+                peer = _serving_peer(hands, params)
+        run.guard()
+        steady_s = NOTICE_S if params.peers else 0 if step.node in params.control_planes else KUBELET_S
+        # A command that is found again has to have the same arguments, so the peer, which may differ, is in a file.
+        if now["trace"] != "running":
+            run_script(hands, step.node, "note_peer.sh", peer if params.detour else "")
+        argv = ["sh", "-c", script(__file__, "restart.sh"), "sh", params.service, str(steady_s)]
+        done = hands.run_to_completion(step.node, argv, _job(step), timeout_s=step.timeout_s or 600.0, restart=True)
+        if "no detour" in done.text:
+            why = "iptables refuses the detour: requests may have failed until the load balancer noticed"
+            run.emit("step.waiting", level="warning", why=why)
+        check_result(hands.host(step.node), done, remedy=f"correct that on {step.node}, then resume")
+
+    def _wait_for_peer(self, hands: ClusterWriter, step: Step[RestartReadersParams], run: StepContext) -> str:
+        found = [""]
+
+        def check() -> str:
+            found[0] = _serving_peer(hands, step.params)
+            return "" if found[0] else "no other API server is ready"
+
+        if why := poll_until_clear(run, check, PEER_WAIT_S):
+            raise Refused(
+                f"{step.node}: its API server has to restart, but {why}",
+                remedy=f"repair another control plane, then orchestrator resume {run.run}",
+            )
+        return found[0]
+
+
+def _serving_peer(view: ClusterReader, params: RestartReadersParams) -> str:
+    return next((address for node, address in params.peers if serves(view, node)), "")
+
+
+def _job(step: Step[Any]) -> JobId:
+    return JobId(step.params.plan, step.id)
+
+
+class UpdateKubeconfigParams(CertificateParams, frozen=True, kw_only=True):
+    """The operator's context, and what changes in it."""
+
+    ACTION = "certificates.kubeconfig"
+
+    files: tuple[str, ...]
+    context: str
+    fingerprint: str = ""  # of the certificate that is replaced; "" if the user keeps the credentials
+
+
+class UpdateKubeconfig:
+    """Give the operator's kubeconfig the authorities of the phase, and a new certificate."""
+
+    params = UpdateKubeconfigParams
+
+    def probe(self, view: ClusterReader, step: Step[UpdateKubeconfigParams]) -> Facts:
+        own = read_own(step.params.files, step.params.context)
+        trust = self._trust(view, step.params, own)
+        login = bool(own.client and own.client.fingerprint == step.params.fingerprint)
+        paths = [*([own.authority.path] if trust or step.params.phase else []), *([own.certificate.path] * login)]
+        return {"trust": trust, "login": login, "paths": [str(path) for path in dict.fromkeys(paths)]}
+
+    def decide(self, now: Facts, step: Step[UpdateKubeconfigParams], past: Past) -> Decision:
+        """Done when the context has the authorities of the phase, and no longer the old certificate."""
+        if now["trust"] or now["login"] or (step.params.phase and not past):
+            return Needed(f"{', '.join(now['paths'])} on this machine; a copy is kept beside it")
+        return Done(f"context {step.params.context}")
+
+    def apply(self, hands: ClusterWriter, step: Step[UpdateKubeconfigParams], now: Facts, run: StepContext) -> None:
+        params = step.params
+        own = read_own(params.files, params.context)
+        new: dict[Credential, bytes] = {own.authority: now["trust"].encode()} if now["trust"] else {}
+        if now["login"] and own.client:
+            admin = read_host(hands, step.node).file(ADMIN_CONF)
+            if admin and admin.embedded and admin.first.name == own.client.name == ADMIN:
+                certificate, key = admin.first.pem.encode(), embedded_key(_read_file(hands, step.node, ADMIN_CONF))
+            else:  # another user stays who they are, and for no longer than before
+                issuer = _issuer(hands, params.source, Authority.CLUSTER if params.phase else Authority.CLUSTER.public)
+                ends = own.client.ends if params.phase and own.client.ends > run.clock.wall() else None
+                certificate, key = issuer.reissue(own.client, run.clock.wall(), ends=ends)
+            shared = own.key == own.certificate
+            new |= {own.certificate: certificate + key} if shared else {own.key: key, own.certificate: certificate}
+        run.guard()
+        replace_credentials(new, params.plan)
+
+    def _trust(self, view: ClusterReader, params: UpdateKubeconfigParams, own: OwnKubeconfig) -> str:
+        """Return the authorities that the context has to trust; "" if it does."""
+        if params.phase is None:
+            return ""
+        trusted = own.authority.certificates
+        wanted = with_trust(trusted, read_replacement(view, params.source), params.phase)
+        return "" if wanted == "".join(certificate.pem for certificate in trusted) else wanted
+
+
+class FinishReplacementParams(CertificateParams, frozen=True, kw_only=True):
+    """The end of a replacement."""
+
+    ACTION = "certificates.finish"
+
+
+class FinishReplacement:
+    """Remove the stage from a control plane."""
+
+    params = FinishReplacementParams
+
+    def probe(self, view: ClusterReader, step: Step[FinishReplacementParams]) -> Facts:
+        return {"began": sorted(read_replacement(view, step.node).began)}
+
+    def decide(self, now: Facts, step: Step[FinishReplacementParams], past: Past) -> Decision:
+        """Done when the stage is gone."""
+        if past and now["began"] and Phase.DROP not in now["began"]:
+            return OVERTAKEN
+        return Needed(f"remove {STAGE_DIRECTORY}") if now["began"] or not past else Done("no copy of a new key is left")
+
+    def apply(self, hands: ClusterWriter, step: Step[FinishReplacementParams], now: Facts, run: StepContext) -> None:
+        run.guard()
+        run_script(hands, step.node, "remove_stage.sh")

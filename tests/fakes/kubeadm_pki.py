@@ -1,0 +1,369 @@
+"""The certificates of a cluster of kubeadm, on hosts in memory, and an application that works on them.
+
+`tests/scenario/certificates/test_certificate_scripts.py` holds `PkiHost` to the scripts that it stands for.
+"""
+
+import base64
+import hashlib
+import ipaddress
+import json
+import re
+import time
+from contextlib import nullcontext
+from datetime import UTC, datetime
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from orchestrator.certificates import queries
+from orchestrator.certificates.facts import CONTROLLER_MANAGER, PKI, STAGE_DIRECTORY, parse_certificates
+from orchestrator.certificates.issuing import private_pem
+from orchestrator.cluster.facts.queries import CLOCK
+from orchestrator.cluster.inventory import node_at, save_nodes
+from orchestrator.cluster.protocols import JobStatus
+from orchestrator.engine.host import Completed
+from orchestrator.errors import ApiUnauthorized, HostUnreachable
+from orchestrator.operations import App
+from orchestrator.shell import script
+from tests.fakes.crash import Crash
+from tests.fakes.lease import FakeLeases
+from tests.fakes.time import FakeClock
+
+DAY_S = 86400
+MANIFESTS = "/etc/kubernetes/manifests"
+KUBELET = "/var/lib/kubelet/pki"
+CLIENT = f"{KUBELET}/kubelet-client-current.pem"
+_PEM = serialization.Encoding.PEM
+_FLAGS = {
+    "etcd": {"cert-file": "etcd/server.crt", "trusted-ca-file": "etcd/ca.crt"},
+    "kube-apiserver": {
+        "client-ca-file": "ca.crt",
+        "etcd-cafile": "etcd/ca.crt",
+        "proxy-client-cert-file": "front-proxy-client.crt",
+        "requestheader-client-ca-file": "front-proxy-ca.crt",
+        "service-account-key-file": "sa.pub",
+        "service-account-signing-key-file": "sa.key",
+        "tls-cert-file": "apiserver.crt",
+    },
+    "kube-controller-manager": {"cluster-signing-cert-file": "ca.crt", "root-ca-file": "ca.crt"},
+}
+
+
+class Pair:
+    """A key with its certificate. Without an issuer, it is an authority. `days` are from today."""
+
+    def __init__(self, name, issuer=None, *, days=(-165, 200), server=False, authority=None, key=None):
+        self.private = key or ec.generate_private_key(ec.SECP256R1())
+        self.subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
+        signer = issuer or self
+        begins, ends = (datetime.fromtimestamp(time.time() + day * DAY_S, UTC) for day in days)
+        builder = x509.CertificateBuilder(signer.subject, self.subject, self.private.public_key(), 1, begins, ends)
+        is_authority = issuer is None if authority is None else authority
+        builder = builder.add_extension(x509.BasicConstraints(is_authority, None), critical=True)
+        if server:
+            names = [x509.DNSName("api.example"), x509.IPAddress(ipaddress.ip_address("198.18.0.9"))]
+            builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
+            builder = builder.add_extension(x509.ExtendedKeyUsage([x509.OID_SERVER_AUTH]), critical=False)
+        self.pem = builder.sign(signer.private, hashes.SHA256()).public_bytes(_PEM)
+        self.key = private_pem(self.private)
+
+    def files(self, stem):
+        return {f"{stem}.crt": self.pem, f"{stem}.key": self.key}
+
+
+def encoded(content):
+    return base64.b64encode(content).decode()
+
+
+def kubeconfig_text(authority, user=None):
+    login = f"client-certificate: {CLIENT}\n    client-key: {CLIENT}"
+    if user:
+        login = f"client-certificate-data: {encoded(user.pem)}\n    client-key-data: {encoded(user.key)}"
+    return (
+        "# prod\ncurrent-context: prod\ncontexts:\n- name: prod\n  context: {cluster: prod, user: me}\n"
+        f"clusters:\n- name: prod\n  cluster:\n    certificate-authority-data: {encoded(authority)}\n"
+        f"    server: https://127.0.0.1:1\nusers:\n- name: me\n  user:\n    {login}\n"
+    ).encode()
+
+
+def embedded(text, field):
+    return b"".join(map(base64.b64decode, re.findall(rf"{field}-data: (\S+)".encode(), text)))
+
+
+def section(heading, text=""):
+    text = text.decode() if isinstance(text, bytes) else text
+    return f"@@{heading}\n" + "".join(f" {line}\n" for line in text.splitlines())
+
+
+def _public(content):
+    return b"\n".join(re.findall(rb"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", content, re.DOTALL))
+
+
+class PkiHost:
+    """A host: its files, and what its programs read when they last started."""
+
+    def __init__(self, cluster, name, files):
+        self.cluster, self.name, self.files = cluster, name, files
+        self.loaded = dict(files)
+        self.pending, self.peer, self.off, self.rancher, self.ahead_s = False, "", False, "", 0
+
+    def certificates(self, path):
+        content = self.files[path]
+        return parse_certificates((embedded(content, "client-certificate") or content).decode())
+
+    def describe_stage(self):
+        answer = ""
+        for path, content in sorted(self.files.items()):
+            directory, _, name = path.rpartition("/")
+            if directory != STAGE_DIRECTORY:
+                continue
+            if name.endswith(".key"):
+                answer += section(f"staged-key {name} {hashlib.sha256(content).hexdigest()}")
+            elif name.startswith("began-"):
+                answer += section(f"began {name.removeprefix('began-')} {content.decode()}")
+            else:
+                answer += section(f"staged {name}", content)
+        return answer
+
+    def describe(self):
+        answer = self.describe_stage() + section(f"clock {self.cluster.clock.wall() + self.ahead_s:.0f}")
+        answer += section(f"rancher {self.rancher}") if self.rancher else ""
+        for path, content in sorted(self.files.items()):
+            stem, _, kind = path.rpartition(".")
+            if path.startswith(STAGE_DIRECTORY):
+                continue
+            if path.startswith(KUBELET) or path.endswith("/kubelet.conf"):
+                answer += section(f"uses kubelet {path}")
+            if kind in ("crt", "pem"):
+                key = path if kind == "pem" else f"{stem}.key" * (f"{stem}.key" in self.files)
+                answer += section(f"file {path} {path} {key}", _public(content))
+            elif kind == "conf":
+                for field in ("certificate-authority", "client-certificate"):
+                    answer += section(f"embedded {path} {path}", embedded(content, field))
+            elif kind == "yaml":
+                name, flags = stem.rpartition("/")[2], re.findall("- --(.*)", content.decode())
+                answer += section(f"manifest {name}", "\n".join(flags))
+                answer += "".join(section(f"uses {name} {flag.partition('=')[2]}") for flag in flags)
+            elif path.endswith(("ca.key", "sa.key")):
+                answer += section(f"key {path} {hashlib.sha256(content).hexdigest()}")
+            elif kind == "pub":
+                answer += section("public", content)
+        return answer
+
+    def read(self, path, *, timeout_s):
+        return self.files[path]
+
+    def run(self, argv, *, stdin=b"", **options):
+        lines, words = [line.split() for line in stdin.decode().splitlines()], argv[4:]
+        known = ("install_files", "create_stage", "remove_stage", "note_peer", "publish", "patch")
+        [name] = [name for name in known if script(queries.__file__, f"{name}.sh") == argv[2]]
+        self.cluster.arguments += words
+        getattr(self, name)(lines, *words)
+        self.cluster.changed(self.name, name)
+        return Completed(tuple(argv), 0, b"", b"", 0.0)
+
+    def install_files(self, lines, plan):
+        self.pending = True
+        for mode, path, *content in lines:
+            if mode == "remove":
+                del self.files[path]
+            else:
+                self.files[path] = base64.b64decode(content[0])
+
+    def create_stage(self, lines, phase):
+        if not self.describe_stage():
+            self.files |= {f"{STAGE_DIRECTORY}/{name}": base64.b64decode(content) for name, content in lines}
+        self.files.setdefault(f"{STAGE_DIRECTORY}/began-{phase}", self.cluster.time().encode())
+
+    def remove_stage(self, lines):
+        self.files = {p: c for p, c in self.files.items() if not p.startswith((STAGE_DIRECTORY, f"{PKI}/ca-signer"))}
+
+    def note_peer(self, lines, peer):
+        self.peer = peer
+
+    def publish(self, lines):
+        self.cluster.published = self.files[f"{PKI}/ca.crt"]
+
+    def patch(self, lines, namespace, name, patch):
+        if name.startswith("secret/"):
+            [self.cluster.token_key] = json.loads(patch)["metadata"]["annotations"].values()
+        elif not self.cluster.stuck:
+            self.cluster.pod_started = self.cluster.time()
+
+    def restart(self):
+        if f"{KUBELET}/kubelet.crt" not in self.files:
+            self.files |= self_signed(self.name, (0, 365))
+        self.pending, self.loaded = False, dict(self.files)
+
+    def serves(self):
+        return (
+            f"{PKI}/apiserver.crt" in self.loaded
+            and parse_certificates(self.loaded[f"{PKI}/apiserver.crt"].decode())[0].ends > self.cluster.clock.wall()
+        )
+
+
+def self_signed(node, days):
+    return Pair(f"{node}@1", Pair(f"{node}-ca@1"), days=days, server=True).files(f"{KUBELET}/kubelet")
+
+
+class PkiCluster:
+    """Control planes `cp-N` and the worker `node-1`, with a Deployment and a Secret that have tokens."""
+
+    def __init__(self, planes=2, *, days=(-165, 200), authority_days=(-3000, 650)):
+        self.clock = FakeClock(time.time())
+        self.leases = FakeLeases(self.clock)
+        self.authority, etcd, proxy = (Pair(name, days=authority_days) for name in ("kubernetes", "etcd", "proxy"))
+        self.admin, accounts = Pair("kubernetes-admin", self.authority, days=days), Pair("sa")
+        shared = self.authority.files(f"{PKI}/ca") | etcd.files(f"{PKI}/etcd/ca") | proxy.files(f"{PKI}/front-proxy-ca")
+        public = accounts.private.public_key().public_bytes(_PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
+        shared |= {f"{PKI}/sa.key": accounts.key, f"{PKI}/sa.pub": public}
+        self.hosts = {}
+        for number, name in enumerate([*(f"cp-{n + 1}" for n in range(planes)), "node-1"], start=1):
+            kubelet = Pair(f"system:node:{name}", self.authority, days=days)
+            files = {f"{PKI}/ca.crt": self.authority.pem, CLIENT: kubelet.pem + kubelet.key, **self_signed(name, days)}
+            files["/etc/kubernetes/kubelet.conf"] = kubeconfig_text(self.authority.pem)
+            if name != "node-1":
+                files |= shared | {"/etc/kubernetes/admin.conf": kubeconfig_text(self.authority.pem, self.admin)}
+                files |= Pair("kube-apiserver", self.authority, days=days, server=True).files(f"{PKI}/apiserver")
+                files |= Pair(name, etcd, days=days, server=True).files(f"{PKI}/etcd/server")
+                files |= Pair("front-proxy-client", proxy, days=days).files(f"{PKI}/front-proxy-client")
+                for pod, flags in _FLAGS.items():
+                    lines = [f"    - --{flag}={PKI}/{file}\n" for flag, file in flags.items()]
+                    lines += [f"    - --advertise-address=198.18.0.{number}\n"] * (pod == "kube-apiserver")
+                    files[f"{MANIFESTS}/{pod}.yaml"] = "".join(lines).encode()
+            self.hosts[name] = PkiHost(self, name, files)
+        self.published, self.token_key, self.pod_started, self.stuck = self.authority.pem, "", self.time(), False
+        self.changes, self.arguments, self.after_change = [], [], lambda: None
+        self.clock.sleep(5)
+
+    def time(self):
+        return f"{datetime.fromtimestamp(self.clock.wall(), UTC):%FT%TZ}"
+
+    def changed(self, node, what):
+        self.changes.append((node, what))
+        self.after_change()
+
+    def kill_after(self, changes):
+        def kill():
+            if len(self.changes) == changes:
+                raise Crash
+
+        self.after_change = kill
+
+    def broken_links(self):
+        """Who would be refused by whom now: by what runs, and by what a restart of any host would read."""
+        states = [(host.name, files) for host in self.hosts.values() for files in (host.files, host.loaded)]
+        shown = {"ca": (CLIENT, f"{PKI}/apiserver.crt"), "etcd/ca": (f"{PKI}/etcd/server.crt",)}
+        broken = set()
+        for authority, paths in shown.items():
+            trusts = {(name, files.get(f"{PKI}/{authority}.crt")) for name, files in states}
+            leaves = {(name, path, files.get(path)) for name, files in states for path in paths}
+            for name, path, leaf in (each for each in leaves if each[2]):
+                certificate = parse_certificates(leaf.decode())[0]
+                for other, trusted in (each for each in trusts if each[1]):
+                    if not any(map(certificate.is_issued_by, parse_certificates(trusted.decode()))):
+                        broken.add(f"{other} refuses {path} of {name}")
+        for name, files in states:
+            for signer in re.findall(rb"signing-cert-file=(\S+)", files.get(CONTROLLER_MANAGER, b"")):
+                key = serialization.load_pem_private_key(files[f"{PKI}/ca.key"], None).public_key()
+                if [c.parsed.public_key() for c in parse_certificates(files[signer.decode()].decode())] != [key]:
+                    broken.add(f"the controller manager of {name} cannot sign")
+        return broken
+
+    def answer(self, host, query):
+        """What the API server of a host answers."""
+        if not host.serves():
+            return section("broken", "connection refused")
+        beat = f"{self.clock.now()}"
+        role = {"node-role.kubernetes.io/control-plane": ""}
+        nodes = [
+            {
+                "metadata": {"name": name, "labels": role if name != "node-1" else {}},
+                "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+            }
+            for name in self.hosts
+        ]
+        pods = f"shop|web-1-a|ReplicaSet/web-1|{self.pod_started}|{self.pod_started} |token "
+        return {
+            queries.SERVES: section("serves"),
+            queries.NODES: section("nodes", json.dumps({"metadata": {}, "items": nodes})),
+            queries.HEARTBEATS: section("kubelets", "\n".join(f"{name} {beat}" for name in self.hosts))
+            + section("leaders", f"kube-scheduler {beat}")
+            + section("ready", "\n".join(f"{name} True" for name in self.hosts)),
+            queries.PUBLISHED: section("unpublished", "cluster-info" * (self.published != host.files[f"{PKI}/ca.crt"])),
+            queries.TOKENS: section("tokens", f"shop/ci filled {self.token_key}"),
+            queries.PEOPLE: section("people", "User alice\nGroup system:nodes"),
+            queries.PODS: section("pods", pods)
+            + section("replicasets", "shop|web-1|Deployment/web")
+            + section("controllers", "shop|Deployment/web|")
+            + section(f"clock {self.time()}"),
+        }[query]
+
+
+class PkiHands:
+    """The `ClusterWriter` of a `PkiCluster`, as far as certificates need one."""
+
+    def __init__(self, cluster, app):
+        self._cluster, self._app = cluster, app
+
+    def nodes(self):
+        if not any(host.serves() for host in self._cluster.hosts.values()):
+            raise ApiUnauthorized("certificate has expired", remedy="renew it")
+        nodes = [node_at(name, name, control_plane=name != "node-1") for name in self._cluster.hosts]
+        save_nodes(self._app.session, nodes)
+        return tuple(nodes)
+
+    def api_server_addresses(self):
+        raise ApiUnauthorized("no services here", remedy="none")
+
+    def host(self, node):
+        host = self._cluster.hosts.get(node.rpartition("@")[2])
+        if host is None or host.off:
+            raise HostUnreachable(f"{node}: no route to host", remedy="turn it on")
+        return host
+
+    def ask(self, node, query):
+        host = self.host(node)
+        planes = [name for name in self._cluster.hosts if name != "node-1"]
+        own = {
+            queries.CERTIFICATES: host.describe,
+            queries.STAGE: host.describe_stage,
+            queries.PENDING: lambda: section("pending") * host.pending,
+            queries.MEMBERS: lambda: section("members", "\n".join(f"https://{name}:2380 {name}" for name in planes)),
+            CLOCK: lambda: section("clock", f"{self._cluster.clock.wall() + host.ahead_s}"),
+        }
+        return own[query]() if query in own else self._cluster.answer(host, query)
+
+    def job_status(self, node, job):
+        return JobStatus("absent")
+
+    def run_to_completion(self, node, argv, job, **options):
+        self.host(node).restart()
+        self._cluster.changed(node, "restart")
+        return Completed(tuple(argv), 0, b"", b"", 0.0)
+
+    def recording(self, *_):
+        return nullcontext()
+
+
+class PkiApp(App):
+    """Runs commands on a `PkiCluster`: give `partial(PkiApp, cluster)` to `main` as `make_app`."""
+
+    def __init__(self, cluster, *args, **kwargs):
+        super().__init__(*args, **kwargs)
+        self.clock, self._leases = cluster.clock, cluster.leases
+        self.view = self.hands = PkiHands(cluster, self)
+        self.machines = self
+
+    def add_nodes(self, nodes):
+        pass
+
+    def places(self):
+        return {}
+
+    def _lock(self, plan):
+        return self._leases
+
+    def _hold_api_lock_too(self, plan, run):
+        return nullcontext()

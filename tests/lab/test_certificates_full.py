@@ -1,0 +1,152 @@
+"""Renewals and new authorities on clusters of their own: no failed request, kill -9, and everything ended."""
+
+import shutil
+import time
+
+import pytest
+
+from lab import progress
+from lab.state import Shape
+from tests.lab import certifying
+from tests.lab.certifying import RENEW, REPLACE, asked, by_file, runs_a_new_pod, share_kubeconfig, status_for
+from tests.lab.upgrading import ended, own_cluster, seen
+
+pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
+
+BACK_S = 120
+LEFT = """
+{ iptables-save | grep ORCHESTRATOR; ls -d /etc/kubernetes/next-authorities* /etc/kubernetes/pki/ca-signer.crt
+  find /etc/kubernetes /var/lib/kubelet/pki -name '*.orchestrator'; } 2> /dev/null || true
+"""
+MANIFESTS = "cat /etc/kubernetes/manifests/*.yaml | sha256sum"
+# `kubeadm init` of ten years ago: the same key, in a certificate that has ended.
+END_AUTHORITY = """
+cd /etc/kubernetes/pki
+openssl x509 -in ca.crt -signkey ca.key -days 0 2> /dev/null
+"""
+
+
+def cluster_of(name, shape, home):
+    with own_cluster(name, home, shape=shape) as site:
+        certifying.with_own_kubeconfig(site.command)
+        yield site
+
+
+def run(site, *words):
+    try:
+        return ended(site.command, site.command.start(*words))
+    finally:
+        seen(site.command)
+        share_kubeconfig(site)
+
+
+def assert_only_new_authorities(site, old_kubeconfig, before):
+    authorities = {each["subject"] for each in before.values() if each["authority"]}
+    assert [place for place, each in by_file(site.command).items() if each["issuer"] in authorities] == []
+    assert status_for(old_kubeconfig) == 401
+    assert status_for(site.command.kubeconfig) == 200
+    assert [site.access.ssh(node, LEFT) for node in site.planes] == [""] * len(site.planes)
+    assert runs_a_new_pod(site)
+
+
+def renew_when_all_has_ended(site, tmp_path):
+    """Somebody who has never run the tool, and whose kubeconfig has ended, names one control plane."""
+    certifying.end_all_certificates(site)
+    certifying.power_cycle(site)
+    newcomer = site.operator(tmp_path / "newcomer")
+    newcomer.kubeconfig, site.command = site.command.kubeconfig, newcomer
+
+    began = time.monotonic()
+    run(site, *RENEW, "--node", site.plane)
+    took_s = time.monotonic() - began
+
+    progress.say(f"{len(site.planes)} control planes, all certificates ended: back after {took_s:.0f} s")
+    assert all(site.real.ready(node) == "True" for node in (*site.planes, *site.workers))
+    assert runs_a_new_pod(site)
+    site.command("certificates", "--check", "300d", "--ssh")
+    assert took_s < BACK_S
+
+
+class TestThreeControlPlanes:
+    @pytest.fixture(scope="class")
+    @classmethod
+    def site(cls, tmp_path_factory):
+        for site in cluster_of("certs-ha", Shape(3, 1), tmp_path_factory.mktemp("certs-ha")):
+            certifying.start_pods(site)
+            yield site
+
+    def test_no_request_fails_in_a_renewal(self, site):
+        before = by_file(site.command)
+
+        with asked(site, "renew") as answers:
+            run(site, *RENEW)
+
+        after = by_file(site.command)
+        servers = [(node, "/etc/kubernetes/pki/apiserver.crt") for node in site.planes]
+        assert all(after[server]["ends"] > before[server]["ends"] for server in servers)
+        assert {client: str(each) for client, each in answers.items() if each.failures} == {}
+
+    def test_no_request_fails_while_the_authorities_are_replaced(self, site, tmp_path):
+        before, old = by_file(site.command), tmp_path / "old"
+        shutil.copy(site.command.kubeconfig, old)
+
+        with asked(site, "replace-ca") as answers:
+            run(site, *REPLACE)
+
+        assert_only_new_authorities(site, old, before)
+        assert {client: str(each) for client, each in answers.items() if each.failures} == {}
+
+    def test_a_cluster_whose_certificates_all_ended_is_back_within_two_minutes(self, site, tmp_path):
+        renew_when_all_has_ended(site, tmp_path)
+
+
+class TestOneControlPlane:
+    @pytest.fixture(scope="class")
+    @classmethod
+    def site(cls, tmp_path_factory):
+        yield from cluster_of("certs-one", Shape(1, 1), tmp_path_factory.mktemp("certs-one"))
+
+    def test_a_cluster_whose_certificates_all_ended_is_back_within_two_minutes(self, site, tmp_path):
+        renew_when_all_has_ended(site, tmp_path)
+
+    def test_a_renewal_is_resumed_after_a_kill_in_each_step(self, site):
+        before = by_file(site.command)
+
+        killed = certifying.killed_at_each_step(site.command, RENEW)
+
+        share_kubeconfig(site)
+        same = [path for (node, path), each in by_file(site.command).items() if each == before[node, path]]
+        assert len(killed) == 4
+        assert [path for path in same if not path.endswith("ca.crt") and "/kubelet/" not in path] == []
+
+    def test_a_replacement_is_resumed_after_a_kill_in_each_step_and_can_pause(self, site, tmp_path):
+        before, old, manifests = by_file(site.command), tmp_path / "old", site.access.ssh(site.plane, MANIFESTS)
+        shutil.copy(site.command.kubeconfig, old)
+        token = certifying.token_secret(site)
+
+        killed = certifying.killed_at_each_step(site.command, (*REPLACE, "--keep-old"))
+        site.real.kubectl("get", "nodes")  # with the old authority and the old certificate
+        assert status_for(old, token=token) == 200
+        killed += certifying.killed_at_each_step(site.command, REPLACE)
+
+        progress.say(f"replace-ca was killed in {len(killed)} steps")
+        assert "certificate signed by unknown authority" in site.real.attempt("get", "nodes").stderr
+        share_kubeconfig(site)
+        assert_only_new_authorities(site, old, before)
+        assert (status_for(old, token=token), status_for(old, token=certifying.token_secret(site))) == (401, 200)
+        assert site.access.ssh(site.plane, MANIFESTS) == manifests
+        assert len(killed) >= 20
+
+    def test_an_authority_that_has_ended_is_replaced_without_the_api(self, site, tmp_path):
+        before, old = by_file(site.command), tmp_path / "old"
+        shutil.copy(site.command.kubeconfig, old)
+        authority = site.access.ssh(site.plane, END_AUTHORITY)
+        for node in site.nodes:
+            site.access.ssh(node, f"cat > /etc/kubernetes/pki/ca.crt <<'END'\n{authority}\nEND\n")
+        certifying.power_cycle(site)
+
+        refusal = site.command(*RENEW, code=20).stderr
+        run(site, *REPLACE)
+
+        assert "certificates replace-ca" in refusal
+        assert_only_new_authorities(site, old, before)

@@ -1,0 +1,420 @@
+"""`certificates`, `renew` and `replace-ca`, from the command line to the files of hosts in memory."""
+
+import json
+import stat
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+from cryptography import x509
+
+from orchestrator.certificates.facts import ADMIN_CONF, CONTROLLER_MANAGER, PKI, parse_certificates
+from orchestrator.cli.main import main
+from tests.fakes.crash import Crash
+from tests.fakes.kubeadm_pki import (
+    CLIENT,
+    DAY_S,
+    KUBELET,
+    MANIFESTS,
+    Pair,
+    PkiApp,
+    PkiCluster,
+    embedded,
+    encoded,
+    kubeconfig_text,
+)
+from tests.fakes.matrix import sample
+
+SERVER, AUTHORITY = f"{PKI}/apiserver.crt", f"{PKI}/ca.crt"
+RENEW, REPLACE = ("certificates", "renew", "--yes"), ("certificates", "replace-ca", "--yes")
+ENDED = (-400, -35)
+
+
+@pytest.fixture
+def operate(tmp_path, monkeypatch, capsys):
+    """Returns the command line of somebody who has a copy of a cluster's admin.conf."""
+    path = tmp_path / "config"
+    for name, value in {"KUBECONFIG": path, "XDG_STATE_HOME": tmp_path / "state", "HOME": tmp_path}.items():
+        monkeypatch.setenv(name, str(value))
+
+    def on(cluster):
+        path.write_bytes(cluster.hosts["cp-1"].files[ADMIN_CONF])
+
+        def run(*words, code=0):
+            with pytest.raises(SystemExit) as end:
+                main(list(map(str, words)), make_app=partial(PkiApp, cluster))
+            said = capsys.readouterr()
+            assert end.value.code == code, said.err
+            return SimpleNamespace(out=said.out, err=said.err)
+
+        run.kubeconfig = path
+        return run
+
+    return on
+
+
+def days_left(cluster, node, path):
+    return round((cluster.hosts[node].certificates(path)[0].ends - cluster.clock.wall()) / DAY_S)
+
+
+def restarts(cluster):
+    return [node for node, what in cluster.changes if what == "restart"]
+
+
+def own(run, field):
+    return parse_certificates(embedded(run.kubeconfig.read_bytes(), field).decode())
+
+
+def assert_replaced(cluster, run, before):
+    [new] = cluster.hosts["cp-1"].certificates(AUTHORITY)
+    for name, host in cluster.hosts.items():
+        unchanged = {path for path, content in host.files.items() if content == before[name].get(path)}
+        assert host.files.keys() == before[name].keys()
+        assert unchanged == {path for path in host.files if path.startswith((MANIFESTS, f"{KUBELET}/kubelet."))}
+        assert host.certificates(AUTHORITY) == (new,)
+        assert [path for path, content in host.files.items() if host.loaded[path] != content] == []
+    assert len(cluster.hosts["cp-2"].certificates(SERVER)) == 1
+    assert (cluster.published.decode(), own(run, "certificate-authority")) == (new.pem, (new,))
+    assert own(run, "client-certificate")[0].is_issued_by(new)
+    assert cluster.token_key
+    assert cluster.broken_links() == set()
+
+
+def files_of(cluster):
+    return {name: dict(host.files) for name, host in cluster.hosts.items()}
+
+
+# ---- the list -------------------------------------------------------------------------------------------------------
+
+
+def test_the_list_has_hosts_kubelets_kubeconfigs_and_the_operators_own_certificate(operate):
+    lines = [" ".join(line.split()) for line in operate(PkiCluster())("certificates").out.splitlines()]
+
+    rows = {" ".join(line.split()[:2]): line.partition(" d ")[2] for line in lines[3:]}
+    assert lines[0].endswith("in 199 d")
+    assert rows["cp-2 admin.conf"] == "kubernetes-admin"
+    assert rows["cp-1 etcd/ca.crt"] == "CA of etcd, apiserver"
+    assert rows["node-1 kubelet-client"] == "kubelet (rotates)"
+    assert rows["this machine"] == "you"
+
+
+@pytest.mark.parametrize(("check", "code"), [("30d", 0), ("0h", 0), ("29W", 20), ("30", 2), ("-1d", 2), ("", 2)])
+def test_a_check_fails_if_a_certificate_ends_within_its_time(operate, check, code):
+    operate(PkiCluster())("certificates", f"--check={check}", code=code)
+
+
+def test_a_check_names_the_command_for_an_authority_and_leaves_kubelets_that_rotate_alone(operate):
+    said = operate(PkiCluster())("certificates", "--check", "2y", "-o", "json", code=20)
+
+    assert {each["path"] for each in json.loads(said.out)["certificates"] if not each["due"]} == {CLIENT}
+    assert "remedy: orchestrator certificates replace-ca" in said.err
+
+
+def test_hosts_and_files_that_cannot_be_read_are_in_the_exit_code_and_the_metrics(operate, tmp_path):
+    cluster = PkiCluster()
+    cluster.hosts["node-1"].off = True
+    cluster.hosts["cp-2"].files[f"{PKI}/etcd/server.crt"] = b""
+
+    said = operate(cluster)("certificates", "--metrics-file", tmp_path / "m.prom", code=11)
+
+    metrics = (tmp_path / "m.prom").read_text()
+    assert "node-1: no route to host" in said.err
+    assert 'orchestrator_certificates_unread{context="prod"} 2\n' in metrics
+    ends = cluster.hosts["cp-1"].certificates(SERVER)[0].ends
+    assert f'node="cp-1",path="{SERVER}",subject="kube-apiserver",rotates="false"}} {ends:.0f}\n' in metrics
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("--check", "30d", "renew"),
+        ("renew", "node-9"),
+        ("renew", "--skip", "node-9"),
+        ("renew", "--node", "a b"),
+        ("replace-ca", "--only", "kubelet"),
+    ],
+)
+def test_bad_input_changes_nothing(operate, words):
+    cluster = PkiCluster()
+
+    operate(cluster)("certificates", *words, code=2)
+
+    assert cluster.changes == []
+
+
+# ---- renew ----------------------------------------------------------------------------------------------------------
+
+
+def test_control_planes_are_renewed_in_turn_with_a_detour_and_healthy_workers_are_left_alone(operate):
+    cluster = PkiCluster()
+    [old] = cluster.hosts["cp-1"].certificates(SERVER)
+
+    operate(cluster)(*RENEW)
+
+    [new] = cluster.hosts["cp-1"].certificates(SERVER)
+    assert restarts(cluster) == ["cp-1", "cp-2"]
+    assert [cluster.hosts[name].peer for name in ("cp-1", "cp-2")] == ["198.18.0.2:6443", "198.18.0.1:6443"]
+    assert [days_left(cluster, "cp-2", path) for path in (SERVER, ADMIN_CONF, CLIENT)] == [365, 365, 200]
+    assert (new.parsed.subject, list(new.parsed.extensions)) == (old.parsed.subject, list(old.parsed.extensions))
+    assert new.parsed.extensions.get_extension_for_class(x509.SubjectAlternativeName)
+    assert not new.is_among([old])
+
+
+@pytest.mark.parametrize(("days", "left"), [((-100, 500), 600), ((-100, 3000), 650)])
+def test_a_long_lifetime_is_kept_as_far_as_the_authority_lives(operate, days, left):
+    cluster = PkiCluster(1, days=days)
+
+    operate(cluster)(*RENEW)
+
+    assert days_left(cluster, "cp-1", SERVER) == left
+
+
+def test_a_copy_of_admin_conf_gets_the_new_credentials_and_keeps_its_comments_and_a_backup(operate):
+    cluster = PkiCluster(1)
+    run = operate(cluster)
+    before = run.kubeconfig.read_bytes()
+
+    said = run(*RENEW)
+
+    [copy] = run.kubeconfig.parent.glob("config.before-*")
+    assert run.kubeconfig.read_bytes() == cluster.hosts["cp-1"].files[ADMIN_CONF] != before == copy.read_bytes()
+    assert {stat.S_IMODE(path.stat().st_mode) for path in (copy, run.kubeconfig)} == {0o600}
+    assert f"{run.kubeconfig} gets the new certificate" in said.err
+
+
+@pytest.mark.parametrize(("user", "flags"), [("alice", ()), ("kubernetes-admin", ("--no-update-kubeconfig",))])
+def test_a_renewal_leaves_other_kubeconfigs_alone(operate, user, flags):
+    cluster = PkiCluster(1)
+    run, text = operate(cluster), kubeconfig_text(cluster.authority.pem, Pair(user, cluster.authority))
+    run.kubeconfig.write_bytes(text)
+
+    run(*RENEW, *flags)
+
+    assert run.kubeconfig.read_bytes() == text
+
+
+@pytest.mark.parametrize("command", ["renew", "replace-ca"])
+def test_a_dry_run_and_a_run_that_nobody_confirms_change_nothing(operate, command):
+    cluster = PkiCluster(1)
+    run = operate(cluster)
+
+    run("certificates", command, "--dry-run", code=3)
+    run("certificates", command, code=20)
+
+    assert cluster.changes == []
+    assert list(run.kubeconfig.parent.glob("config*")) == [run.kubeconfig]
+
+
+@pytest.mark.parametrize("with_kubeconfig", [True, False])
+def test_with_everything_ended_one_named_control_plane_leads_to_all_nodes(operate, with_kubeconfig):
+    cluster = PkiCluster(3, days=ENDED)
+    run = operate(cluster)
+    if not with_kubeconfig:
+        run.kubeconfig.unlink()
+
+    refusal = run(*RENEW, code=12).err
+    run(*RENEW, "--node", "root@cp-2")
+
+    assert "--node" in refusal
+    assert sorted(restarts(cluster)) == list(cluster.hosts)
+    run("certificates", "--check", "300d", "--node", "cp-1")
+
+
+def test_a_resumed_renewal_also_finds_the_nodes_that_only_the_api_knows(operate):
+    cluster = PkiCluster(1, days=ENDED)
+    run = operate(cluster)
+    cluster.kill_after(1)
+    with pytest.raises(Crash):
+        run(*RENEW, "--node", "cp-1")
+
+    refusal = run("release", "last", code=20).err
+    run("resume", "last")
+
+    assert "cannot be undone" in refusal
+    assert days_left(cluster, "node-1", CLIENT) == 365
+
+
+def test_a_named_host_of_another_cluster_is_refused(operate):
+    cluster = PkiCluster(1, days=ENDED)
+    run = operate(cluster)
+    run.kubeconfig.write_bytes(PkiCluster(1).hosts["cp-1"].files[ADMIN_CONF])
+
+    assert "it is in another cluster" in run(*RENEW, "--node", "cp-1", code=20).err
+    assert cluster.changes == []
+
+
+def test_a_control_plane_that_is_off_has_to_be_skipped_and_a_worker_is_left_out(operate):
+    cluster = PkiCluster()
+    cluster.hosts["cp-2"].off = cluster.hosts["node-1"].off = True
+    run = operate(cluster)
+
+    refusal = run(*RENEW, code=11).err
+    said = run(*RENEW, "--skip", "cp-2").err
+
+    assert "--skip cp-2" in refusal
+    assert "until orchestrator certificates renew node-1" in said
+    assert restarts(cluster) == ["cp-1"]
+
+
+def test_the_last_api_server_that_serves_does_not_restart(operate):
+    cluster = PkiCluster()
+    cluster.after_change = lambda: setattr(cluster.hosts["cp-2"], "off", True)
+
+    said = operate(cluster)(*RENEW, code=20).err
+
+    assert "no other API server is ready" in said
+    assert "orchestrator release" not in said
+    assert restarts(cluster) == []
+
+
+def without(*paths):
+    return lambda host: [host.files.pop(path, None) for path in paths]
+
+
+def edited(path, old, new):
+    return lambda host: path in host.files and host.files.update({path: host.files[path].replace(old, new)})
+
+
+@pytest.mark.parametrize(
+    ("words", "change", "why"),
+    [
+        (RENEW, without(f"{PKI}/ca.key"), "an external authority"),
+        (RENEW, without(f"{MANIFESTS}/kube-apiserver.yaml"), "no host has a control plane of kubeadm"),
+        (RENEW, lambda host: vars(host).update(rancher="k3s"), "systemctl restart k3s"),
+        (RENEW, lambda host: vars(host).update(ahead_s=-900), "clocks"),
+        (REPLACE, without(f"{PKI}/ca.key"), "--only etcd,front-proxy,service-accounts"),
+        (REPLACE, edited(CONTROLLER_MANAGER, b"root-ca-file=/etc", b"root-ca-file=/opt"), "--root-ca-file"),
+        (REPLACE, edited(AUTHORITY, b"-----BEGIN", Pair("other").pem + b"-----BEGIN"), "not one self-signed"),
+        ((*REPLACE, "--only", "etcd"), without(f"{MANIFESTS}/etcd.yaml"), "etcd is no static pod"),
+    ],
+)
+def test_what_cannot_be_done_is_refused_with_its_reason(operate, words, change, why):
+    cluster = PkiCluster(1)
+    for host in cluster.hosts.values():
+        change(host)
+
+    assert why in operate(cluster)(*words, code=20).err
+    assert cluster.changes == []
+
+
+def test_certificates_of_an_external_etcd_are_named_and_stay(operate):
+    cluster = PkiCluster(1)
+    without(f"{PKI}/etcd/ca.key", f"{MANIFESTS}/etcd.yaml")(cluster.hosts["cp-1"])
+    run = operate(cluster)
+
+    said = run(*RENEW).err
+    run(*REPLACE)
+
+    assert "did not issue them: etcd/server.crt" in said
+    assert days_left(cluster, "cp-1", f"{PKI}/etcd/server.crt") == 200
+
+
+# ---- replace-ca -----------------------------------------------------------------------------------------------------
+
+
+def test_nobody_refuses_anybody_at_any_moment_of_a_replacement_and_no_key_is_recorded(operate, tmp_path):
+    cluster, broken = PkiCluster(), set()
+    run, before, started = operate(cluster), files_of(cluster), cluster.pod_started
+    cluster.after_change = lambda: broken.update(cluster.broken_links())
+
+    said = run(*REPLACE).err
+
+    assert broken == set()
+    assert_replaced(cluster, run, before)
+    assert cluster.pod_started > started
+    assert all(words in said for words in ("User alice", "shop/ci", "shop/Deployment/web"))
+    assert "system:nodes" not in said
+    records = "".join([said, *cluster.arguments, *(p.read_text() for p in tmp_path.glob("state/**/*") if p.is_file())])
+    assert "PRIVATE KEY" not in records
+    assert encoded(b"-----BEGIN EC PRI")[:20] not in records
+
+
+@pytest.mark.parametrize("way", [("resume", "last"), REPLACE], ids=["resume", "again"])
+@pytest.mark.parametrize("changes", sample(range(1, 42), lambda number: number // 14))
+def test_a_replacement_goes_on_after_a_kill(operate, changes, way):
+    cluster = PkiCluster()
+    run, before = operate(cluster), files_of(cluster)
+    cluster.kill_after(changes)
+    with pytest.raises(Crash):
+        run(*REPLACE)
+
+    run(*way)
+
+    assert_replaced(cluster, run, before)
+
+
+def test_while_the_old_authority_is_kept_it_vouches_for_the_new_one(operate):
+    cluster = PkiCluster()
+    run, before = operate(cluster), files_of(cluster)
+    [old] = parse_certificates(cluster.authority.pem.decode())
+
+    run(*REPLACE, "--keep-old")
+    server, link = cluster.hosts["cp-1"].certificates(SERVER)
+    replacing = json.loads(run("certificates", "-o", "json").out)["replacing"]
+    run(*REPLACE, "--only", "etcd", code=2)
+    run(*REPLACE)
+
+    assert server.is_issued_by(link)
+    assert link.is_issued_by(old)
+    assert replacing == ["cluster", "etcd", "front-proxy", "service-accounts"]
+    assert_replaced(cluster, run, before)
+
+
+def test_a_run_that_another_has_overtaken_takes_nothing_back(operate):
+    cluster = PkiCluster()
+    run = operate(cluster)
+    cluster.kill_after(3)
+    with pytest.raises(Crash):
+        run(*REPLACE)
+    first = json.loads(run("runs", "-o", "json").out)["runs"][0]["id"]
+    run(*REPLACE)
+    before = files_of(cluster)
+
+    assert "another run has continued" in run("resume", first, code=20).err
+    assert files_of(cluster) == before
+
+
+def test_an_authority_that_has_ended_is_replaced_at_once(operate):
+    cluster = PkiCluster(days=ENDED, authority_days=(-3685, -35))
+    run, before = operate(cluster), files_of(cluster)
+    named = ("--node", "cp-1", "--node", "node-1")
+
+    refusal = run(*RENEW, *named, code=20).err
+    run(*REPLACE, *named, "--keep-old", code=20)
+    run(*REPLACE, *named)
+
+    assert "certificates replace-ca" in refusal
+    assert_replaced(cluster, run, before)
+
+
+def test_authorities_stay_while_the_api_is_down_for_another_reason(operate):
+    said = operate(PkiCluster(1, days=ENDED))(*REPLACE, "--node", "cp-1", code=20).err
+
+    assert "orchestrator certificates renew" in said
+
+
+def test_a_personal_certificate_in_files_keeps_its_name_and_its_end(operate, tmp_path):
+    cluster = PkiCluster(1)
+    run, alice = operate(cluster), Pair("alice", cluster.authority, days=(-1, 7))
+    (tmp_path / "alice.pem").write_bytes(alice.pem + alice.key)
+    run.kubeconfig.write_bytes(kubeconfig_text(cluster.authority.pem).replace(CLIENT.encode(), b"alice.pem"))
+
+    run(*REPLACE, "--only", "cluster")
+
+    text = (tmp_path / "alice.pem").read_text()
+    [old], [new] = parse_certificates(alice.pem.decode()), parse_certificates(text)
+    assert (new.name, new.ends) == (old.name, old.ends)
+    assert new.is_issued_by(cluster.hosts["cp-1"].certificates(AUTHORITY)[0])
+    assert text.count("BEGIN EC PRIVATE KEY") == 1
+
+
+def test_a_rollout_that_hangs_stops_the_run_before_the_old_authority_goes(operate):
+    cluster = PkiCluster(1)
+    run, cluster.stuck = operate(cluster), True
+
+    said = run(*REPLACE, code=30).err
+    trusted = len(cluster.hosts["cp-1"].certificates(AUTHORITY))
+    run(*REPLACE, "--no-restart-pods")
+
+    assert "kubectl -n shop rollout status Deployment/web" in said
+    assert (trusted, len(cluster.hosts["cp-1"].certificates(AUTHORITY))) == (2, 1)

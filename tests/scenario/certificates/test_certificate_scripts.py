@@ -1,0 +1,106 @@
+"""The scripts that read and replace certificates, on a host that is a directory; and that `PkiHost` is like them."""
+
+import stat
+from dataclasses import replace
+
+import pytest
+
+from orchestrator.certificates import queries
+from orchestrator.certificates.facts import PKI, parse_host_certificates
+from orchestrator.shell import script
+from tests.fakes.kubeadm_pki import CLIENT, KUBELET, Pair, PkiCluster, encoded
+from tests.fakes.rootedhost import RootedHost
+
+UNITS = """
+case $* in
+  *'*.service'*) printf 'Id=PROGRAM.service\\nExecStart={ path=/usr/bin/PROGRAM ;\\nActiveState=active\\n\\n' ;;
+  *) echo 'ExecStart={ path=/usr/bin/PROGRAM ; argv[]=/usr/bin/PROGRAM FLAGS ; ignore_errors=no }' ;;
+esac
+"""
+
+
+@pytest.fixture
+def host(tmp_path):
+    return RootedHost(tmp_path / "host")
+
+
+def with_unit(host, program, flags=""):
+    host.program("systemctl", UNITS.replace("PROGRAM", program).replace("FLAGS", flags))
+
+
+def described(host):
+    """The answer, with the host's own paths."""
+    text = queries.CERTIFICATES.script.replace("/root/.kube", "/etc/kubernetes/kube")
+    answer = host.run(text.replace("/var/lib/rancher", "/etc/kubernetes/rancher")).stdout.decode()
+    return answer.replace(str(host.root.parent / "root"), "").replace(str(host.root), "")
+
+
+def with_input(host, name, lines, *words):
+    feed = host.write("/input", "".join(f"{line}\n" for line in lines))
+    host.run(f"exec < {feed}\n{script(queries.__file__, name)}", *words)
+
+
+def test_the_script_tells_what_the_fake_tells_and_prints_no_key(host):
+    fake = PkiCluster(1).hosts["cp-1"]
+    for path, content in fake.files.items():
+        host.write(path, content.decode().replace("=/etc", f"={host.root}/etc"))
+    with_unit(host, "kubelet", "--kubeconfig=ROOT/etc/kubernetes/kubelet.conf")
+
+    answer = described(host)
+
+    real, faked = (parse_host_certificates("cp-1", text) for text in (answer, fake.describe()))
+    assert set(real.files) == set(faked.files)
+    assert replace(real, files=(), clock=0) == replace(faked, files=(), clock=0)
+    assert "PRIVATE" not in answer
+
+
+def test_the_files_of_a_service_are_found_through_its_settings_also_with_windows_line_ends(host):
+    host.write("/etc/ssl/member.pem", Pair("etcd-1", Pair("etcd")).pem.decode().replace("\n", "\r\n"))
+    host.write("/etc/etcd.yml", f"client-transport-security:\r\n  cert-file: '{host.root}/etc/ssl/member.pem'\r\n")
+    with_unit(host, "etcd", "--config-file ROOT/etc/etcd.yml")
+
+    [file] = parse_host_certificates("etcd-1", described(host)).files
+
+    assert (file.path, file.first.name, file.users) == ("/etc/ssl/member.pem", "etcd-1", ("etcd",))
+
+
+def test_the_certificates_of_k3s_are_found_in_its_directory(host):
+    host.write("/etc/kubernetes/rancher/k3s/server/tls/client-admin.crt", Pair("admin", Pair("k3s")).pem.decode())
+    with_unit(host, "k3s")
+
+    found = parse_host_certificates("server-1", described(host))
+
+    assert (found.rancher, [file.users for file in found.files]) == ("k3s", [("k3s",)])
+
+
+def test_new_files_keep_modes_and_links_and_the_first_old_ones_are_kept(host):
+    dated, key = host.write(f"{KUBELET}/kubelet-client-2026.pem", "old"), host.path(f"{PKI}/new.key")
+    dated.chmod(0o640)
+    host.path(CLIENT).symlink_to(dated)
+    gone = host.write(f"{PKI}/kubelet.crt", "self-signed")
+
+    for content in (b"first", b"second"):
+        lines = [f"600 {host.path(CLIENT)} {encoded(content)}", f"600 {key} {encoded(content)}", f"remove {gone}"]
+        with_input(host, "install_files.sh", lines, "plan")
+
+    assert host.path(CLIENT).is_symlink()
+    assert [(path.read_text(), stat.S_IMODE(path.stat().st_mode)) for path in (dated, key)] == [
+        ("second", 0o640), ("second", 0o600)
+    ]  # fmt: skip
+    assert host.read(f"/etc/kubernetes/tmp/plan{dated}") == "old"
+    assert list(key.parent.iterdir()) == [key]
+    assert host.run(queries.PENDING.script).stdout == b"@@pending\n"
+
+
+def test_a_stage_is_created_once_and_removed(host):
+    host.write(f"{PKI}/ca-signer.crt")
+
+    with_input(host, "create_stage.sh", [f"etcd.new {encoded(b'first')}", f"etcd.key {encoded(b'secret')}"], "trust")
+    with_input(host, "create_stage.sh", [f"etcd.new {encoded(b'second')}"], "switch")
+    answer = described(host)
+    with_input(host, "remove_stage.sh", [])
+
+    replacement = parse_host_certificates("cp-1", answer).replacement
+    assert (replacement.public, set(replacement.began)) == ({"etcd.new": "first\n"}, {"trust", "switch"})
+    assert "secret" not in answer
+    assert [path.name for path in host.path("/etc/kubernetes").rglob("*")] == ["pki"]

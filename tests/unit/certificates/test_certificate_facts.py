@@ -1,0 +1,200 @@
+"""What is read of a host's certificates, and which files change."""
+
+import base64
+
+import pytest
+
+from orchestrator.certificates import issuing
+from orchestrator.certificates.facts import (
+    ADMIN_CONF,
+    CONTROLLER_MANAGER,
+    PKI,
+    SIGNER,
+    STAGE_DIRECTORY,
+    Authority,
+    Edit,
+    FileChange,
+    Phase,
+    is_due,
+    parse_certificates,
+    parse_host_certificates,
+    renewal_of,
+    replacement_changes,
+    with_trust,
+)
+from orchestrator.certificates.pods import find_stale_pods, parse_tokens
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.errors import FactUnreadable, Refused
+from tests.fakes.kubeadm_pki import CLIENT, DAY_S, KUBELET, MANIFESTS, Pair, PkiCluster, section
+
+SERVER, AUTHORITY = f"{PKI}/apiserver.crt", f"{PKI}/ca.crt"
+
+
+def read(cluster, node="cp-1"):
+    return parse_host_certificates(node, cluster.hosts[node].describe())
+
+
+def certificate(pair):
+    return parse_certificates(pair.pem.decode())[0]
+
+
+def staged(cluster, *authorities):
+    """Give the first control plane new authorities."""
+    host, now, files = read(cluster), cluster.clock.wall(), {}
+    for authority in authorities:
+        if authority is Authority.SERVICE_ACCOUNTS:
+            files |= issuing.next_token_key(host.token_keys)
+        else:
+            old = issuing.load_issuer(host.file(authority.public).first, cluster.hosts["cp-1"].files[authority.key], "")
+            files |= issuing.next_authority(authority, old, now)
+    cluster.hosts["cp-1"].files |= {f"{STAGE_DIRECTORY}/{name}": content for name, content in files.items()}
+    return read(cluster).replacement
+
+
+def edits(changes):
+    return [(change.path.removeprefix(f"{PKI}/"), change.edit) for change in changes]
+
+
+def test_a_host_tells_its_role_its_name_and_its_addresses():
+    cluster = PkiCluster(1)
+    cluster.hosts["cp-1"].files[f"{MANIFESTS}/kube-apiserver.yaml"] = (
+        b"- --advertise-address=fd00::1\n- --secure-port=443\n- --service-cluster-ip-range=fd01::/108,10.0.0.0/8\n"
+    )
+
+    plane, worker = read(cluster), read(cluster, "node-1")
+
+    assert (plane.is_control_plane, plane.api_server, plane.service_address) == (True, "[fd00::1]:443", "fd01::1")
+    assert (worker.is_control_plane, worker.kubelet_name, worker.service_address) == (False, "node-1", "")
+    assert plane.file(ADMIN_CONF).first.name == "kubernetes-admin"
+    assert (plane.file(SERVER).first.is_of_server, plane.file(CLIENT).first.is_of_server) == (True, False)
+
+
+def test_an_answer_that_was_cut_off_is_no_host_without_certificates():
+    with pytest.raises(FactUnreadable):
+        parse_host_certificates("cp-1", "")
+
+
+@pytest.mark.parametrize("content", [b"", b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"])
+def test_a_file_without_a_certificate_is_damaged(content):
+    cluster = PkiCluster(1)
+    cluster.hosts["cp-1"].files[SERVER] = content
+
+    assert read(cluster).damaged == (SERVER,)
+
+
+def test_an_authority_with_the_serial_number_zero_is_read_without_a_warning():
+    der = base64.b64decode(b"".join(Pair("kubernetes").pem.splitlines()[1:-1]))
+    zero = base64.encodebytes(der.replace(b"\xa0\x03\x02\x01\x02\x02\x01\x01", b"\xa0\x03\x02\x01\x02\x02\x01\x00"))
+
+    [authority] = parse_certificates(f"-----BEGIN CERTIFICATE-----\n{zero.decode()}-----END CERTIFICATE-----")
+
+    assert zero != base64.encodebytes(der)
+    assert authority.is_authority
+
+
+@pytest.mark.parametrize(("days", "ended"), [((-1, 1), False), ((-2, -1), True)])
+def test_a_control_plane_has_ended_with_the_certificates_of_its_servers(days, ended):
+    assert read(PkiCluster(1, days=days)).has_ended() is ended
+
+
+@pytest.mark.parametrize(
+    ("days", "due"),
+    [
+        ((-100, 265), {SERVER}),
+        ((-300, 65), {SERVER, f"{KUBELET}/kubelet.crt"}),
+        ((-340, 25), {SERVER, f"{KUBELET}/kubelet.crt", CLIENT}),
+    ],
+)
+def test_the_certificates_of_a_kubelet_are_due_later_than_the_others(days, due):
+    host = read(PkiCluster(1, days=days))
+
+    assert {p for p in (SERVER, f"{KUBELET}/kubelet.crt", CLIENT) if is_due(host.file(p), host.clock)} == due
+
+
+def test_a_certificate_is_renewed_by_the_authority_that_signed_it_and_not_by_one_of_the_same_name():
+    host, other = read(PkiCluster(1)), read(PkiCluster(1))
+
+    assert renewal_of(host.file(SERVER), host.signers) == FileChange(SERVER, Edit.ISSUE, AUTHORITY)
+    assert renewal_of(host.file(SERVER), other.signers) is None
+    assert renewal_of(host.file(f"{KUBELET}/kubelet.crt"), ()).edit is Edit.REMOVE
+    assert not host.trusts(other.file(AUTHORITY).chain)
+
+
+@pytest.mark.parametrize("key", [b"secret", Pair("other").key])
+def test_a_wrong_key_of_an_authority_is_refused_without_being_quoted(key):
+    with pytest.raises(Refused, match=r"^ca\.key is no") as caught:
+        issuing.load_issuer(certificate(Pair("kubernetes")), key, "ca.key")
+
+    assert caught.value.__context__ is None
+
+
+def test_a_prolonged_copy_of_the_old_authority_is_replaced_and_foreign_authorities_stay():
+    cluster, foreign = PkiCluster(1), certificate(Pair("company"))
+    replacement = staged(cluster, Authority.CLUSTER, Authority.ETCD)
+    prolonged = certificate(Pair("kubernetes", key=cluster.authority.private))
+
+    trusted = with_trust([foreign, prolonged], replacement, Phase.DROP)
+
+    assert trusted == replacement.public["cluster.new"] + foreign.pem
+    assert replacement.certificate(Authority.CLUSTER, "new").ends == pytest.approx(cluster.clock.wall() + 3650 * DAY_S)
+
+
+def test_the_first_phase_changes_trust_only_and_gives_the_controller_manager_its_own_file_first():
+    cluster = PkiCluster(1)
+    replacement = staged(cluster, Authority.CLUSTER, Authority.SERVICE_ACCOUNTS)
+
+    assert edits(replacement_changes(read(cluster), replacement, Phase.TRUST)) == [
+        ("ca-signer.crt", Edit.PUT), (CONTROLLER_MANAGER, Edit.POINT), ("ca.crt", Edit.PUT), (ADMIN_CONF, Edit.EMBED),
+        ("/etc/kubernetes/kubelet.conf", Edit.EMBED), ("sa.pub", Edit.PUT),
+    ]  # fmt: skip
+
+
+def test_a_worker_gets_no_key_of_an_authority():
+    cluster = PkiCluster(1)
+
+    changes = replacement_changes(read(cluster, "node-1"), staged(cluster, *Authority), Phase.SWITCH)
+
+    assert edits(changes) == [("ca.crt", Edit.PUT), ("/etc/kubernetes/kubelet.conf", Edit.EMBED), (CLIENT, Edit.ISSUE)]
+
+
+def test_the_last_phase_takes_the_link_to_the_old_authority_out_and_restores_the_manifest_last():
+    cluster = PkiCluster(1)
+    replacement, files = staged(cluster, Authority.CLUSTER), cluster.hosts["cp-1"].files
+    files[SERVER] = Pair("kube-apiserver", Pair("new")).pem + replacement.public["cluster.cross"].encode()
+    files[SIGNER] = replacement.public["cluster.new"].encode()
+    files[CONTROLLER_MANAGER] = f"- --cluster-signing-cert-file={SIGNER}".encode()
+
+    switch, drop = (replacement_changes(read(cluster), replacement, phase) for phase in (Phase.SWITCH, Phase.DROP))
+
+    assert {SERVER, SIGNER, CONTROLLER_MANAGER}.isdisjoint(change.path for change in switch)
+    assert {("apiserver.crt", Edit.ISSUE), ("ca.key", Edit.COPY)} <= set(edits(drop))
+    assert drop[-1] == FileChange(CONTROLLER_MANAGER, Edit.POINT, AUTHORITY)
+
+
+PODS = """\
+shop|web-1-a|ReplicaSet/web-1|01|02 |token
+shop|new-1-a|ReplicaSet/new-1|06|04 |token
+shop|crashed||01|06 |token
+shop|no-token||01|02 |secret:tls
+shop|legacy||01|02 |secret:ci
+shop|db-0|StatefulSet/db|01|02 |token
+kube-system|dns-1-a|ReplicaSet/dns-1|01|02 06 |token
+net|cni-a|DaemonSet/cni|01|02 |token
+"""
+CONTROLLERS = """\
+shop|Deployment/web|
+shop|Deployment/new|
+shop|StatefulSet/db|held
+kube-system|Deployment/dns|
+net|DaemonSet/cni|
+"""
+
+
+def test_pods_with_tokens_that_started_before_are_rolled_out_with_the_network_first():
+    sets = "shop|web-1|Deployment/web\nshop|new-1|Deployment/new\nkube-system|dns-1|Deployment/dns"
+    answer = sections(section("pods", PODS) + section("replicasets", sets) + section("controllers", CONTROLLERS))
+
+    stale = find_stale_pods(answer, "05", parse_tokens(sections(section("tokens", "shop/ci filled"))))
+
+    assert stale.controllers == ("net/DaemonSet/cni", "kube-system/Deployment/dns", "shop/Deployment/web")
+    assert stale.others == ("shop/legacy", "shop/db-0")

@@ -1,0 +1,79 @@
+"""The order of renewals and replacements."""
+
+from dataclasses import replace
+
+import pytest
+
+from orchestrator.certificates.cluster_steps import AwaitHeartbeatsParams
+from orchestrator.certificates.facts import Authority, Phase
+from orchestrator.certificates.plan import Rollout, phases_left, renew, replace_authorities
+from orchestrator.certificates.steps import Renewal, RestartReadersParams, UpdateKubeconfigParams
+
+SERVERS = {"cp-2": "b:6443", "cp-1": "a:6443"}
+OWN = UpdateKubeconfigParams(files=("config",), context="prod", fingerprint="f")
+ROLLOUT = Rollout("plan", "cp-1", SERVERS, tuple(f"n{n}" for n in range(25)), "cp-1", kubeconfig=OWN)
+ALL = dict.fromkeys((*SERVERS, *ROLLOUT.workers), (Renewal("a.crt", "f", "ca.crt"),))
+
+
+def restarts(plan):
+    waves = ([lane.node for lane in w.lanes if lane.steps[-1].action == "certificates.restart"] for w in plan.waves)
+    return [wave for wave in waves if wave]
+
+
+def actions(plan):
+    return " ".join(step.action.removeprefix("certificates.") for step in plan.steps())
+
+
+def test_control_planes_restart_one_after_another_and_then_the_workers_in_ten_waves():
+    plan = renew(ROLLOUT, ALL)
+
+    assert restarts(plan)[:3] == [["cp-2"], ["cp-1"], ["n0", "n10", "n20"]]
+    assert len(restarts(plan)) == 12
+    assert next(plan.steps_of(RestartReadersParams)).params.peers == (("cp-1", "a:6443"),)
+
+
+def test_without_an_api_nobody_waits_for_a_peer():
+    plan = renew(replace(ROLLOUT, at_once=True), ALL)
+
+    assert restarts(plan) == [list(SERVERS), list(ROLLOUT.workers)]
+    assert not any(step.params.peers for step in plan.steps_of(RestartReadersParams))
+
+
+def test_a_renewal_of_workers_leaves_the_kubeconfig_alone_and_waits_for_those_that_can_be_ready():
+    plan = renew(replace(ROLLOUT, unready=frozenset({"n1"})), {"n0": ALL["n0"], "n1": ALL["n1"], "n2": ()})
+
+    [gate] = plan.steps_of(AwaitHeartbeatsParams)
+    assert actions(plan) == "write restart write restart gate"
+    assert (gate.params.nodes, gate.params.leaders) == (("n0",), False)
+    assert renew(ROLLOUT, {}).waves == ()
+
+
+@pytest.mark.parametrize(
+    ("began", "at_once", "keep_old", "left"),
+    [
+        ((), False, False, "trust switch pods drop"),
+        ((), False, True, "trust switch"),
+        (("trust", "switch"), False, False, "switch pods drop"),
+        (("trust", "switch", "pods"), False, True, ""),
+        (("drop",), False, False, "drop pods"),
+        ((), True, False, "drop pods"),
+    ],
+)
+def test_a_replacement_continues_with_the_phase_that_began_last(began, at_once, keep_old, left):
+    assert " ".join(phases_left(began, at_once=at_once, keep_old=keep_old)) == left
+
+
+def test_the_operator_keeps_the_old_certificate_until_the_new_authority_is_trusted():
+    plan = replace_authorities(ROLLOUT, tuple(Authority), tuple(Phase), restart_pods=True, create=True)
+
+    assert [step.params.fingerprint for step in plan.steps_of(UpdateKubeconfigParams)] == ["", "f", "f"]
+    assert "publish begin begin tokens pods begin" in actions(plan)
+    assert [step.node for step in plan.steps()][-2:] == ["cp-2", "cp-1"]
+
+
+def test_a_new_authority_of_etcd_concerns_neither_workers_nor_pods():
+    rollout = replace(ROLLOUT, servers={"cp-1": "a:6443"})
+
+    plan = replace_authorities(rollout, [Authority.ETCD], [Phase.SWITCH, Phase.PODS], restart_pods=True, create=False)
+
+    assert actions(plan) == "begin write restart gate publish begin"
