@@ -152,7 +152,7 @@ class CertificateFile:
 
 
 @dataclass(frozen=True, slots=True)
-class Replacement:
+class StagedReplacement:
     """The replacement of authorities that is in progress on a control plane."""
 
     public: Mapping[str, str]  # `AUTHORITY.old`, `AUTHORITY.new` and `cluster.cross` -> PEM
@@ -186,7 +186,7 @@ class HostCertificates:
     keys: Mapping[str, str]  # the private keys of authorities -> their SHA-256
     token_keys: str  # the public keys of service accounts, in PEM
     rancher: str  # `k3s`, `rke2` or ""
-    replacement: Replacement
+    replacement: StagedReplacement
 
     @property
     def is_control_plane(self) -> bool:
@@ -239,9 +239,9 @@ class HostCertificates:
         return any(max(c.ends for c in (f.chain if f.first.is_authority else f.chain[:1])) <= self.clock for f in vital)
 
 
-def parse_replacement(answer: Sections) -> Replacement:
+def parse_replacement(answer: Sections) -> StagedReplacement:
     """Return the replacement in an answer to `STAGE` or `CERTIFICATES`."""
-    return Replacement(
+    return StagedReplacement(
         {section.words[0]: f"{section.text}\n" for section in answer.get("staged", ())},
         {section.words[0]: section.words[1] for section in answer.get("staged-key", ())},
         {section.words[0]: section.words[1] for section in answer.get("began", ())},
@@ -317,7 +317,7 @@ def renewal_of(file: CertificateFile, signers: Iterable[CertificateFile]) -> Fil
     return FileChange(file.path, Edit.ISSUE, signer.path) if signer and file.key else None
 
 
-def with_trust(chain: Iterable[PemCertificate], replacement: Replacement, phase: Phase) -> str:
+def with_trust(chain: Iterable[PemCertificate], replacement: StagedReplacement, phase: Phase) -> str:
     """Return a list of trusted authorities as it has to be in a phase. Authorities that are not replaced stay."""
     listed = list(chain)
     for authority in replacement.authorities:
@@ -328,7 +328,7 @@ def with_trust(chain: Iterable[PemCertificate], replacement: Replacement, phase:
     return "".join(certificate.pem for certificate in listed)
 
 
-def replacement_changes(host: HostCertificates, replacement: Replacement, phase: Phase) -> tuple[FileChange, ...]:
+def replacement_changes(host: HostCertificates, replacement: StagedReplacement, phase: Phase) -> tuple[FileChange, ...]:
     """Return what a phase still has to change on a host, in the order in which the files are replaced."""
     changes = []
     for file in host.files:
@@ -347,7 +347,7 @@ def replacement_changes(host: HostCertificates, replacement: Replacement, phase:
 
 
 def _key_changes(
-    host: HostCertificates, replacement: Replacement, authority: Authority, phase: Phase
+    host: HostCertificates, replacement: StagedReplacement, authority: Authority, phase: Phase
 ) -> Iterator[FileChange]:
     trusted = "".join(replacement.trusted(authority, phase))
     if authority is Authority.SERVICE_ACCOUNTS and host.token_keys != trusted:
@@ -357,7 +357,7 @@ def _key_changes(
 
 
 def _certificate_changes(
-    host: HostCertificates, replacement: Replacement, authority: Authority, phase: Phase
+    host: HostCertificates, replacement: StagedReplacement, authority: Authority, phase: Phase
 ) -> Iterator[FileChange]:
     old = replacement.certificate(authority, "old")
     for file in host.leaves:
@@ -366,7 +366,7 @@ def _certificate_changes(
             yield FileChange(file.path, Edit.ISSUE, authority)
 
 
-def _signer_changes(host: HostCertificates, replacement: Replacement, phase: Phase) -> Iterator[FileChange]:
+def _signer_changes(host: HostCertificates, replacement: StagedReplacement, phase: Phase) -> Iterator[FileChange]:
     named = host.flags.get("kube-controller-manager", {}).get(SIGNER_FLAG)
     if not named or Authority.CLUSTER not in replacement.authorities:
         return

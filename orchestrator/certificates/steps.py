@@ -20,7 +20,7 @@ from orchestrator.certificates.facts import (
     FileChange,
     HostCertificates,
     Phase,
-    Replacement,
+    StagedReplacement,
     parse_host_certificates,
     parse_replacement,
     replacement_changes,
@@ -69,7 +69,7 @@ def read_host(view: ClusterReader, node: str) -> HostCertificates:
     return parse_host_certificates(node, view.ask(node, queries.CERTIFICATES))
 
 
-def read_replacement(view: ClusterReader, node: str) -> Replacement:
+def read_replacement(view: ClusterReader, node: str) -> StagedReplacement:
     """Read the replacement that is in progress on a control plane."""
     return parse_replacement(sections(view.ask(node, queries.STAGE)))
 
@@ -94,7 +94,7 @@ def _read_file(hands: ClusterWriter, node: str, path: str) -> bytes:
     return hands.host(node).read(path, timeout_s=FILES_S)
 
 
-def _is_current(replacement: Replacement, phase: Phase) -> bool:
+def _is_current(replacement: StagedReplacement, phase: Phase) -> bool:
     """Return whether the phase is the latest that has begun. Steps of an earlier one would take the hosts back."""
     return [each for each in Phase if each in replacement.began][-1:] == [phase]
 

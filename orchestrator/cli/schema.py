@@ -39,6 +39,8 @@ class StepShape(Shape):
     #: Stops and starts of the cluster: `power.record`, `power.taint`, `power.delete`, `power.halt`, `power.resign`,
     #: `power.unmount`, `power.flush`, `power.wake`, `power.server`, `power.nodes`, `power.admit`, `power.untaint`,
     #: `power.applications`, `power.forget`.
+    #: Certificates: `certificates.begin`, `certificates.write`, `certificates.restart`, `certificates.kubeconfig`,
+    #: `certificates.gate`, `certificates.publish`, `certificates.tokens`, `certificates.pods`, `certificates.finish`.
     action: str
     node: str  # The node of the step.
     decision: str  # `needed`, or `done` if there is nothing to do.
