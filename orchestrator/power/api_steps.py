@@ -214,7 +214,7 @@ class AwaitNodes:
             return problem
         pods = [pod for pod in view.pods_on(name).pods if pod.ready and not pod.mirror]
         running = read_activity(view, name).containers
-        old = [pod.key for pod in pods if any(each.rpartition("/")[2] not in running for each in pod.containers)]
+        old = [pod.key for pod in pods if any(each.partition("://")[2] not in running for each in pod.containers)]
         return f"{name} has not reported {names(old, 1)} anew" if old else ""
 
     def probe(self, view: ClusterReader, step: Step[AwaitNodesParams]) -> Facts:

@@ -71,6 +71,17 @@ FEATURE = Feature(
         "power.applications": "wait for all applications",
         "power.forget": "remove the note",
     },
+    doing={
+        "power.taint": "tainting the nodes of the",
+        "power.delete": "deleting pods of the",
+        "power.halt": "stopping pods and services on",
+        "power.unmount": "unmounting volumes on",
+        "power.wake": "starting services on",
+        "power.server": "waiting for the API server of",
+        "power.nodes": "waiting for the nodes of the",
+        "power.admit": "starting applications of the",
+        "power.applications": "waiting for the applications of the",
+    },
     marked=frozenset({"power.delete", "power.halt", "power.wake", "power.admit"}),
     quick=frozenset(
         {"power.record", "power.taint", "power.resign", "power.wake", "power.untaint", "power.forget", "power.flush"}
@@ -78,6 +89,6 @@ FEATURE = Feature(
     actions=_actions,
     runs={
         "cluster-stop": Run(undo="power.plan:undo", resume="power.cli:resume", released="power.cli:released"),
-        "cluster-start": Run(resume="power.cli:resume", result="power.cli:result"),
+        "cluster-start": Run(undo="power.plan:undo_start", resume="power.cli:resume", result="power.cli:result"),
     },
 )

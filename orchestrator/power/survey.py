@@ -178,9 +178,9 @@ def _find_hosts(
     app: Connection, nodes: Sequence[Node], without: Sequence[str], *, api: bool
 ) -> tuple[ClusterHost, ...]:
     """Ask the hosts what they run. This also finds hosts of API servers and of etcd that are no nodes."""
-    services = find_services(app, [node for node in nodes if node.name not in without], api=api)
-    places = [host for host in (*nodes, *saved_other_hosts(app.session)) if host.name in without]
-    left_out = {*without, *(host.internal_ip or host.provider_id.removeprefix("ssh://") for host in places)}
+    services = find_services(app, nodes, api=api)  # a node that is not in the list would count as another host
+    others = [host for host in saved_other_hosts(app.session) if host.name in without]
+    left_out = {*without, *(host.provider_id.removeprefix("ssh://") for host in others)}
     for name, (why, remedy) in services.unreached.items():
         if name not in left_out:
             raise HostUnreachable(why, remedy=f"{remedy}\nor leave that host as it is: --without {name}")

@@ -12,9 +12,9 @@ import pytest
 from lab import cluster, progress
 from lab.state import Shape
 from lab.upgrades.access import Access
-from tests.lab.powering import ROWS, Customer, in_order, namespaces, open_shop, take_diary
-from tests.lab.real import ready, since, until
-from tests.lab.upgrading import ended, own_cluster
+from tests.lab.powering import ROWS, Customer, in_order, namespaces, open_shop, serving, take_diary
+from tests.lab.real import claimed, controller, disk_of, job, pod, ready, since, until
+from tests.lab.upgrading import ended, own_cluster, until_told
 
 pytestmark = pytest.mark.lab
 STOP, START = ("cluster", "stop", "--yes"), ("cluster", "start", "--yes")
@@ -156,3 +156,94 @@ def test_five_hosts_go_off_and_a_colleague_starts_them_beside_poweroff_on_all_at
         diary = take_diary(site.access)
         progress.say(f"poweroff: { {name: (n, len(lost)) for name, (n, lost) in plain.items()} } {diary}")
         assert plain["database"][1] == []
+
+
+def killed_in(site, words, action):
+    """Kill a command when it has begun a step of this kind."""
+    process = site.command.start(*words, *EVENTS)
+    until_told(site.command, process, action)
+    process.kill()
+    process.wait()
+
+
+def unreachable_webhook(namespace):
+    """Refuses every change of a pod in the namespace, as a webhook does whose pods are down."""
+    hook = {
+        "name": "down.lab.example",
+        "clientConfig": {"service": {"namespace": namespace, "name": "none"}},
+        "rules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"], "resources": ["pods"]}],
+        "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": namespace}},
+        "sideEffects": "None",
+        "admissionReviewVersions": ["v1"],
+    }
+    kind = {"apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration"}
+    return {**kind, "metadata": {"name": "down"}, "webhooks": [hook]}
+
+
+@pytest.mark.lab_full
+def test_stops_are_killed_a_webhook_is_down_and_a_host_returns_late(tmp_path):
+    with own_cluster("power-cases", tmp_path, shape=Shape(1, 1)) as site, namespaces(site.real, "shop") as places:
+        shop, office, _ = places
+        [worker] = site.access.workers()
+        open_shop(*places, worker.name, worker.name)
+        ordinals = serving("ordinal", end="NAME=$(hostname)")
+        shop.create(controller("StatefulSet", "ordinal", ordinals, serviceName="none", replicas=3))
+        files = {"name": "files", "persistentVolumeClaim": {"claimName": "files"}}
+        archive = serving("archive", volumes=[files], mounts=[{"name": "files", "mountPath": "/a", "subPath": "a"}])
+        office.create(*claimed(office.name, "files", disk_of(worker.name)), pod("archive", archive))
+        office.create(job("import", serving("import"), backoffLimit=1))
+        shop.until_ready(7)
+        office.until_ready(3)
+        office.kubectl("exec", "archive", "--", "/bin/sh", "-c", "echo kept > /a/page")
+        before = as_it_is(site.real)
+
+        killed_in(site, STOP, "power.delete")
+        assert "was stopped with the cluster: orchestrator cluster start" in site.command("status").stdout
+        assert "as before: 10 of 10" in site.command("release", "last", "--yes", timeout_s=300).stdout
+        assert before == as_it_is(site.real)
+
+        shop.create(unreachable_webhook(shop.name))
+        take_diary(site.access)
+        killed_in(site, STOP, "power.halt")
+        site.command("resume", "last", timeout_s=300)
+        assert in_order(take_diary(site.access), "end ordinal-2", "end ordinal-1", "end ordinal-0", "end archive")
+        assert "volume-subpaths" not in site.access.ssh(worker.name, "cat /proc/1/mounts")
+
+        cluster.power(worker, site.real.cluster, "off")
+        assert f"--without {worker.name}" in site.command(*START, "--ssh", "--timeout", "1s", code=11).stderr
+        killed_in(site, (*START, "--without", worker.name), "power.admit")
+        power_on(site, [worker])
+        started = site.command(*START, "--stage-timeout", "5s", timeout_s=600)
+        progress.say(started.stderr + started.stdout)
+
+        assert 'failed calling webhook "down.lab.example"' in started.stderr
+        assert sum(map(ready, shop.pods().values())) == 7
+        assert office.said("archive", "cat", "/a/page") == "kept\n"
+        assert before == as_it_is(site.real)
+        assert nothing_is_left(site)
+        assert site.command.json(*START)["run"] is None
+
+
+@pytest.mark.lab_full
+def test_services_stop_and_start_with_a_control_plane_that_is_no_node_and_etcd_on_a_host_of_its_own(tmp_path):
+    form = {"scratch": "hard-way", "own_etcd_hosts": 1, "packages": "none"}
+    with (
+        own_cluster("power-units", tmp_path, shape=Shape(1, 1), **form) as site,
+        namespaces(site.real, "shop") as places,
+    ):
+        [worker] = site.workers
+        open_shop(*places, worker, worker)
+        before, colleague = as_it_is(site.real), site.operator(tmp_path / "colleague")
+        stay_off(site)
+
+        progress.say(site.command(*STOP, "--poweroff", "--ssh", timeout_s=300).stderr)
+        until_off(site)
+        power_on(site, hosts_of(site))
+        running = [site.access.ssh(host.name, "pgrep -l '^(kube|etcd)' || true") for host in hosts_of(site)]
+        started = colleague(*START, "--ssh", "--node", site.plane, "-o", "json", timeout_s=600)
+        progress.say(started.stderr)
+
+        assert running == ["", "", ""]
+        assert whole(json.loads(started.stdout))["database"] == 1
+        assert before == as_it_is(site.real)
+        assert nothing_is_left(site)

@@ -1,0 +1,437 @@
+"""`cluster stop` and `cluster start` as command lines, on a cluster in memory."""
+
+import json
+import socket
+import time
+from functools import partial
+
+import pytest
+
+from orchestrator.cli.main import main
+from orchestrator.kube.model import CordonRecord
+from orchestrator.kube.protocols import Denied
+from orchestrator.power.order import STOPPED
+from tests.fakes.certificates import Certificates
+from tests.fakes.crash import Crash, Life
+from tests.fakes.power import PowerApp, PowerCluster
+from tests.fakes.time import FakeClock
+
+STOP, START = ("cluster", "stop", "--yes", "--no-snapshot"), ("cluster", "start", "--yes")
+RESUME, RELEASE = ("resume", "last"), ("release", "last", "--yes")
+DAY_S = 86400
+VOLUME = "kubernetes.io/csi/disks^one"
+
+
+def shop(planes=1):
+    """Web servers, a database of two, the driver of its volumes, DNS, and a pod without a controller."""
+    cluster = PowerCluster(FakeClock(time.time()), planes)
+    cluster.add_controller("ReplicaSet", "shop", "web", 2, on=("worker-1", "worker-2"))
+    cluster.add_budget("shop", "web", min_available=2, app="web")
+    cluster.add_controller("StatefulSet", "shop", "db", 2, on=("worker-1", "worker-2"), claims=("data",))
+    cluster.add_controller("DaemonSet", "disks", "driver", 1, on=("worker-1",))
+    cluster.add_controller("ReplicaSet", "kube-system", "dns", 1, on=("worker-2",))
+    cluster.add_pod("office", "notebook", "worker-1")
+    plugin = {"volumes": [{"name": "other"}, {"hostPath": {"path": "/var/lib/kubelet/plugins_registry/"}}]}
+    claim = {"claimRef": {"namespace": "shop", "name": "data"}, "csi": {"driver": "disks", "volumeHandle": "one"}}
+    cluster.listed = {
+        "daemonsets": [{"metadata": {"namespace": "disks"}, "spec": {"template": {"spec": plugin}}}],
+        "statefulsets": [{"metadata": {"namespace": "shop", "name": "db"}, "spec": {}}],
+        "persistentvolumes": [{"spec": claim}],
+    }
+    return cluster
+
+
+@pytest.fixture
+def cluster():
+    return shop()
+
+
+@pytest.fixture
+def machine(tmp_path, monkeypatch):
+    """Go to the machine of this name, which has its own runs and saved nodes."""
+
+    def go_to(name):
+        monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / name))
+
+    go_to("laptop")
+    return go_to
+
+
+@pytest.fixture
+def run(machine, capsys):
+    """Run a command line on a cluster, and return all that it said."""
+
+    def called(cluster, *words, code=0, life=None):
+        capsys.readouterr()
+        with pytest.raises(SystemExit) as end:
+            main(list(words), make_app=partial(PowerApp, cluster, life))
+        out, err = capsys.readouterr()
+        assert end.value.code == code, out + err
+        return out if "json" in words else " ".join((err + out).split())
+
+    return called
+
+
+def state(cluster):
+    """All that has to be as it was."""
+    pods = sorted((p.controller.name if p.controller else p.name, p.ready) for p in cluster.pods.values())
+    nodes = [(n.unschedulable, n.cordon, n.taints) for n in cluster.nodes.values()]
+    return pods, nodes, [({*host.held}, {*host.halted}, host.record) for host in cluster.hosts.values()]
+
+
+def is_stopped(cluster):
+    return not any(cluster.running(host) or set(host.units) - host.held for host in cluster.hosts.values())
+
+
+def happened_in_order(cluster, *beginnings):
+    """Whether all entries of the diary with each beginning come before all with the next."""
+    turns = [turn for entry in cluster.diary for turn, text in enumerate(beginnings) if entry.startswith(text)]
+    return turns == sorted(turns) and len(set(turns)) == len(beginnings)
+
+
+def killed_at(run, cluster, words, effect):
+    """Kill a command right after its first change of this kind."""
+    life = Life(then={n: lambda n=n: _die(life, n, effect) for n in range(1, 99)})
+    with pytest.raises(Crash):
+        run(cluster, *words, life=life)
+
+
+def _die(life, number, effect):
+    life.dead = life.effects[number - 1][0] == effect
+
+
+# ---- the order ------------------------------------------------------------------------------------------------------
+
+
+def test_applications_stop_before_their_storage_then_workers_control_planes_etcd_and_hosts(run):
+    cluster = shop(planes=3)
+    cluster.hosts["worker-1"].mounts = ["/var/lib/kubelet/pods/1/volumes/kubernetes.io~csi/one/mount"]
+
+    said = run(cluster, *STOP, "--poweroff")
+
+    assert happened_in_order(
+        cluster, "record cp", "end shop/web", "end shop/db-1", "end shop/db-0", "end kubelet", "end office/notebook",
+        "unmount", "end disks/driver", "end kube-system/dns", "end kube-system/kube-apiserver", "end kube-system/etcd",
+        "poweroff worker", "poweroff cp",
+    )  # fmt: skip
+    assert is_stopped(cluster)
+    assert "its hosts power off in 10 s" in said
+
+
+def test_the_start_goes_the_other_way_round_and_leaves_the_cordon_of_somebody_else(run):
+    cluster = shop(planes=3)
+    cluster.change_node("cp-2", unschedulable=True, cordon=CordonRecord("bob@desk", "disk", "", 0.0))
+    before = state(cluster)
+    run(cluster, *STOP)
+
+    result = json.loads(run(cluster, *START, "-o", "json"))
+
+    order = "start kubelet cp", "start kubelet worker", "start shop/db-0", "start shop/db-1", "start shop/web", "forget"
+    assert happened_in_order(cluster, *order)
+    assert state(cluster) == before
+    assert [(each["name"], each["stage"], each["readyBefore"], each["ready"]) for each in result["applications"]] == [
+        ("notebook", "clients", 1, 1),
+        ("web", "clients", 2, 2),
+        ("db", "databases", 2, 2),
+        ("driver", "storage", 1, 1),
+        ("dns", "system", 1, 1),
+    ]
+
+
+def test_etcd_and_api_servers_that_are_services_stop_last_and_start_first(run, cluster):
+    cluster.hosts["cp-1"].static_pods, cluster.hosts["cp-1"].units = (), ("etcd", "kube-apiserver", "kubelet")
+
+    run(cluster, *STOP)
+    run(cluster, *START)
+
+    order = (
+        "end kubelet",
+        "end kube-apiserver",
+        "end etcd",
+        "start etcd",
+        "start kube-apiserver",
+        "start kubelet worker",
+    )
+    assert happened_in_order(cluster, *order)
+
+
+def test_the_storage_system_runs_until_the_volumes_are_detached(run, cluster):
+    cluster.change_node("worker-1", attached_volumes=(VOLUME,))
+
+    said = run(cluster, *STOP, code=30)
+
+    assert f"still attached: {VOLUME}" in said
+    assert "disks/driver-1" in cluster.running(cluster.hosts["worker-1"])
+
+
+def test_a_dry_run_shows_the_order_that_the_operator_has_corrected_and_changes_nothing(run, cluster):
+    cluster.add_service("shop", name="hook", app="db")
+    hook = {"clientConfig": {"service": {"namespace": "shop", "name": "hook"}}}
+    cluster.listed["mutatingwebhookconfigurations"] = [{"webhooks": [hook, {"clientConfig": {"url": "https://a"}}]}]
+    cluster.add_controller("ReplicaSet", "mail", "spool", 1, on=("worker-1",), empty_dir=True)
+
+    said = run(cluster, *STOP, "--dry-run", "--stage", "shop/web=stateful", code=3)
+
+    assert "1. delete the pods of stateful: shop/web 2. stop clients in place: mail/spool (emptyDir data)" in said
+    assert "stop system in place: kube-system/dns, shop/db" in said
+    assert "--delete-emptydir-data" in said
+    assert cluster.diary == []
+
+
+def test_a_stage_that_waits_for_a_later_one_does_not_hold_the_start_up(run, cluster):
+    run(cluster, *STOP)
+    cluster.refusal = "admission webhook denied the request"
+
+    said = run(cluster, *START)
+
+    assert "the next stage starts, though these are not ready yet: shop/db 0/2; admission webhook denied" in said
+    assert "as before: 5 of 5 applications" in said
+
+
+def test_an_application_that_does_not_come_back_is_named_with_its_cause(run, cluster):
+    run(cluster, *STOP)
+    cluster.change_pod("office/notebook", ready=False, waiting_message="back-off 5m0s restarting failed container")
+
+    said = run(cluster, *START, code=30)
+
+    assert "office/notebook 0/1; notebook: back-off 5m0s" in said
+    assert not any(node.taints for node in cluster.nodes.values())
+
+
+def test_pods_do_not_count_as_ready_by_what_the_api_knows_from_before_the_stop(run, cluster):
+    run(cluster, *STOP)
+    cluster.change_pod("office/notebook", containers=("containerd://before",))
+    cluster.after(60, lambda: cluster.change_pod("office/notebook", containers=("containerd://office/notebook",)))
+    began = cluster.clock.now()
+
+    run(cluster, *START)
+
+    assert cluster.clock.now() - began >= 60
+
+
+# ---- hosts ----------------------------------------------------------------------------------------------------------
+
+
+def test_a_colleague_starts_the_cluster_from_another_machine_while_its_hosts_boot(run, cluster, machine):
+    before = state(cluster)
+    run(cluster, *STOP)
+    cluster.power(on=False)
+    machine("desk")
+    for after_s, name in ((20, "worker-2"), (40, "cp-1"), (60, "worker-1")):
+        cluster.after(after_s, partial(cluster.power, name, on=True))
+
+    lost = run(cluster, *START, code=12)
+    said = run(cluster, *START, "--node", "root@cp-1")
+
+    assert "name one of its control planes: --node" in lost
+    assert "waiting: power on worker-1" in said
+    assert state(cluster) == before
+
+
+def test_a_host_that_does_not_come_back_is_left_out_and_started_later(run):
+    cluster = shop(planes=3)
+    before = state(cluster)
+    run(cluster, *STOP)
+    cluster.power("cp-1", "worker-1", on=False)
+
+    refused = run(cluster, *START, code=11)
+    said = run(cluster, *START, "--without", "cp-1,worker-1")
+    tainted = [node.name for node in cluster.nodes.values() if STOPPED in node.taints]
+    cluster.power(on=True)
+    run(cluster, *START)
+
+    assert "--without cp-1 --without worker-1" in refused
+    assert "on a host that is left out: office/notebook, disks/driver" in said
+    assert tainted == ["cp-1", "worker-1"]
+    assert state(cluster) == before
+
+
+def test_nothing_starts_without_a_quorum_of_etcd(run):
+    cluster = shop(planes=3)
+    run(cluster, *STOP)
+
+    said = run(cluster, *START, "--without", "cp-1", "--without", "cp-2", code=20)
+
+    assert "etcd needs 2 of its 3 members, and would have 1" in said
+    assert is_stopped(cluster)
+
+
+def test_a_host_that_is_down_stops_the_stop_until_it_is_left_out(run, cluster):
+    cluster.power("worker-2", on=False)
+
+    refused = run(cluster, *STOP, code=11)
+    untouched = cluster.diary == []
+    run(cluster, *STOP, "--without", "worker-2")
+
+    assert "--without worker-2" in refused
+    assert untouched
+    assert "shop/db-1" in cluster.pods
+
+
+def test_nothing_starts_on_a_host_whose_clock_was_reset(run, cluster):
+    run(cluster, *STOP)
+    cluster.hosts["worker-1"].clock_s = -1000 * DAY_S
+
+    said = run(cluster, *START, "--timeout", "10s", code=11)
+
+    assert "the clock of worker-1 shows" in said
+    assert is_stopped(cluster)
+
+
+def test_a_certificate_that_ends_meanwhile_is_told_at_the_stop_and_at_the_start(run, cluster, tmp_path):
+    certificate, _ = Certificates(tmp_path).issue("server", valid_s=5 * DAY_S)
+    cluster.hosts["cp-1"].certificate = certificate.read_text()
+
+    warned = run(cluster, *STOP)
+    cluster.clock.step_wall(9 * DAY_S)
+    refused = run(cluster, *START, code=20)
+    held = [host.name for host in cluster.hosts.values() if host.held]
+    cluster.hosts["cp-1"].certificate = ""
+
+    assert "/etc/kubernetes/pki/apiserver.crt on cp-1 ends on" in warned
+    assert "certificates have ended" in refused
+    assert held == []
+    assert "as before: 5 of 5" in run(cluster, *START)
+
+
+# ---- twice, and interrupted -----------------------------------------------------------------------------------------
+
+
+def test_a_second_stop_powers_the_hosts_off_and_a_second_start_changes_nothing(run, cluster):
+    run(cluster, *STOP)
+    again = run(cluster, *STOP, "--poweroff")
+    cluster.power(on=True)
+    first = run(cluster, *START)
+    cluster.diary.clear()
+
+    second = json.loads(run(cluster, *START, "-o", "json"))
+
+    assert "ann@laptop stopped the cluster at" in again
+    assert "shop/web clients 2 2" in first
+    assert (second["run"], cluster.diary) == (None, [])
+
+
+def test_after_a_power_cut_the_start_waits_for_the_desired_replicas(run, cluster):
+    cluster.change_pod("shop/db-1", ready=False)
+    cluster.after(90, lambda: cluster.change_pod("shop/db-1", ready=True))
+
+    said = run(cluster, *START)
+
+    assert "waits: shop/db 1/2" in said
+    assert "shop/db - 2 2" in said
+
+
+@pytest.mark.parametrize(
+    ("effect", "then"),
+    [
+        ("record", [RELEASE]),
+        ("taint", [START]),
+        ("delete", [RELEASE]),
+        ("delete", [RESUME, START]),
+        ("delete", [STOP, START]),
+        ("halt", [RESUME, START]),
+        ("halt", [STOP, START]),
+        ("sync", [RELEASE]),
+    ],
+)
+def test_a_stop_that_was_killed_is_finished_or_undone(run, cluster, effect, then):
+    before = state(cluster)
+    killed_at(run, cluster, STOP, effect)
+
+    for words in then:
+        assert words is not START or len(then) == 1 or is_stopped(cluster)
+        said = run(cluster, *words)
+
+    assert "shop/db databases 2 2" in said
+    assert state(cluster) == before
+
+
+@pytest.mark.parametrize(
+    ("effect", "then"), [("wake", [RESUME]), ("wake", [STOP, START]), ("tolerate", [RESUME]), ("untaint", [START])]
+)
+def test_a_start_that_was_killed_goes_on(run, cluster, effect, then):
+    before = state(cluster)
+    run(cluster, *STOP)
+    killed_at(run, cluster, START, effect)
+
+    said = [run(cluster, *words) for words in then][-1]
+
+    assert "shop/web clients 2 2" in said
+    assert state(cluster) == before
+
+
+def test_a_stop_is_not_resumed_after_a_start(run, cluster):
+    killed_at(run, cluster, STOP, "halt")
+    run(cluster, *START)
+    before = state(cluster)
+
+    said = run(cluster, "resume", "cluster-stop", code=20)
+
+    assert "stopped or started again" in said
+    assert state(cluster) == before
+
+
+def test_a_start_is_not_released(run, cluster):
+    run(cluster, *STOP)
+    killed_at(run, cluster, START, "wake")
+
+    assert "remedy: orchestrator cluster stop" in run(cluster, "release", "cluster-start", code=20)
+
+
+# ---- refusals -------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("words", "told"),
+    [
+        ((*STOP, "--stage", "shop"), "must be NAMESPACE=STAGE"),
+        ((*STOP, "--stage", "shop/mysql=databases"), "names no application that has pods: shop/mysql"),
+        ((*STOP, "--without", "worker-9"), "--without names no host: worker-9"),
+        ((*STOP, "--timeout", "10"), "is not a duration"),
+        ((*START, "--node", "a b"), "invalid --node"),
+    ],
+)
+def test_what_is_not_valid_is_refused_and_nothing_changes(run, cluster, words, told):
+    assert told in run(cluster, *words, code=2)
+    assert cluster.diary == []
+
+
+@pytest.mark.parametrize(
+    ("facts", "words", "told"),
+    [
+        ({"kubelet_version": "v1.34.3+k3s1"}, STOP, "k3s runs this cluster"),
+        ({"kubelet_version": "v1.34.3-eks-113cf36"}, START, "(EKS) runs this cluster"),
+        ({"container_runtime": "cri-o://1.34.0"}, STOP, "crictl does not reach the container runtime of worker-1"),
+        ({}, (*STOP, "--without", "cp-1"), "none of these hosts has an API server"),
+        ({}, ("cluster", "stop", "--no-snapshot"), "has to be confirmed"),
+    ],
+)
+def test_what_cannot_work_is_refused_and_nothing_changes(run, cluster, facts, words, told):
+    cluster.change_node("worker-1", **facts)
+
+    assert told in run(cluster, *words, code=20)
+    assert cluster.diary == []
+
+
+def test_a_pod_does_not_stop_the_cluster_that_it_runs_in(run, cluster, monkeypatch):
+    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "198.19.128.1")
+    cluster.add_pod("tools", socket.gethostname(), "worker-1")
+
+    assert "which the stop would end" in run(cluster, *STOP, code=20)
+
+
+def test_a_pod_that_may_not_be_deleted_stops_the_run_before_its_database_ends(run, cluster):
+    cluster.answers["shop/web-1"] = [Denied("a webhook forbids it", "ask its owner")]
+
+    said = run(cluster, *STOP, code=20)
+
+    assert "--stage shop=system" in said
+    assert cluster.pods["shop/db-0"].ready
+
+
+def test_the_record_of_another_cluster_starts_nothing(run, cluster):
+    run(cluster, *STOP)
+    cluster.hosts["cp-1"].record = cluster.hosts["cp-1"].record.replace("ca-of-prod", "ca-of-staging")
+
+    assert "cp-1 belongs to another cluster" in run(cluster, *START, code=20)
+    assert is_stopped(cluster)
