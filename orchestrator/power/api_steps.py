@@ -22,7 +22,7 @@ from orchestrator.kube.lease import RUN_ANNOTATION
 from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.protocols import Denied
 from orchestrator.power import order
-from orchestrator.power.host_steps import read_activity
+from orchestrator.power.host_steps import failing_unit, read_activity
 from orchestrator.power.order import STOPPED, Comeback, StagedApplication
 from orchestrator.steps.health_gate import LeaseAge, node_problem
 from orchestrator.steps.nodes import find_node
@@ -192,7 +192,7 @@ class AwaitNodesParams(Params, frozen=True):
     ACTION = "power.nodes"
     ON_NODE = False
 
-    nodes: tuple[str, ...]
+    nodes: dict[str, tuple[str, ...]]  # name -> the units that were started there
 
 
 class AwaitNodes:
@@ -207,11 +207,12 @@ class AwaitNodes:
         self._leases = LeaseAge(clock)
         self._silence = silence
 
-    def _problem(self, view: ClusterReader, name: str) -> str:
+    def _problem(self, view: ClusterReader, params: AwaitNodesParams, name: str) -> str:
         if find_node(view, name) is None:
             return ""
         if problem := node_problem(self._leases, view, name):
-            return problem
+            unit = failing_unit(view, name, params.nodes[name])
+            return f"{name}: {unit}" if unit else problem
         pods = [pod for pod in view.pods_on(name).pods if pod.ready and not pod.mirror]
         running = read_activity(view, name).containers
         old = [pod.key for pod in pods if any(each.partition("://")[2] not in running for each in pod.containers)]
@@ -220,7 +221,7 @@ class AwaitNodes:
     def probe(self, view: ClusterReader, step: Step[AwaitNodesParams]) -> Facts:
         if why := self._silence.why(view):
             return {"problems": [why], "silent": True}
-        problems = run_all(step.params.nodes, partial(self._problem, view))
+        problems = run_all(step.params.nodes, partial(self._problem, view, step.params))
         return {"problems": list(filter(None, problems.values())), "silent": False}
 
     def decide(self, now: Facts, step: Step[AwaitNodesParams], past: Past) -> Decision:

@@ -11,10 +11,12 @@ from typing import Any
 import msgspec
 
 from orchestrator.cluster.connection import Connection
-from orchestrator.cluster.facts.services import ETCD
+from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.host import parse_api
+from orchestrator.cluster.facts.services import API_SERVER, ETCD
 from orchestrator.engine import journal, runs
 from orchestrator.engine.parallel import run_all
-from orchestrator.errors import OrchestratorError, Refused
+from orchestrator.errors import ApiError, OrchestratorError, Refused
 from orchestrator.etcd.backup import command as backups
 from orchestrator.etcd.backup.plan import BackupRequest
 from orchestrator.hosts.local import is_this_machine
@@ -29,7 +31,9 @@ from orchestrator.power.host_steps import ForgetRecordParams, WriteRecordParams,
 from orchestrator.power.order import RunningCluster
 from orchestrator.power.plan import TIMEOUT_S, StartRequest, StopRequest
 from orchestrator.power.survey import CLOCK_S, PowerSurvey, survey
+from orchestrator.system.readiness import READINESS, host_findings
 from orchestrator.text import names
+from orchestrator.upgrade.preflight.facts import Severity
 
 #: A stop warns of certificates that end within this time.
 SOON_S = 30 * 86400.0
@@ -58,7 +62,8 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
     if found.silence:
         if found.record is None:
             raise found.silence
-        say(f"{_stopped_by(found.record)}; what still runs is stopped now")
+        _check_api_is_down(app, found.hosts, found.silence)
+        say(f"{found.record.owner} stopped the cluster at {utc(found.record.at)}; what still runs is stopped now")
         record = msgspec.structs.replace(found.record, plan=name)
     else:
         app.check_not_locked()
@@ -72,8 +77,10 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
         record = StopRecord(name, app.owner, at, app.session.authority, found.hosts, applications)
         if app.reader.autoscaled():
             warn("the Cluster Autoscaler may add nodes for the pods that wait: scale it to 0 first")
+        for text in _boot_warnings(app, [node for node in found.nodes if node.name not in options.without]):
+            warn(text)
         try:
-            backup = options.backup and backups.prepare(app, options.backup, say)
+            backup = backups.prepare(app, options.backup, say) if options.backup else None
         except OrchestratorError as err:
             err.remedy += "\nor stop without a snapshot: --no-snapshot"
             raise
@@ -82,6 +89,16 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
     here = next((host.name for host in found.hosts if is_this_machine(host.place)), "")
     cluster_name = app.session.choice.context or app.session.server
     return StopRequest(record, found.hosts, cluster_name, running, backup, options.poweroff, here, options.timeout_s)
+
+
+def _check_api_is_down(app: Connection, hosts: Sequence[ClusterHost], silence: ApiError) -> None:
+    """Raise `silence` if only this machine does not reach the API. Applications may run then, in spite of a record."""
+    for host in hosts:
+        if host.has(API_SERVER) and not parse_api(app.reader.ask(host.name, queries.API, "0"))[0]:
+            silence.add_note(
+                f"the API server of {host.name} answers there: check the way from here, and the kubeconfig"
+            )
+            raise silence
 
 
 def _read_cluster(app: Connection, nodes: Sequence[Node], without: Sequence[str]) -> RunningCluster:
@@ -136,6 +153,15 @@ def _check_stoppable(app: Connection, hosts: Sequence[ClusterHost], running: Run
         )
 
 
+def _boot_warnings(app: Connection, nodes: Sequence[Node]) -> Iterator[str]:
+    """Tell what would keep a node from running after a boot. That is no reason to refuse: the power goes anyway."""
+    answers = run_all([node.name for node in nodes], lambda name: app.reader.ask(name, READINESS))
+    for node in nodes:
+        for finding in host_findings(node, answers[node.name], reboots=True):
+            if finding.severity is Severity.ERROR:
+                yield f"{node.name}: {finding.text}\n  remedy: {finding.remedy}"
+
+
 def _first_certificate(found: PowerSurvey) -> tuple[float, str] | None:
     """Return when the first certificate ends, and which one that is."""
     ends = (
@@ -157,7 +183,7 @@ def prepare_start(
     """Wait for the hosts, and read the record of the stop. Without one, ask the hosts what they run."""
     found = survey(app, node, without, wait_s)
     record = found.record
-    if record:
+    if record and found.silence:
         _require_quorum(record.hosts, found.hosts)
     now = app.clock.wall()
     if wrong := sorted(name for name, each in _clocks(app, found).items() if abs(each - now) > CLOCK_S):
@@ -182,10 +208,6 @@ def _require_quorum(stopped: Sequence[ClusterHost], present: Sequence[ClusterHos
             f"etcd needs {len(members) // 2 + 1} of its {len(members)} members, and would have {len(back)}",
             remedy="bring another control plane back, or restore the snapshot: orchestrator help disaster-recovery",
         )
-
-
-def _stopped_by(record: StopRecord) -> str:
-    return f"{record.owner} stopped the cluster at {utc(record.at)}"
 
 
 def check_not_superseded(app: Connection, run: str) -> None:

@@ -54,6 +54,11 @@ class ClusterHost(msgspec.Struct, frozen=True, omit_defaults=True):
         return replace(Node.at(self.name, self.address, self.provider), boot_id=self.boot_id)
 
     @property
+    def all_units(self) -> tuple[str, ...]:
+        """The units of all its components."""
+        return tuple(unit for _, unit in self.units)
+
+    @property
     def control_plane(self) -> bool:
         """Whether the host has an API server or a member of etcd."""
         return self.has(API_SERVER) or self.has(ETCD)

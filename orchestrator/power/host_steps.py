@@ -47,6 +47,12 @@ def read_activity(view: ClusterReader, host: str, units: Sequence[str] = (), pod
     return parse_activity(host, view.ask(host, HOST_ACTIVITY, " ".join(units), *pods))
 
 
+def failing_unit(view: ClusterReader, host: str, units: Sequence[str]) -> str:
+    """Name a unit that does not run, such as a kubelet that swap keeps from starting; "" if all do."""
+    states = read_activity(view, host, units).states
+    return next((f"{unit} is {state}: journalctl -u {unit}" for unit, state in states.items() if state != "active"), "")
+
+
 def _run(hands: ClusterWriter, step: Step[Any], run: StepContext, argv: Sequence[str], stdin: bytes = b"") -> None:
     run.guard()
     host = hands.host(step.node)
@@ -245,6 +251,8 @@ class AwaitServerParams(Params, frozen=True):
 
     ACTION = "power.server"
 
+    units: tuple[str, ...] = ()  # all that were started on the host
+
 
 class AwaitServer:
     """Wait until the API server of a control plane is ready, which it is only with a quorum of etcd."""
@@ -252,7 +260,8 @@ class AwaitServer:
     params = AwaitServerParams
 
     def probe(self, view: ClusterReader, step: Step[AwaitServerParams]) -> Facts:
-        return {"problem": parse_api(view.ask(step.node, queries.API, "0"))[0]}
+        problem = parse_api(view.ask(step.node, queries.API, "0"))[0]
+        return {"problem": problem and (failing_unit(view, step.node, step.params.units) or problem)}
 
     def decide(self, now: Facts, step: Step[AwaitServerParams], past: Past) -> Decision:
         if not now["problem"]:

@@ -149,12 +149,12 @@ def start(request: StartRequest) -> Plan:
     build.on(build.planes, wake(ETCD), ETCD)
     build.on(build.planes, wake(API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY), "control plane")
     if not request.certificates_ended:
-        build.on(servers, host_steps.AwaitServerParams())
+        build.on(servers, lambda host: host_steps.AwaitServerParams(units=host.all_units))
     build.on(build.workers, wake(CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY), "worker")
     if request.certificates_ended:
         return build.plan(START, "start the services of the cluster")
 
-    build.on_cluster(api_steps.AwaitNodesParams(nodes=build.node_names))
+    build.on_cluster(api_steps.AwaitNodesParams(nodes={host.name: host.all_units for host in build.nodes}))
     if record or not request.api_answers:  # without a controller manager, Services keep the addresses of old pods
         build.on_cluster(GateParams(checks=("leaders",), version="", lasts_s=0.0, noted=""))
     for stage in reversed(STAGES):

@@ -34,6 +34,7 @@ class PowerHost:
     certificate: str = ""
     client: str = "ctr"
     powers_off: bool = False
+    swap: str = ""  # comes back with a boot, and keeps the kubelet from starting
 
 
 class PowerCluster(FakeCluster):
@@ -118,8 +119,8 @@ class PowerHands(FakeHands):
         self._asked("ping")
 
     def kubelet_lease(self, node):
-        now = self._cluster.wall()
-        return None if "kubelet" in self._cluster.hosts[node].held else LeaseRenewal(now, now)
+        now, host = self._cluster.wall(), self._cluster.hosts[node]
+        return None if "kubelet" in host.held or host.swap else LeaseRenewal(now, now)
 
     def leader_lease(self, component):
         return None
@@ -169,6 +170,9 @@ class PowerHands(FakeHands):
         yield from (_section(f"manifest {name}") for name in host.static_pods)
         yield from (_section(f"service {unit} {unit}", "UnitFileState=enabled") for unit in host.units)
 
+    def _readiness(self, host):
+        yield _section("kubelet", "kubelet") + _section("swap", host.swap)
+
     def _api(self, _host, _seconds):
         ready = _section("version", json.dumps({"gitVersion": "v1.34.3"}))
         yield ready if self._cluster.serves() else _section("broken readyz", "connection refused")
@@ -182,7 +186,7 @@ class PowerHands(FakeHands):
     def _activity(self, host, units, *pods):
         running = self._cluster.running(host)
         for unit in units.split():
-            yield _section(f"unit {unit}", "inactive" if unit in host.held else "active")
+            yield _section(f"unit {unit}", "inactive" if unit in host.held else "activating" if host.swap else "active")
             yield _section(f"held {unit}") if unit in host.held else ""
         yield _section("client", host.client) + _section("containers", *running) + _section("mounts", *host.mounts)
         yield from (_section(f"pod {pod}", *{pod} & {*running}) for pod in pods)

@@ -278,6 +278,16 @@ def test_nothing_starts_on_a_host_whose_clock_was_reset(run, cluster):
     assert is_stopped(cluster)
 
 
+def test_swap_that_comes_back_is_told_at_the_stop_and_its_kubelet_is_named_at_the_start(run, cluster):
+    cluster.hosts["worker-2"].swap = "/swap.img"
+
+    warned = run(cluster, *STOP)
+    failed = run(cluster, *START, "--timeout", "10s", code=30)
+
+    assert "worker-2: swap comes back with the next boot" in warned
+    assert "worker-2: kubelet is activating: journalctl -u kubelet" in failed
+
+
 def test_a_certificate_that_ends_meanwhile_is_told_at_the_stop_and_at_the_start(run, cluster, tmp_path):
     certificate, _ = Certificates(tmp_path).issue("server", valid_s=5 * DAY_S)
     cluster.hosts["cp-1"].certificate = certificate.read_text()
@@ -369,6 +379,16 @@ def test_a_stop_is_not_resumed_after_a_start(run, cluster):
 
     assert "stopped or started again" in said
     assert state(cluster) == before
+
+
+def test_a_record_does_not_stand_for_an_api_that_only_this_machine_does_not_reach(run, cluster):
+    killed_at(run, cluster, STOP, "record")
+    cluster.down = True
+
+    said = run(cluster, *STOP, code=12)
+
+    assert "the API server of cp-1 answers there" in said
+    assert not cluster.hosts["worker-1"].held
 
 
 def test_a_start_is_not_released(run, cluster):
