@@ -4,7 +4,8 @@
 # Source: kubeadm's packages do not depend on cri-tools since 1.32, so a host may have containerd's ctr alone.
 # Source: kubelet, `newContainerLabels`. containerd's CRI plugin has the namespace `k8s.io`, and keeps `StopSignal` in
 # the extension `io.cri-containerd.container.metadata`, which ctr prints in base64.
-k8s() { ctr --namespace k8s.io "$@"; }
+# Without a socket, as on a host of etcd alone, ctr would wait 10 s for one.
+k8s() { [ -S /run/containerd/containerd.sock ] && ctr --namespace k8s.io "$@"; }
 client=
 if crictl ps -q > /dev/null 2>&1; then client=crictl; elif k8s tasks ls > /dev/null 2>&1; then client=ctr; fi
 running() (

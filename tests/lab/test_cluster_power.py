@@ -14,10 +14,10 @@ from lab.state import Shape
 from lab.upgrades.access import Access
 from tests.lab.powering import ROWS, Customer, in_order, namespaces, open_shop, serving, take_diary
 from tests.lab.real import claimed, controller, disk_of, job, pod, ready, since, until
-from tests.lab.upgrading import ended, own_cluster, until_told
+from tests.lab.upgrading import Site, ended, own_cluster, until_told
 
 pytestmark = pytest.mark.lab
-STOP, START = ("cluster", "stop", "--yes"), ("cluster", "start", "--yes")
+STOP, START = ("cluster", "stop", "--yes", "--ssh"), ("cluster", "start", "--yes", "--ssh")
 EVENTS = ("--log-format", "json")
 LEFT = "ls /var/lib/orchestrator/stopped.json /etc/systemd/system/*.d/orchestrator-hold-* 2> /dev/null || true"
 
@@ -34,8 +34,9 @@ def whole(result):
     return {each["name"]: each["ready"] for each in result["applications"]}
 
 
-def test_a_cluster_stops_and_starts_in_order_and_no_confirmed_write_is_lost(real, orchestrator):
+def test_a_cluster_stops_and_starts_in_order_and_no_confirmed_write_is_lost(real, tmp_path):
     access = Access(real.cluster)
+    orchestrator = Site(real, access, None).operator(tmp_path)
     one, two = access.workers()
     with namespaces(real, "cluster-power") as (shop, office, storage):
         open_shop(shop, office, storage, one.name, two.name)
@@ -117,12 +118,12 @@ def test_five_hosts_go_off_and_a_colleague_starts_them_beside_poweroff_on_all_at
 
         def in_order_off_and_on():
             began = time.monotonic()
-            progress.say(site.command(*STOP, "--poweroff", "--ssh", timeout_s=600).stderr)
+            progress.say(site.command(*STOP, "--poweroff", timeout_s=600).stderr)
             progress.say(f"cluster stop: {since(began)} s")
             until_off(site)
             first = site.access.control_planes()[2]
             power_on(site, [first])
-            process = colleague.start(*START, "--ssh", "--node", first.name, "-o", "json")
+            process = colleague.start(*START, "--node", first.name, "-o", "json")
             until("it to ask for the hosts", lambda: "power on" in colleague.stderr or process.poll() is not None)
             power_on(site, reversed(hosts))
             began = time.monotonic()
@@ -135,7 +136,7 @@ def test_five_hosts_go_off_and_a_colleague_starts_them_beside_poweroff_on_all_at
             until_off(site)
             power_on(site, reversed(hosts))
             began = time.monotonic()
-            result = json.loads(site.command(*START, "--ssh", "-o", "json", timeout_s=600).stdout)
+            result = json.loads(site.command(*START, "-o", "json", timeout_s=600).stdout)
             progress.say(f"after poweroff: {whole(result)} in {since(began)} s")
 
         ordered = writes(site, shop, in_order_off_and_on)
@@ -210,7 +211,7 @@ def test_stops_are_killed_a_webhook_is_down_and_a_host_returns_late(tmp_path):
         assert "volume-subpaths" not in site.access.ssh(worker.name, "cat /proc/1/mounts")
 
         cluster.power(worker, site.real.cluster, "off")
-        assert f"--without {worker.name}" in site.command(*START, "--ssh", "--timeout", "1s", code=11).stderr
+        assert f"--without {worker.name}" in site.command(*START, "--timeout", "1s", code=11).stderr
         killed_in(site, (*START, "--without", worker.name), "power.admit")
         power_on(site, [worker])
         started = site.command(*START, "--stage-timeout", "5s", timeout_s=600)
@@ -236,11 +237,11 @@ def test_services_stop_and_start_with_a_control_plane_that_is_no_node_and_etcd_o
         before, colleague = as_it_is(site.real), site.operator(tmp_path / "colleague")
         stay_off(site)
 
-        progress.say(site.command(*STOP, "--poweroff", "--ssh", timeout_s=300).stderr)
+        progress.say(site.command(*STOP, "--poweroff", timeout_s=300).stderr)
         until_off(site)
         power_on(site, hosts_of(site))
         running = [site.access.ssh(host.name, "pgrep -l '^(kube|etcd)' || true") for host in hosts_of(site)]
-        started = colleague(*START, "--ssh", "--node", site.plane, "-o", "json", timeout_s=600)
+        started = colleague(*START, "--node", site.plane, "-o", "json", timeout_s=600)
         progress.say(started.stderr)
 
         assert running == ["", "", ""]
