@@ -12,7 +12,7 @@ import typer
 
 from orchestrator.certificates import command as commands
 from orchestrator.certificates import hosts, output
-from orchestrator.certificates.facts import KEPT_DIRECTORY, Authority
+from orchestrator.certificates.facts import KEPT_DIRECTORY, Authority, Phase
 from orchestrator.certificates.own_kubeconfig import read_own
 from orchestrator.certificates.steps import BeginPhaseParams, FinishReplacementParams, RestartReadersParams, read_host
 from orchestrator.cli import perform
@@ -20,7 +20,7 @@ from orchestrator.cli.context import application, split
 from orchestrator.cli.declare import command
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.options import PATIENCE_S, UNREACHED, Common, Nodes
-from orchestrator.cli.output import OutputFailed, say, show, tell, warn
+from orchestrator.cli.output import OutputFailed, discard, say, show, tell, warn
 from orchestrator.cluster.connection import DryRun
 from orchestrator.cluster.inventory import save_nodes
 from orchestrator.engine.runner import Preview
@@ -143,9 +143,9 @@ def renew(nodes: Nodes = None, *, flags: CertificateFlags, common: Common) -> No
     prepared = commands.prepare_renewal(app, found, only, detour=flags.detour, kubeconfig=flags.update_kubeconfig)
     search = not found.listed and not only
     outcome = _run(app, prepared, {"seen": sorted(found.nodes)} if search else {})
-    if search and outcome.run:
-        _renew_unseen(app, outcome, list(found.nodes))
-    perform.finish(app, outcome, common.output, "renewed", text=result(app, outcome)[1])
+    later = _renew_unseen(app, outcome, list(found.nodes)) if search and outcome.run else ()
+    text = "".join(f"node/{node} renewed\n" for node in later) + result(app, outcome)[1]
+    perform.finish(app, outcome, common.output, "renewed", text=text)
 
 
 def resume_renewal(app: App, run: str, go_on: Callable[[str], RunOutcome]) -> RunOutcome:
@@ -156,18 +156,20 @@ def resume_renewal(app: App, run: str, go_on: Callable[[str], RunOutcome]) -> Ru
     return outcome
 
 
-def _renew_unseen(app: App, outcome: RunOutcome, seen: list[str]) -> None:
-    """Renew the nodes that only the API knows, now that it is back. The operator has confirmed all nodes."""
+def _renew_unseen(app: App, outcome: RunOutcome, seen: list[str]) -> tuple[str, ...]:
+    """Renew and return the nodes that only the API knows, now that it is back. The operator has confirmed all nodes."""
     source = next(outcome.plan.steps_of(RestartReadersParams)).params.source
     found = hosts.Survey(listed=True)
     found.read(app, [node for node in hosts.list_nodes(app, source) if node.name not in seen], ())
     if only := list(found.hosts):
         found.hosts[source] = read_host(app.reader, source)
         app.settings = replace(app.settings, yes=True)
-        _run(app, commands.prepare_renewal(app, found, only, detour=False, kubeconfig=False), {})
-    else:
-        for warning in commands.left_out(found):
-            warn(f"warning: {warning}")
+        prepared = commands.prepare_renewal(app, found, only, detour=False, kubeconfig=False)
+        _run(app, prepared, {})
+        return tuple(node for node in prepared.plan.nodes() if node != source)
+    for warning in commands.left_out(found):
+        warn(f"warning: {warning}")
+    return ()
 
 
 @command(
@@ -209,7 +211,16 @@ def replace_ca(
     app = application(common, patience_s=PATIENCE_S)
     found = hosts.survey(app, flags.named or (), split(flags.skip), say)
     outcome = _run(app, commands.prepare_replacement(app, found, options), {})
+    if outcome.run and _awaits_other_nodes(outcome):
+        app.settings = replace(app.settings, yes=True)
+        found = hosts.survey(app, flags.named or (), split(flags.skip), discard)
+        outcome = _run(app, commands.prepare_replacement(app, found, options), {})
     perform.finish(app, outcome, common.output, "switched to the new authorities", text=result(app, outcome)[1])
+
+
+def _awaits_other_nodes(outcome: RunOutcome) -> bool:
+    """Return whether a replacement has only brought the API back, which knows the other nodes."""
+    return {step.params.phase for step in outcome.plan.steps_of(BeginPhaseParams)} == {Phase.DROP}
 
 
 def _run(app: App, prepared: commands.PreparedRun, metadata: dict[str, Any]) -> RunOutcome:
@@ -232,9 +243,11 @@ def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[s
     with contextlib.suppress(OrchestratorError):  # the saved list goes by the kubeconfig's authority, which may be new
         if nodes := hosts.list_nodes(app, step.params.source):
             save_nodes(connect(app.settings.kubeconfig, app.settings.context), nodes)
-    lines = [f"the old files are in {KEPT_DIRECTORY}/{step.params.plan} on each node"]
+    lines = [f"the old files are in {KEPT_DIRECTORY}/certificates-… on each node"]
     if any(outcome.plan.steps_of(FinishReplacementParams)):
         lines.append("earlier backups have the old authorities; take a new one: orchestrator etcd backup")
+    elif _awaits_other_nodes(outcome):
+        lines.append("the API is back; for the other nodes, repeat your command: orchestrator certificates replace-ca")
     elif any(outcome.plan.steps_of(BeginPhaseParams)):
         lines.append("old and new are both trusted. Hand out new kubeconfigs; upgrade nothing and add no node until:")
         lines.append("orchestrator certificates replace-ca")

@@ -150,8 +150,11 @@ def prepare_replacement(app: Connection, found: Survey, options: ReplacementOpti
         rollout = _with_own_kubeconfig(app, rollout, source, summary, warnings, wanted=options.kubeconfig)
     if Phase.PODS in phases and not rollout.at_once:
         _look_at_clients(app, source, authorities, summary, warnings, restart_pods=options.restart_pods)
-    if not found.listed:
-        warnings.append("the API cannot list the nodes: a node that is not named above has to join anew")
+    if not found.listed and Phase.DROP in phases:
+        if not rollout.at_once:
+            raise Refused(f"{source.node}: admin.conf cannot list the nodes", remedy="orchestrator certificates renew")
+        phases, rollout = (Phase.DROP,), replace(rollout, kubeconfig=None)
+        summary.append("when the API is back, the other nodes and the pods follow")
     lines = [
         f"{'continue with the' if staged.authorities else 'create'} new authorities: {', '.join(authorities)}",
         f"hosts: {names([*rollout.servers, *rollout.workers])}",
@@ -288,6 +291,8 @@ def _source(found: Survey) -> HostCertificates:
             )
     if not found.control_planes:
         _refuse_unreached(found, [name for name in found.unreached if found.nodes[name].control_plane])
+        if not found.listed and not any("kube-apiserver" in f.users for h in found.hosts.values() for f in h.files):
+            raise Refused(f"no API server on {names(list(found.hosts))}", remedy="name a control plane: --node HOST")
         raise Refused(
             "no host has a control plane of kubeadm, so it is not known who issues the certificates",
             remedy="use the tool that issued them; `orchestrator certificates` lists the files and who uses them",

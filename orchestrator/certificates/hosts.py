@@ -18,7 +18,7 @@ from orchestrator.cluster.inventory import known_nodes, node_at, saved_nodes, sa
 from orchestrator.cluster.services import find_services
 from orchestrator.decoding import decoder
 from orchestrator.engine.parallel import attempt_all
-from orchestrator.errors import ApiError, BadUsage, OrchestratorError, Refused
+from orchestrator.errors import ApiError, BadUsage, OrchestratorError, OtherMachine, Refused
 from orchestrator.hosts.locate import parse_destination
 from orchestrator.kube import wire
 from orchestrator.kube.model import Node
@@ -54,7 +54,18 @@ class Survey:
 
 def _read(app: Connection, node: Node) -> HostCertificates:
     app.machines.add_nodes([node])
-    return read_host(app.reader, node.name)
+    host = read_host(app.reader, node.name)
+    if not node.boot_id and not node.provider_id.startswith("ssh://") and host.kubelet_name not in ("", node.name):
+        raise OtherMachine(
+            f"the address of {node.name} leads to {host.kubelet_name}",
+            remedy=f"see `Host {node.name}` in ~/.ssh/config",
+        )
+    return host
+
+
+def _in_any_boot(nodes: Iterable[Node]) -> tuple[Node, ...]:
+    """Forget the boots: kubelets that are locked out report none. Hosts are recognized by their certificates then."""
+    return tuple(replace(node, boot_id="") for node in nodes)
 
 
 def survey(app: Connection, named: Sequence[str], skip: Collection[str], say: Callable[[str], None]) -> Survey:
@@ -93,7 +104,7 @@ def _read_without_api(
     say: Callable[[str], None],
 ) -> None:
     """Begin with the named and the saved control planes. They know the nodes, or at least the members of etcd."""
-    saved = saved_nodes(app.session) or tuple(known_nodes(app).values())
+    saved = _in_any_boot(saved_nodes(app.session) or known_nodes(app).values())
     others = saved_other_hosts(app.session)
     if not named and not saved:
         why.remedy = "name a control plane, which is asked over SSH: --node [USER@]HOST"
@@ -129,7 +140,7 @@ def list_nodes(app: Connection, control_plane: str) -> tuple[Node, ...]:
         listed = decoder(wire.ListObject[wire.NodeObject]).decode(answer.text("nodes"))
     except msgspec.MsgspecError:
         return ()
-    return tuple(node.fact() for node in listed.items or ())
+    return _in_any_boot(node.fact() for node in listed.items or ())
 
 
 def _members(app: Connection, found: Survey) -> list[Node]:
@@ -148,6 +159,9 @@ def _refuse_other_cluster(app: Connection, found: Survey) -> None:
     for first in found.control_planes[:1]:
         if not known and (file := first.file(Authority.CLUSTER.public)):
             known, whose = file.chain, first.node
+    for host in found.control_planes:  # during a replacement, the cluster has two
+        both = parse_certificates("".join(host.replacement.public.get(f"cluster.{age}", "") for age in ("old", "new")))
+        known += both if any(certificate.is_among(known) for certificate in both) else ()
     for host in found.hosts.values():
         if known and (host.kubelet_name or host.is_control_plane) and not host.trusts(known):
             raise Refused(

@@ -95,7 +95,7 @@ def replace_authorities(
             build.add(source, replace(own, phase=phase, fingerprint=login), FILES_S)
         _wait_for_nodes(build, rollout, nodes)
         build.add(source, PublishAuthoritiesParams(), GATE_S)
-    if Phase.DROP in phases:
+    if Phase.DROP in phases and Phase.PODS in phases:
         for node in (*others, source):
             build.add(node, FinishReplacementParams(), FILES_S)
     return build.plan(REPLACE, "replace authorities")

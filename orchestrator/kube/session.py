@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import math
 import os
 import re
 import sys
@@ -144,6 +145,8 @@ class Session:
                 if end:
                     verb = "ended" if end <= time.time() else "is valid until"
                     err.add_note(f"the {name} {verb} {datetime.fromtimestamp(end, UTC):%Y-%m-%d %H:%M} UTC")
+            if (ends["client certificate"] or math.inf) <= time.time():
+                err.remedy += f"\nfor a copy of kubeadm's admin.conf: {failures.RENEWAL}"
         return err
 
     def _request(

@@ -243,6 +243,22 @@ def test_a_named_host_of_another_cluster_is_refused(operate):
     assert cluster.changes == []
 
 
+def test_a_worker_does_not_do_for_the_control_plane_to_begin_with(operate):
+    said = operate(PkiCluster(1, days=ENDED))(*RENEW, "--node", "node-1", code=20).err
+
+    assert "name a control plane" in said
+
+
+def test_a_saved_address_that_leads_to_another_node_is_refused(operate):
+    cluster = PkiCluster(days=(-1, 1))
+    run = operate(cluster)
+    run("certificates")
+    cluster.clock.sleep(2 * DAY_S)
+    cluster.hosts["cp-2"].files = cluster.hosts["cp-1"].files
+
+    assert "the address of cp-2 leads to cp-1" in run(*RENEW, code=11).err
+
+
 def test_a_control_plane_that_is_off_has_to_be_skipped_and_a_worker_is_left_out(operate):
     cluster = PkiCluster()
     cluster.hosts["cp-2"].off = cluster.hosts["node-1"].off = True
@@ -377,7 +393,7 @@ def test_a_run_that_another_has_overtaken_takes_nothing_back(operate):
 def test_an_authority_that_has_ended_is_replaced_at_once(operate):
     cluster = PkiCluster(days=ENDED, authority_days=(-3685, -35))
     run, before = operate(cluster), files_of(cluster)
-    named = ("--node", "cp-1", "--node", "node-1")
+    named = ("--node", "cp-1")
 
     refusal = run(*RENEW, *named, code=20).err
     run(*REPLACE, *named, "--keep-old", code=20)

@@ -71,6 +71,12 @@ def test_the_operator_keeps_the_old_certificate_until_the_new_authority_is_trust
     assert [step.node for step in plan.steps()][-2:] == ["cp-2", "cp-1"]
 
 
+def test_the_stage_stays_while_nodes_may_be_unknown():
+    plan = replace_authorities(ROLLOUT, tuple(Authority), [Phase.DROP], restart_pods=True, create=True)
+
+    assert actions(plan).endswith("gate publish")
+
+
 def test_a_new_authority_of_etcd_concerns_neither_workers_nor_pods():
     rollout = replace(ROLLOUT, servers={"cp-1": "a:6443"})
 
