@@ -30,7 +30,8 @@ from orchestrator.cluster.facts.sections import sections
 from orchestrator.engine import runs
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import BadUsage, Refused
+from orchestrator.errors import BadUsage, FactUnreadable, HostError, Refused
+from orchestrator.etcd.quorum import leading_nodes, read_members
 from orchestrator.kube.rancher import K3S, RKE2
 from orchestrator.output.text import count, day
 from orchestrator.text import names
@@ -336,12 +337,14 @@ def _rollout(
     serving = run_all(planes, lambda node: not planes[node].has_ended() and serves(app.reader, node))
     at_once, now = not any(serving.values()), app.clock.wall()
     locked_out = {n for n, host in found.hosts.items() if any(f.first.ends <= now for f in host.leaves if f.users)}
+    leader = "" if at_once or len(planes) < 2 else _etcd_leader(app, [node for node in planes if serving[node]])
     rollout = planner.Rollout(
         runs.plan_name(kind, now),
         source.node,
-        {node: planes[node].api_server for node in sorted(planes, key=lambda node: serving[node])},
+        {node: planes[node].api_server for node in sorted(planes, key=lambda node: (serving[node], node == leader))},
         tuple(sorted(node for node, host in found.hosts.items() if node not in planes and host.kubelet_name)),
         min(planes),
+        leader=leader,
         at_once=at_once,
         detour=detour,
         service=source.service_address,
@@ -353,6 +356,15 @@ def _rollout(
         return rollout, [f"with {count(len(planes), 'control plane')}, the API is away during each restart"]
     way = "; iptables sends new connections to another one meanwhile" if detour else ""
     return rollout, [f"control planes restart one after another{way}"]
+
+
+def _etcd_leader(app: Connection, control_planes: Sequence[str]) -> str:
+    """Return the control plane whose member leads; "" if that is not known."""
+    try:
+        members = read_members(app.reader, control_planes)
+    except (FactUnreadable, HostError):
+        return ""
+    return min(leading_nodes(members) & set(control_planes), default="")
 
 
 def _refuse_wrong_clocks(app: Connection, found: Survey) -> None:

@@ -40,6 +40,7 @@ class Rollout:
     servers: Mapping[str, str]  # control plane -> `ADDRESS:PORT` of its API server, in the order of their restarts
     workers: tuple[str, ...]
     lock: str  # the control plane whose disk has the run lock
+    leader: str = ""  # the control plane with the leader of etcd, which is the last of `servers`
     at_once: bool = False  # no API server serves, so nothing is gained by taking turns
     detour: bool = True
     service: str = ""  # the address of the Service `kubernetes`
@@ -52,7 +53,8 @@ def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]]) -> Plan
     build = _builder(rollout)
     nodes = [node for node in (*rollout.servers, *rollout.workers) if renewals.get(node)]
     planes = [node for node in nodes if node in rollout.servers]
-    _change_hosts(build, rollout, {node: WriteFilesParams(renewals=renewals[node]) for node in nodes})
+    files = {node: WriteFilesParams(renewals=renewals[node]) for node in nodes}
+    _change_hosts(build, rollout, files, spared=[rollout.leader])
     if planes and rollout.kubeconfig:
         build.add(planes[0], rollout.kubeconfig, FILES_S)
     if nodes:
@@ -73,11 +75,10 @@ def replace_authorities(
     rollout: Rollout, authorities: Sequence[Authority], phases: Sequence[Phase], *, restart_pods: bool, create: bool
 ) -> Plan:
     """Take the cluster through these phases. With `create`, the first one creates the new authorities."""
-    build, source = _builder(rollout), rollout.source
+    build, source, planes = _builder(rollout), rollout.source, list(rollout.servers)
     others = [node for node in rollout.servers if node != source]
-    for_pods = not {Authority.CLUSTER, Authority.SERVICE_ACCOUNTS}.isdisjoint(authorities)
     # Kubelets ask for new tokens when they start. Source: `pkg/kubelet/token`: their tokens are only in memory.
-    nodes = [*rollout.servers, *(rollout.workers if for_pods else ())]
+    for_pods = not {Authority.CLUSTER, Authority.SERVICE_ACCOUNTS}.isdisjoint(authorities)
     for phase in phases:
         created = tuple(authorities) if create and phase is phases[0] else ()
         build.add(source, BeginPhaseParams(phase=phase, create=created), FILES_S)
@@ -89,7 +90,12 @@ def replace_authorities(
             if for_pods:
                 build.add(source, RestartPodsParams(restart=restart_pods), None)
             continue
-        _change_hosts(build, rollout, dict.fromkeys(nodes, WriteFilesParams(phase=phase)))
+        # The leader of etcd comes last each time. Source: etcd, `longestConnected`: a leader that stops hands over to
+        # the member that restarted first.
+        turn = int(phase is Phase.DROP and Phase.TRUST in phases)
+        nodes = [*planes[turn:], *planes[:turn], *(rollout.workers if for_pods else ())]
+        spared = planes if phase is Phase.SWITCH or Authority.ETCD not in authorities else ()
+        _change_hosts(build, rollout, dict.fromkeys(nodes, WriteFilesParams(phase=phase)), spared=spared)
         if (own := rollout.kubeconfig) and Authority.CLUSTER in authorities:
             login = "" if phase is Phase.TRUST else own.fingerprint
             build.add(source, replace(own, phase=phase, fingerprint=login), FILES_S)
@@ -108,14 +114,20 @@ def _builder(rollout: Rollout) -> PlanBuilder:
     )  # fmt: skip
 
 
-def _change_hosts(build: PlanBuilder, rollout: Rollout, files: Mapping[str, WriteFilesParams]) -> None:
-    """Write the files and restart their readers: control planes one after another, then the workers in waves."""
+def _change_hosts(
+    build: PlanBuilder, rollout: Rollout, files: Mapping[str, WriteFilesParams], *, spared: Collection[str]
+) -> None:
+    """Write the files and restart their readers: control planes one after another, then the workers in waves.
+
+    etcd goes on running on the `spared` control planes, as long as they take turns.
+    """
 
     def restart(node: str) -> RestartReadersParams:
         if node not in rollout.servers or rollout.at_once:
             return RestartReadersParams()
         peers = tuple(peer for peer in rollout.servers.items() if peer[0] != node)
-        return RestartReadersParams(peers=peers, detour=rollout.detour, service=rollout.service)
+        spare_etcd = bool(peers) and node in spared
+        return RestartReadersParams(peers=peers, detour=rollout.detour, service=rollout.service, spare_etcd=spare_etcd)
 
     def lane(node: str) -> list[Step[Any]]:
         return [build.step(node, files[node], FILES_S), build.step(node, restart(node), RESTART_S)]

@@ -1,5 +1,6 @@
 # Restart the kubelet, and the static pods that read certificates. $1 the address of the Service `kubernetes`, or "";
-# $2 seconds for which they have to work before the next host may follow. note_peer.sh has named the end of the detour.
+# $2 seconds for which they have to work before the next host may follow; $3 `spare` if etcd goes on running.
+# note_peer.sh has named the end of the detour.
 # The processes are ended while the kubelet is stopped. A kubelet that starts runs them again at once, without a back-off,
 # and also without an API server.
 . ./cluster/facts/ask_api.sh; . ./steps/kubelet.sh; . ./certificates/places.sh; . ./certificates/detour.sh
@@ -53,7 +54,7 @@ systemctl stop kubelet || exit
   finish 5 $(other_static_pods)  # first: kube-vip hands its address over through the API server
   finish 3 $(pids_of kube-controller-manager; pids_of kube-scheduler)
   finish 3 $(pids_of kube-apiserver)
-  finish 10 $(pids_of etcd)
+  [ -n "${3:-}" ] || finish 10 $(pids_of etcd)
 }
 awake
 end=$(($(date +%s) + 240)) since=

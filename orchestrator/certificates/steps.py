@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import re
 from collections.abc import Iterable, Sequence
 from functools import cache, partial
 from typing import Any
@@ -21,6 +22,7 @@ from orchestrator.certificates.facts import (
     HostCertificates,
     Phase,
     StagedReplacement,
+    parse_certificates,
     parse_host_certificates,
     parse_replacement,
     replacement_changes,
@@ -102,10 +104,10 @@ def _is_current(replacement: StagedReplacement, phase: Phase) -> bool:
 def _issuer(hands: ClusterWriter, source: str, name: str) -> issuing.Issuer:
     """Return a new authority by its name, or one that is in use by the path of its certificate."""
     if name.startswith("/"):
-        file = read_host(hands, source).file(name)
-        if not file or not file.key:
-            raise Refused(f"{source}: {name} or its key is gone", remedy="put it back, then resume")
-        certificate, key = file.first, file.key
+        listed = parse_certificates(_read_file(hands, source, name).decode(errors="replace"))
+        if not listed:
+            raise Refused(f"{source}: {name} has no certificate", remedy="put it back, then resume")
+        certificate, key = listed[0], re.sub(r"\.crt$", ".key", name)
     else:
         certificate = read_replacement(hands, source).certificate(Authority(name), "new")
         key = f"{STAGE_DIRECTORY}/{name}.key"
@@ -257,6 +259,9 @@ class RestartReadersParams(CertificateParams, frozen=True, kw_only=True):
     peers: tuple[tuple[str, str], ...] = ()  # the other control planes, each with `ADDRESS:PORT`, if one has to serve
     detour: bool = False  # send new connections to one of them meanwhile
     service: str = ""  # the address of the Service `kubernetes`
+    #: A change of etcd's leader fails the reads of that instant, and only new authorities need a restart.
+    #: Source: etcd, "Transport security model": certificates are read again for each connection.
+    spare_etcd: bool = False
 
 
 class RestartReaders:
@@ -277,7 +282,8 @@ class RestartReaders:
         params, peer = step.params, ""
         if params.peers and now["trace"] != "running":
             if serves(hands, step.node):  # else no client loses anything, and the restart may be the repair
-                wait_for_quorum_without(hands, step, now, run)
+                if not params.spare_etcd:
+                    wait_for_quorum_without(hands, step, now, run)
                 peer = self._wait_for_peer(hands, step, run)
             else:
                 peer = _serving_peer(hands, params)
@@ -287,6 +293,7 @@ class RestartReaders:
         if now["trace"] != "running":
             run_script(hands, step.node, "note_peer.sh", peer if params.detour else "")
         argv = ["sh", "-c", script(__file__, "restart.sh"), "sh", params.service, str(steady_s)]
+        argv += ["spare"] if params.spare_etcd else []
         done = hands.run_to_completion(step.node, argv, _job(step), timeout_s=step.timeout_s or 600.0, restart=True)
         if "no detour" in done.text:
             why = "iptables refuses the detour: requests may have failed until the load balancer noticed"

@@ -24,6 +24,7 @@ from orchestrator.cluster.inventory import node_at, save_nodes
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.engine.host import Completed
 from orchestrator.errors import ApiUnauthorized, HostUnreachable
+from orchestrator.etcd.queries import ETCD
 from orchestrator.operations import App
 from orchestrator.shell import script
 from tests.fakes.crash import Crash
@@ -331,6 +332,7 @@ class PkiHands:
             queries.STAGE: host.describe_stage,
             queries.PENDING: lambda: section("pending") * host.pending,
             queries.MEMBERS: lambda: section("members", "\n".join(f"https://{name}:2380 {name}" for name in planes)),
+            ETCD: lambda: "",
             CLOCK: lambda: section("clock", f"{self._cluster.clock.wall() + host.ahead_s}"),
         }
         return own[query]() if query in own else self._cluster.answer(host, query)

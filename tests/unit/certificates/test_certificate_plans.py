@@ -32,6 +32,21 @@ def test_control_planes_restart_one_after_another_and_then_the_workers_in_ten_wa
     assert next(plan.steps_of(RestartReadersParams)).params.peers == (("cp-1", "a:6443"),)
 
 
+def test_a_renewal_leaves_the_leader_of_etcd_running():
+    plan = renew(replace(ROLLOUT, leader="cp-1"), ALL)
+
+    assert [step.node for step in plan.steps_of(RestartReadersParams) if step.params.spare_etcd] == ["cp-1"]
+
+
+def test_the_leader_of_etcd_changes_twice_in_a_replacement():
+    rollout = replace(ROLLOUT, servers={"a": "a:1", "b": "b:1", "c": "c:1"}, workers=(), leader="c")
+
+    plan = replace_authorities(rollout, tuple(Authority), tuple(Phase), restart_pods=True, create=True)
+
+    stopped = [step.node for step in plan.steps_of(RestartReadersParams) if not step.params.spare_etcd]
+    assert stopped == ["a", "b", "c", "b", "c", "a"]
+
+
 def test_without_an_api_nobody_waits_for_a_peer():
     plan = renew(replace(ROLLOUT, at_once=True), ALL)
 
