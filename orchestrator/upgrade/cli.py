@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Annotated, Any
@@ -9,7 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from orchestrator.cli import perform, run_metrics
-from orchestrator.cli.context import application, duration
+from orchestrator.cli.context import application, attended, duration
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
 from orchestrator.cli.machine_flags import Files, HookTimeout, MachineFlags, Strategy, read_machines
@@ -31,6 +32,7 @@ from orchestrator.upgrade import output as report
 from orchestrator.upgrade import plan as planner
 from orchestrator.upgrade.command import HookCommand, UpgradeOptions
 from orchestrator.upgrade.rollback import command as rollbacks
+from orchestrator.upgrade.signing_key.command import parse_fingerprint
 from orchestrator.upgrade.trial.facts import TrialPhase
 from orchestrator.upgrade.trial.output import WAYS_OUT
 from orchestrator.upgrade.try_data.command import with_tried_data
@@ -83,6 +85,10 @@ After = Annotated[str, typer.Option("--after-node", metavar="COMMAND", help="Run
 TryData = Annotated[
     bool, typer.Option("--try-data/--no-try-data", help="Have the new API server read a copy of the data first.")
 ]
+TrustKey = Annotated[
+    list[str] | None,
+    typer.Option("--trust-key", metavar="FINGERPRINT", help="Accept this new signing key of the package repository."),
+]
 OnNode = Annotated[bool, typer.Option("--hooks-on-node", help="Run both commands on the node, as root.")]
 OnTrial = Annotated[
     bool,
@@ -103,6 +109,7 @@ class UpgradeFlags:
     files: Files = None
     nodes: Nodes = ""
     accept: Accept = None
+    trust_key: TrustKey = None
     strategy: Strategy = "rolling"
     workers: WorkersWhen = "each-hop"
     max_unavailable: MaxUnavailable = 1
@@ -215,7 +222,7 @@ def _carry_out(
 ) -> None:
     """Run the preflight checks, show the plan, and upgrade."""
     log = discard if app.settings.quiet else say
-    prepared = upgrades.prepare(app, options, log)
+    prepared = upgrades.prepare(app, replace(options, confirm_key=_confirm_key if attended() else None), log)
     for line in report.trial_lines(prepared, app.clock.wall()):
         log(line)
     if prepared.trial and not prepared.phase:
@@ -235,7 +242,7 @@ def _carry_out(
         kubernetes = f"Kubernetes is at {prepared.current} already"
         log(
             report.nothing_to_do(prepared.current, prepared.behind)
-            if prepared.work.idle and not prepared.etcd
+            if prepared.work.idle and not prepared.etcd and not prepared.renews_keys
             else kubernetes
         )
     took = report.durations(runs.durations("upgrade"))
@@ -248,6 +255,13 @@ def _carry_out(
     perform.finish(
         app, outcome, output, "upgraded", text=f"the trial is on. To end it:\n{WAYS_OUT}" if on_trial else ""
     )
+
+
+def _confirm_key(text: str) -> bool:
+    """Ask on the terminal whether to trust a new signing key. `--yes` does not answer this."""
+    sys.stderr.write(f"{text}\ntrust the new key? [y/N] ")
+    sys.stderr.flush()
+    return sys.stdin.readline().strip().lower() in ("y", "yes")
 
 
 def _resume_hint(app: App) -> str:
@@ -336,6 +350,7 @@ def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, dra
         files=tuple(flags.files or ()),
         nodes=tuple(dict.fromkeys(n for n in names if n)),
         accept=accept,
+        trusted_keys=tuple(map(parse_fingerprint, flags.trust_key or ())),
         strategy=flags.strategy,
         workers=planner.workers_mode(flags.workers),
         max_unavailable=flags.max_unavailable,

@@ -14,7 +14,7 @@ from orchestrator.cluster.facts.services import API_SERVER, ETCD, ClusterService
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.drain.maintenance_plan import MaintenanceOptions
 from orchestrator.engine.parallel import merge_errors, run_all
-from orchestrator.engine.plan import Plan
+from orchestrator.engine.plan import Plan, PlanBuilder
 from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.etcd.members import EtcdFacts
 from orchestrator.etcd.quorum import leading_nodes, read_members
@@ -48,6 +48,8 @@ from orchestrator.upgrade.preflight import all_checks, distribution
 from orchestrator.upgrade.preflight.facts import CLUSTER, Finding, Severity, Situation
 from orchestrator.upgrade.services import command as services
 from orchestrator.upgrade.services.facts import PlacedService
+from orchestrator.upgrade.signing_key import command as signing_key
+from orchestrator.upgrade.signing_key.steps import SigningKeyParams
 from orchestrator.upgrade.situation import HostSurvey, parse_target, read_situation, select_hosts, survey_hosts
 from orchestrator.upgrade.steps import KubeadmParams
 from orchestrator.upgrade.trial import facts as trials
@@ -84,6 +86,8 @@ class UpgradeOptions(MaintenanceOptions):
     close_connections: bool = True  # close connections to servers of a control plane that stop
     kubeadm_timeout_s: float = planner.KUBEADM_S  # kubeadm is ended on a node after this time
     trial: TrialPhase = TrialPhase.NONE
+    trusted_keys: tuple[str, ...] = ()  # fingerprints of new signing keys of the package repository
+    confirm_key: Callable[[str], bool] | None = None  # asks about another such key; None if nobody can answer
     # What `prepare` adds:
     trial_since: float | None = None  # when the trial began
     configuration: str = ""  # kubeadm's ClusterConfiguration, as YAML
@@ -110,6 +114,11 @@ class PreparedUpgrade:
     trial: Trial | None = None  # the trial that is on
     phase: TrialPhase = TrialPhase.NONE  # what the plan does with a trial
     tried_data: tuple[TriedData, ...] = ()  # what the new API servers made of a copy of the data
+
+    @property
+    def renews_keys(self) -> bool:
+        """The plan renews a host's copy of the key of the package repository."""
+        return any(self.plan.steps_of(SigningKeyParams))
 
 
 @dataclass(frozen=True, slots=True)
@@ -201,6 +210,8 @@ def _prepare_kubeadm(
     etcd = services.read_etcd(app.reader, found, options, files)
     options = replace(options, files=()) if only_for_etcd else options
     packages = _read_packages(view, state, files, options.to, asked)
+    keys = signing_key.find_renewals(view, packages, options.trusted_keys, options.confirm_key, app.clock.wall())
+    packages = keys.packages
     if replaces:
         options = replace(options, workers=WorkerOrder.LAST)
     path, missing_minor = _upgrade_path(state, options, wanted, packages) if state.selected else ((), "")
@@ -216,12 +227,14 @@ def _prepare_kubeadm(
     hosts = [node for node in nodes if node.name in state.selected and node.name in state.hosts]
     leaders = leading_nodes(state.etcd)
     work = read_work(view, hosts, options.hosts, state.control_planes, leaders) if options.hosts else HostWork()
-    plan = _plan(options, state, path, files, work.targets, etcd)
+    plan = _plan(options, state, path, files, work.targets, etcd, keys)
     situation = replace(
         _situation(app, plan, survey, state, packages, files, path),
         readiness=ready, missing_minor=missing_minor, at_once=at_once, renews=options.renews,
     )  # fmt: skip
-    findings = etcd.with_findings(app.reader, plan, _findings(situation, options.trial), say)
+    findings = etcd.with_findings(
+        app.reader, plan, all_checks.worst_first([*_findings(situation, options.trial), *keys.notes]), say
+    )
     return PreparedUpgrade(
         state.current,
         path,
@@ -481,6 +494,7 @@ def _plan(
     files: ReleaseFiles,
     tasks: Sequence[HostTask],
     etcd: services.EtcdUpgrade,
+    keys: signing_key.KeyRenewals,
 ) -> Plan:
     # A trial leaves the workers alone. The preflight checks them all the same: the trial has to be finished.
     concerned = [n for n in state.nodes if n.name in state.control_planes or options.trial is not TrialPhase.BEGIN]
@@ -503,4 +517,9 @@ def _plan(
     ]
     # kubeadm ignores names that it does not know.
     options = replace(options, accept=tuple(sorted(options.accept)), configuration=state.configuration)
-    return planner.upgrade(nodes, path, options, partial(etcd.add_steps, options, path), _BUILDERS[options.trial])
+
+    def first(build: PlanBuilder) -> None:
+        keys.add_steps(build)
+        etcd.add_steps(options, path, build)
+
+    return planner.upgrade(nodes, path, options, first, _BUILDERS[options.trial])

@@ -16,6 +16,7 @@ def _actions(tools: Tools) -> Actions:
     from orchestrator.upgrade.health_checks import check_etcd, find_absent_members, has_pods_to_drain
     from orchestrator.upgrade.rollback.steps import DowngradePackages, RestoreKubeadmSettings, RollBackStaticPods
     from orchestrator.upgrade.services.steps import SwitchService
+    from orchestrator.upgrade.signing_key.steps import RenewSigningKey
     from orchestrator.upgrade.steps import UpgradeKubelet, UpgradeWithKubeadm
     from orchestrator.upgrade.trial.steps import SetEmulation
 
@@ -24,6 +25,7 @@ def _actions(tools: Tools) -> Actions:
     return (
         StageFiles(),
         PrefetchPackages(),
+        RenewSigningKey(),
         SetPackageRepository(),
         InstallPackages(),
         HoldPackages(),
@@ -68,6 +70,7 @@ FEATURE = Feature(
     steps={
         "files.stage": "send programs and images",
         "packages.prefetch": "fetch packages and images",
+        "packages.key": "renew the signing key",
         "packages.repository": "package repository",
         "packages.install": "install kubeadm",
         "packages.hold": "hold packages",

@@ -115,8 +115,8 @@ def table(upgrade: PreparedUpgrade, took: Durations) -> str:
     if upgrade.trial and not upgrade.phase:
         return findings_text(upgrade.findings, ())
     recognised = [*services.table(upgrade.services), ""] if upgrade.services else []
-    if not upgrade.hops and not upgrade.etcd and upgrade.work.idle:
-        hiding = [f for f in upgrade.findings if f.check in HIDING]
+    if not upgrade.hops and not upgrade.etcd and upgrade.work.idle and not upgrade.renews_keys:
+        hiding = [f for f in upgrade.findings if f.check in (*HIDING, "RepositoryKey")]
         lines = [*recognised, nothing_to_do(upgrade.current, upgrade.behind, hiding)]
         return "\n".join([*lines, findings_text(hiding, upgrade.accepted)] if hiding else lines)
     hops = (f"{h.to}{'' if h.workers else ' (control planes only)'}" for h in upgrade.hops)

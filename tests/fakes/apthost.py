@@ -88,11 +88,13 @@ class AptHost:
     def read(self, path):
         return (self.root / path.lstrip("/")).read_text()
 
-    def run(self, script, *words, before=""):
+    def run(self, script, *words, before="", stdin=""):
         """What a script comes to, after a line that prepares the host."""
         argv = with_timeout(["sh", "-c", script, "sh", *words], timeout_s=60.0)
         line = ["unshare", "--mount", "--propagation", "private", "sh", "-c", WITHIN, "sh", str(self.root), before]
-        return subprocess.run([*line, *argv], capture_output=True, check=False, text=True)
+        return subprocess.run(
+            [*line, *argv], input=stdin, capture_output=True, check=False, text=True, errors="surrogateescape"
+        )
 
     def do(self, line):
         """Somebody's work on the host."""

@@ -14,6 +14,7 @@ from orchestrator.node.add import steps
 from orchestrator.node.add.facts import CLUSTER, ENDPOINT, KUBELET_FLAGS, MACHINE
 from orchestrator.programs.sources import DNF
 from tests.fakes.apt_scripts import OFFERS
+from tests.fakes.openpgp import Signer, section
 from tests.fakes.time import FakeClock
 
 BARE = {
@@ -39,7 +40,9 @@ def node(name, role="", **changes):
 def offers(version, *, update="@@update 0\n", key=""):
     """What a package repository with one version answers. `key` is when its key ends, in seconds since 1970."""
     packages = "".join(f" {name} | {version}-1.1 | https://p ./ Packages\n" for name in KUBERNETES)
-    return f"{update}@@madison\n{packages}" + (f"@@key /etc/apt/keyrings/k.gpg\n {key}\n" if key else "")
+    return f"{update}@@madison\n{packages}" + (
+        section("key /etc/apt/keyrings/k.gpg", Signer("k").key(key)) if key else ""
+    )
 
 
 class Joining:

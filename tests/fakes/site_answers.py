@@ -50,7 +50,7 @@ def answer(machine, query, words, since):
         ),
         queries.REBOOT: lambda: _reboot(machine),
         queries.KEPT: lambda: _kept(machine),
-        OFFERS: lambda: _offers(machine, words[0]),
+        OFFERS: lambda: _offers(machine, *words),
         apt_scripts.PREFLIGHT: lambda: _section("preflight", "0", text="") + _section("end", text="done"),
         queries.OTHER_DATA: lambda: _other_data(machine, *words),
         queries.ADDONS: lambda: _section("job", text=""),
@@ -339,7 +339,9 @@ def _etcd_hash(machine, revision):
     return _section("hash", text=said) + _section("end", text="")
 
 
-def _offers(machine, minor):
+def _offers(machine, minor, key=""):
+    if machine.needed_key not in ("", key):
+        return _section("update", "100", text="W: GPG error: EXPKEYSIG") + _section("madison", text="") + machine.keys
     versions = machine.offers.get(minor, ())
     if not versions:
         return _section("update", "100", text="E: The repository does not have a Release file.") + _section(
@@ -351,4 +353,4 @@ def _offers(machine, minor):
         for v in versions
         if name not in machine.lacks
     ]
-    return _section("update", "0", text="") + _section("madison", text="\n".join(lines))
+    return _section("update", "0", text="") + _section("madison", text="\n".join(lines)) + machine.keys

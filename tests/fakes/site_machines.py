@@ -108,6 +108,7 @@ class FakeMachine:
     """A host.
 
     Attributes:
+        keys: The sections about signing keys in its offers. Without `needed_key`, if it has one, apt refuses them.
         offers: Minor -> versions that its package repository has.
         lacks: Packages that it does not have.
         requested: Lines of its API server's metrics on deprecated APIs.
@@ -142,6 +143,7 @@ class FakeMachine:
         self.name = name
         self.address = address
         self.asks_itself = plane
+        self.keys = self.needed_key = ""
         self.offers, self.lacks = dict(OFFERS), set()
         self.ahead_s, self.requested = 0.0, []
         self.lists = {}

@@ -28,8 +28,9 @@ class Node:
     def host(self, node):
         return SimpleNamespace(name=node, run=self.run)
 
-    def run(self, argv, **_):
-        done = self.machine.run('exec "$@"', *argv)
+    def run(self, argv, stdin=b"", **_):
+        given = {"stdin": stdin.decode(errors="surrogateescape")} if stdin else {}
+        done = self.machine.run('exec "$@"', *argv, **given)
         return Completed(tuple(argv), done.returncode, done.stdout.encode(), done.stderr.encode(), 0.0)
 
     def run_to_completion(self, node, argv, job, **_):

@@ -282,3 +282,13 @@ def test_an_api_server_that_is_a_service_is_tried_with_the_program_of_the_files(
         result = tried(site, "--files", str(releasefiles.directory([NEW])))
 
     planted.check_named(result, [planted.AUTOSCALER])
+
+
+def test_a_host_without_packages_gets_the_image_from_the_files(tmp_path):
+    with own_cluster("try-plain", tmp_path, shape=Shape(1, 0), offered=(), packages="none") as site:
+        before = site.access.ssh(site.plane, "ctr --namespace k8s.io images ls -q").split()
+
+        result = tried(site, "--files", str(releasefiles.directory([NEW])))
+
+    assert IMAGE not in before
+    assert (result["version"], result["failure"], result["problems"]) == (f"v{NEW}", "", [])

@@ -6,10 +6,13 @@ the same.
 
 from __future__ import annotations
 
+import base64
+import math
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from orchestrator.cluster.facts.openpgp import PgpKey, parse_keys
 from orchestrator.cluster.facts.sections import Section, sections
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.versions import Version, minor, parse
@@ -20,6 +23,8 @@ KUBERNETES = ("kubeadm", "kubelet", "kubectl")
 DEPENDENCIES = ("cri-tools", "kubernetes-cni")
 
 CHANGE_REPOSITORY = "https://kubernetes.io/docs/tasks/administer-cluster/kubeadm/change-package-repository/"
+#: The beginning of the paths of keys that apt trusts for all repositories without Signed-By.
+TRUSTED = "/etc/apt/trusted.gpg"
 SWITCHED_OFF = "names a repository of Kubernetes, but is disabled, or the repository no longer exists"
 
 #: Source: dpkg-query(1), `db:Status-Status`: packages of which at most configuration files are left.
@@ -92,8 +97,11 @@ class AvailablePackages:
     absent: bool = False
     #: Version -> the packages that are missing, if only some are offered.
     lacking: Mapping[Version, tuple[str, ...]] = field(default_factory=dict)
-    #: File with keys of the repository -> when the last one ends.
+    #: File with the key of the repository -> when that ends, unless it never does.
     keys: Mapping[str, float] = field(default_factory=dict)
+    keyrings: Mapping[str, tuple[PgpKey, ...]] = field(default_factory=dict)  # file -> all keys that apt trusts by it
+    published: tuple[PgpKey, ...] = ()  # the keys that the repository offers for download
+    with_key: str = ""  # the key, in base64, without which apt refuses the repository until the host's copy is renewed
 
 
 def parse_sources(parts: Mapping[str, Sequence[Section]]) -> tuple[RepositoryFile, ...]:
@@ -141,9 +149,19 @@ def parse_available(answer: str) -> AvailablePackages:
         sources = parse_sources(parts)
         error = "; ".join(f"{source.path} {_why_nothing(source, asked)}" for source in sources)
         absent = bool(error) and all(source.used for source in sources)  # a disabled source may have the minor
-    keys = {s.words[0]: [float(ends) for ends in s.text.split()] for s in parts.get("key", ())}
-    ending = {path: max(ends, default=0.0) for path, ends in keys.items() if 0 not in ends}  # 0: never
-    return AvailablePackages(complete, error, absent, {v: names for v, names in lacking.items() if names}, ending)
+    keyrings = {s.words[0]: parse_keys(base64.b64decode(s.text)) for s in parts.get("key", ())}
+    published = parse_keys(base64.b64decode(parts.text("published")))
+    missing = {version: names for version, names in lacking.items() if names}
+    return AvailablePackages(complete, error, absent, missing, key_ends(keyrings, published), keyrings, published)
+
+
+def key_ends(keyrings: Mapping[str, Sequence[PgpKey]], published: Sequence[PgpKey]) -> dict[str, float]:
+    """Return when the repository's key ends in each file. Without the published key, any of a Signed-By counts."""
+    fingerprints, ends = {key.fingerprint for key in published}, {}
+    for path, keys in keyrings.items():
+        own = [key for key in keys if key.fingerprint in fingerprints] or (() if path.startswith(TRUSTED) else keys)
+        ends[path] = max((key.ends for key in own), default=math.inf)
+    return {path: at for path, at in ends.items() if at < math.inf}
 
 
 def _why_nothing(source: RepositoryFile, line: str) -> str:

@@ -9,9 +9,23 @@ part() { case $1 in */sources.list) echo main.list ;; *) echo "${1##*/}" ;; esac
 for file in $(echo "$known" | sed -n 's/^@@source \([^ ]*\).*/\1/p'); do
   in_sources only "$1" "$file" > "$dir/parts/$(part "$file")"
 done
+trust=
+# `with_key BASE64` has `beside` check the repository with this key alone, which the host gets later. "" changes nothing.
+with_key() {
+  [ -n "$1" ] || return 0
+  mkdir "$dir/keys"; echo "$1" | base64 -d > "$dir/keys/new.gpg"
+  chmod a+rX "$dir/keys" "$dir/keys/new.gpg"
+  trust="-o Dir::Etc::trusted=$dir/keys/new.gpg -o Dir::Etc::trustedparts=$dir/keys"
+  for file in "$dir"/parts/*; do
+    awk -v key="$dir/keys/new.gpg" '
+      /^[^ \t#]/ { on = tolower($0) ~ /^signed-by:/; if (on) print "Signed-By: " key }
+      !on || /^[ \t\r]*$/ { sub(/signed-by=[^] \t]*/, "signed-by=" key); print }' "$file" > "$dir/part" &&
+      mv "$dir/part" "$file"
+  done
+}
 beside() {
   program=$1; shift
   "$program" -q -o Dir::Etc::sourcelist="$dir/none.list" -o Dir::Etc::sourceparts="$dir/parts" \
     -o Dir::State::lists="$dir/lists" -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache= \
-    -o APT::Sandbox::User=root -o Acquire::Retries=1 -o Acquire::http::Timeout=15 "$@"
+    -o APT::Sandbox::User=root -o Acquire::Retries=1 -o Acquire::http::Timeout=15 $trust "$@"
 }

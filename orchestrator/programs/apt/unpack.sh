@@ -1,6 +1,7 @@
-# $1 the minor version; $2 the package revision; $3 the version
+# $1 the minor version; $2 the package revision; $3 the version; $4 a key for `with_key`, if any
 # With these arguments, `unpack` puts that kubeadm below `$dir/new`, and `installable` prints what prevents the packages.
 . ./programs/apt/sandbox.sh
+with_key "${4:-}"
 unpack() {
   beside apt-get update && cd "$dir" && beside apt-get download "kubeadm=$2" && dpkg-deb -x kubeadm_*.deb "$dir/new"
 }

@@ -9,7 +9,7 @@ from statistics import median_low
 
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import BACKUPS, Certificate
-from orchestrator.cluster.facts.packages import CHANGE_REPOSITORY, KUBERNETES, SWITCHED_OFF, AvailablePackages
+from orchestrator.cluster.facts.packages import CHANGE_REPOSITORY, KUBERNETES, SWITCHED_OFF, TRUSTED, AvailablePackages
 from orchestrator.kube.versions import minor
 from orchestrator.text import names as named
 from orchestrator.text import size
@@ -122,6 +122,8 @@ def _renewal(host: HostFacts, minor_version: str, path: str) -> str:
     entries = " ".join(entry for source in host.sources for entry in source.entries)
     mirror = re.search(r"(https?://[^\s…]+/v)\d+\.\d+(/deb)/?(?:\s|$)", entries)
     place = f"{mirror[1]}{minor_version}{mirror[2]}" if mirror else f"{REPOSITORY}{minor_version}/deb"
+    if path.endswith(".sources") or path == TRUSTED:  # these have more than this key
+        return f"replace the key in {path} by {place}/Release.key"
     fetched = f"curl -fsSL {place}/Release.key"
     # Source: apt-secure(8), sources.list(5): the name of a file with ASCII armor ends with `.asc`.
     return f"{fetched} -o {path}" if path.endswith(".asc") else f"{fetched} | gpg --dearmor --yes -o {path}"

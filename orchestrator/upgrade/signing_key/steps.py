@@ -1,0 +1,63 @@
+"""The step that puts a key of the package repository into a host's keyring."""
+
+from __future__ import annotations
+
+import base64
+
+from orchestrator.cluster.facts.openpgp import PgpKey, is_armored, keyring, parse_keys
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.host import check_result
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.shell import script
+
+READ_KEYS = define("keys", script(__file__, "read_keys.sh"), 60.0)
+WRITE_KEYS = script(__file__, "write_keys.sh")
+
+
+class SigningKeyParams(Params, frozen=True):
+    """A public key that was verified or accepted while the plan was made."""
+
+    ACTION = "packages.key"
+
+    path: str  # the keyring, or the source file that has its keys within
+    key: str  # in base64
+
+    @property
+    def parsed(self) -> PgpKey:
+        """The key."""
+        return parse_keys(base64.b64decode(self.key))[0]
+
+
+class RenewSigningKey:
+    """Replace a key by its later copy, or add a new one. Other keys of the file stay, and so does its form."""
+
+    params = SigningKeyParams
+
+    def probe(self, view: ClusterReader, step: Step[SigningKeyParams]) -> Facts:
+        parts, key = sections(view.ask(step.node, READ_KEYS, step.params.path)), step.params.parsed
+        content = base64.b64decode(parts.text("key"))
+        keys = parse_keys(content)
+        return {
+            "readable": "key" in parts and bool(keys or not content),
+            "renewed": any(each.fingerprint == key.fingerprint and each.ends >= key.ends for each in keys),
+        }
+
+    def decide(self, now: Facts, step: Step[SigningKeyParams], past: Past) -> Decision:
+        path, fingerprint = step.params.path, step.params.parsed.fingerprint
+        if not now["readable"]:
+            return Blocked(f"{step.node}: {path} is missing, or no keyring", "put it back, or start a new upgrade")
+        return Done(f"{path} has the key") if now["renewed"] else Needed(f"{fingerprint} for {path}")
+
+    def apply(self, hands: ClusterWriter, step: Step[SigningKeyParams], now: Facts, run: StepContext) -> None:
+        path, key = step.params.path, step.params.parsed
+        content = base64.b64decode(sections(hands.ask(step.node, READ_KEYS, path)).text("key"))
+        others = [each for each in parse_keys(content) if each.fingerprint != key.fingerprint]
+        # Source: apt-secure(8): the name of a file with ASCII armor ends with `.asc`.
+        renewed = keyring([*others, key], armored=is_armored(content) or path.endswith(".asc"))
+        run.guard()
+        host = hands.host(step.node)
+        done = host.run(["sh", "-c", WRITE_KEYS, "sh", path], timeout_s=60.0, stdin=renewed)
+        check_result(host, done, remedy=f"see that {path} can be written on {step.node}, then resume")
+        hands.host(step.node)  # drops cached facts
