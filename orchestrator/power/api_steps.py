@@ -1,5 +1,4 @@
 """Steps that go through the API: the taint, pods that are deleted, and nodes and applications that come back."""
-# ruff: noqa: D102  engine.runner.Action describes the methods of steps
 
 from __future__ import annotations
 

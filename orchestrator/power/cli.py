@@ -17,6 +17,7 @@ from orchestrator.cli.output import say, tell, warn
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import Refused
 from orchestrator.etcd.backup.plan import BackupRequest
+from orchestrator.kube.failures import RENEWAL
 from orchestrator.operations import App, RunOutcome
 from orchestrator.power import command as power
 from orchestrator.power import order, output
@@ -122,7 +123,7 @@ def start(
     if request.certificates_ended:
         raise Refused(
             "the services are started, but cannot work: certificates have ended",
-            remedy=f"{power.RENEW}\nthen again: orchestrator cluster start",
+            remedy=f"{RENEWAL}\nthen again: orchestrator cluster start",
         )
     more, table, _ = result(app, outcome)
     perform.finish(app, outcome, common.output, "started", more=more, table=table)

@@ -20,6 +20,7 @@ from orchestrator.errors import ApiError, OrchestratorError, Refused
 from orchestrator.etcd.backup import command as backups
 from orchestrator.etcd.backup.plan import BackupRequest
 from orchestrator.hosts.local import is_this_machine
+from orchestrator.kube.failures import RENEWAL
 from orchestrator.kube.model import Node
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.output.bodies import utc
@@ -37,7 +38,6 @@ from orchestrator.upgrade.preflight.facts import Severity
 
 #: A stop warns of certificates that end within this time.
 SOON_S = 30 * 86400.0
-RENEW = "renew the certificates: orchestrator help cluster"
 
 Say = Callable[[str], None]
 
@@ -174,7 +174,7 @@ def _certificate_warnings(found: PowerSurvey, now: float) -> Iterator[str]:
     first = _first_certificate(found)
     if first and first[0] < now + SOON_S:
         when = f"ends on {day(first[0])}, in {ago(first[0] - now)}" if first[0] > now else "has ended"
-        yield f"{first[1]} {when}: the cluster does not start after that. Before the stop: {RENEW}"
+        yield f"{first[1]} {when}: the cluster does not start after that. Before the stop: {RENEWAL}"
 
 
 def prepare_start(
@@ -191,7 +191,7 @@ def prepare_start(
     first = _first_certificate(found)
     ended = bool(found.silence and first and first[0] < now)
     if first and first[0] < now:
-        warn(f"{first[1]} ended on {day(first[0])}: {RENEW}")
+        warn(f"{first[1]} ended on {day(first[0])}: {RENEWAL}")
     name = runs.plan_name(START, now)
     return StartRequest(name, found.hosts, record, tuple(without), not found.silence, ended, timeout_s)
 

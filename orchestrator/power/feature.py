@@ -89,6 +89,6 @@ FEATURE = Feature(
     actions=_actions,
     runs={
         "cluster-stop": Run(undo="power.plan:undo", resume="power.cli:resume", released="power.cli:released"),
-        "cluster-start": Run(undo="power.plan:undo_start", resume="power.cli:resume", result="power.cli:result"),
+        "cluster-start": Run(undo="", resume="power.cli:resume", result="power.cli:result"),
     },
 )

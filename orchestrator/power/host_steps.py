@@ -1,5 +1,4 @@
 """Steps on hosts: the record of the stop, units and containers that stop and start, and the power."""
-# ruff: noqa: D102  engine.runner.Action describes the methods of steps
 
 from __future__ import annotations
 

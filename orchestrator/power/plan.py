@@ -9,7 +9,6 @@ import msgspec
 
 from orchestrator.cluster.facts.services import API_SERVER, CONTROLLER_MANAGER, ETCD, KUBELET, PROXY, SCHEDULER
 from orchestrator.engine.plan import Params, Past, Plan, PlanBuilder
-from orchestrator.errors import Refused
 from orchestrator.etcd.backup import plan as backups
 from orchestrator.kube.model import Pod
 from orchestrator.power import api_steps, host_steps
@@ -177,11 +176,6 @@ def undo(run: str, plan: Plan, past: Past) -> Plan:
         return backups.undo(run, plan, past)
     record = written[0].params.record
     return start(StartRequest(f"release-{run}", record.hosts, record, of_run=run))
-
-
-def undo_start(run: str, _plan: Plan, _past: Past) -> Plan:
-    """Refuse: only a new stop knows what runs by now."""
-    raise Refused(f"run {run} is a start, which only a stop undoes", remedy="orchestrator cluster stop")
 
 
 class _PowerBuilder(PlanBuilder):

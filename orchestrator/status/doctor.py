@@ -9,6 +9,7 @@ import os
 import stat
 import sys
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import Any
 
 from orchestrator import features
@@ -152,7 +153,10 @@ def _ends(app: Connection, version: str) -> Iterator[CheckResult]:
 
 def _permissions(info: ServerInfo, commands: Sequence[str]) -> Iterator[CheckResult]:
     try:
-        denied = {rule for rule in permissions.of(commands) if info.denied(rule)}
+        # One command may always need what another needs only with a flag.
+        plain = dict.fromkeys(replace(rule, flag="") for rule in permissions.of(commands))
+        missing = {rule for rule in plain if info.denied(rule)}
+        denied = {rule for rule in permissions.of(commands) if replace(rule, flag="") in missing}
     except OrchestratorError as err:
         yield _failure("permissions", err)
         return

@@ -299,7 +299,7 @@ def test_a_certificate_that_ends_meanwhile_is_told_at_the_stop_and_at_the_start(
     cluster.hosts["cp-1"].certificate = ""
 
     assert "/etc/kubernetes/pki/apiserver.crt on cp-1 ends on" in warned
-    assert "certificates have ended" in refused
+    assert "certificates have ended remedy: orchestrator certificates renew" in refused
     assert held == []
     assert "as before: 5 of 5" in run(cluster, *START)
 
@@ -395,7 +395,7 @@ def test_a_start_is_not_released(run, cluster):
     run(cluster, *STOP)
     killed_at(run, cluster, START, "wake")
 
-    assert "remedy: orchestrator cluster stop" in run(cluster, "release", "cluster-start", code=20)
+    assert "cannot be undone" in run(cluster, "release", "cluster-start", code=20)
 
 
 # ---- refusals -------------------------------------------------------------------------------------------------------

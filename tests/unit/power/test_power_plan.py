@@ -7,7 +7,7 @@ import pytest
 
 from orchestrator.cluster.facts.services import HostServices, SystemdService
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import FactUnreadable, Refused
+from orchestrator.errors import FactUnreadable
 from orchestrator.etcd.backup import plan as backups
 from orchestrator.kube.model import Node, OwnerRef, Pod, Workload
 from orchestrator.power import facts, order, plan
@@ -99,11 +99,6 @@ def test_a_release_starts_the_cluster_by_the_record_in_the_journal():
         "cp/forget etcd/forget",
     ]
     assert plan.undo("run-1", stop, {}).waves == ()
-
-
-def test_a_start_is_not_undone():
-    with pytest.raises(Refused, match="only a stop"):
-        plan.undo_start("run-1", Plan("cluster-start", "", ()), {})
 
 
 def test_a_start_without_a_record_has_no_stages_and_one_with_ended_certificates_waits_for_nothing():

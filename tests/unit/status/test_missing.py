@@ -98,6 +98,13 @@ def test_a_lost_node_that_has_returned_is_named_with_the_way_back():
     assert "orchestrator node found n1" in attention(cluster)
 
 
+def test_a_cluster_that_is_half_stopped_is_named_with_the_way_back():
+    cluster = status([node(taints=(Taint("kube-orchestrator.io/stopped", "", "NoSchedule", since=NOW),))])
+
+    assert found(cluster) == {FindingKind.NODE_TAKES_NO_PODS: ("n1",)}
+    assert "node n1 was stopped with the cluster: orchestrator cluster start" in attention(cluster)
+
+
 def test_a_node_with_a_full_disk_is_named():
     pressure = Taint("node.kubernetes.io/disk-pressure", "", "NoSchedule", since=NOW - 600)
 
