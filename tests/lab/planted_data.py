@@ -196,7 +196,8 @@ def check_named(tried, planted, *, untried=()):
     """Exactly these objects are named, each with its check, field and message. Kinds in `untried` may be left out."""
     assert tried["failure"] == ""
     named = {p["key"] for p in tried["problems"] if p["check"] != "DataNotTried" or p["kind"] not in untried}
-    assert named == {f"/registry/{each.key}" for each in planted}
+    wrong = named ^ {f"/registry/{each.key}" for each in planted}
+    assert not wrong, (wrong, [p for p in tried["problems"] if p["key"] in wrong])
     for each in planted:
         said = [p for p in tried["problems"] if p["key"] == f"/registry/{each.key}"]
         assert [

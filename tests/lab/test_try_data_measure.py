@@ -31,6 +31,7 @@ OBJECTS, LIMIT_S, ROUNDS = 5000, 60, 3
 @pytest.fixture(scope="module")
 def site(tmp_path_factory):
     with own_cluster("try-data", tmp_path_factory.mktemp("try-data"), shape=Shape(1, 0)) as made:
+        define(made, "Widget", "v1")
         yield made
 
 
@@ -70,7 +71,6 @@ def test_objects_of_every_kind_raise_no_alarm(site):
     text = (Path(__file__).parents[1] / "api" / "every_kind.yaml").read_text()
     # 1.33 does not serve the newest of these kinds.
     created = site.real.attempt("create", "-f", "-", stdin=text.replace("TRUST_BUNDLE", "none")).stdout.splitlines()
-    define(site, "Widget", "v1")
     create(site, described("example.com/v1", "Widget", "good", "default", size=3))
 
     result = tried(site, "--despite", "never,lost", "--force")
@@ -172,7 +172,7 @@ def test_a_dry_run_fetches_no_image_and_a_missing_one_is_a_warning(site):
     ctr = "ctr --namespace k8s.io images"
     site.access.ssh(site.plane, f"{ctr} tag {IMAGE} lab/kept:1; {ctr} rm {IMAGE}")
     try:
-        dry = site.command(*APPLY, "--dry-run", timeout_s=PATIENCE_S)
+        dry = site.command(*APPLY, "--dry-run", code=3, timeout_s=PATIENCE_S)
         unfetched = tried(site)  # nodes of the lab reach no registry
     finally:
         site.access.ssh(site.plane, f"{ctr} tag lab/kept:1 {IMAGE}")

@@ -4,6 +4,7 @@
 # SIGPIPE if the client is gone.
 # Source: for URLs `unix://HOST:PORT`, etcd listens on Unix sockets of that name in its working directory.
 # Source: `etcdutl snapshot restore` checks the checksum of the snapshot. etcd 3.6 has no `etcdctl snapshot restore`.
+# Source: etcd 3.5 waits for its election timeout, one second by default, even as the only member.
 # Source: setpriv(1), `--pdeathsig`: the signal for a process whose parent ends. The setting outlasts execve(2).
 # $1 directory; $2 programs; $3 trailer: yes or no; $4 memory of etcd; $5 memory of an API server; $6 … for the next
 # script
@@ -58,7 +59,7 @@ limited() {
 $(limited "$memory") ./etcd --name drill --data-dir data --listen-client-urls unix://127.0.0.1:1 \
   --advertise-client-urls unix://127.0.0.1:1 --listen-peer-urls unix://127.0.0.1:2 \
   --initial-advertise-peer-urls http://127.0.0.1:2 --listen-metrics-urls unix://127.0.0.1:3 \
-  --quota-backend-bytes "$memory" --log-level error > log 2>&1 &
+  --quota-backend-bytes "$memory" --heartbeat-interval 20 --election-timeout 100 --log-level error > log 2>&1 &
 started=$!
 ask_it() { ./etcdctl --endpoints=unix://127.0.0.1:1 --command-timeout=60s "$@"; }
 n=0

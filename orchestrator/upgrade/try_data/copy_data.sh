@@ -41,8 +41,9 @@ said=$(df -P -m . | awk -v needed="$needed" -v limits="${limits:-10% 15%}" 'NR =
 }')
 [ -z "$said" ] || impossible room "$said"
 
-# At the pace of a backup.
+# At the pace of a backup. A small database is copied sooner than etcdctl would start at that pace.
+share=10%; [ "$mib" -ge 8 ] || share=
 save() (
 . ./etcd/backup/save_snapshot.sh
 )
-save "$dir/snapshot.db" 900s "$size" 10% 2> said || impossible snapshot "$(tail -n 1 said)"
+save "$dir/snapshot.db" 900s "$size" "$share" 2> said || impossible snapshot "$(tail -n 1 said)"

@@ -36,7 +36,7 @@ within() {
 }
 # `restart new|present` starts that server in place of the one that runs. It never gets ready as a whole if it cannot
 # read an object, so only the list of its kinds is waited for.
-# Admission depends on who asks, and on the state of other objects. Only PodSecurity has rules that change with the version.
+# Admission is off: it depends on who asks, and on other objects. PodSecurity stays, as its rules change with the version.
 restart() {
   role=$1
   [ -z "$server" ] || { kill -9 "$server"; wait "$server"; } 2> /dev/null
@@ -60,6 +60,7 @@ restart() {
 }
 # The last error of the server.
 ended() { head ended "$1"; grep -E '^[EF][0-9]|^[Ee]rror|^panic' server.log | tail -n 1 | body; exit 0; }
+
 prefix=$(echo "/$(setting etcd-prefix | grep . || echo registry)/" | tr -s /)
 # Without the API servers' own notes, which no client sees.
 list_keys() {
