@@ -2,6 +2,8 @@
 
 import http.client
 import json
+import shlex
+import subprocess
 import threading
 import time
 from contextlib import contextmanager
@@ -10,9 +12,11 @@ from statistics import median
 
 import pytest
 
-from lab import kms, progress, releasefiles
+from lab import kms, programs, progress, releasefiles, ssh
 from lab.bench.measure import at_rest, percentile, probing
 from lab.state import Shape
+from orchestrator.upgrade.try_data.command import TRY_DATA
+from orchestrator.upgrade.try_data.facts import parse_try
 from tests.lab import planted_data as planted
 from tests.lab.planted_data import described, pod_spec, workload
 from tests.lab.real import until
@@ -131,6 +135,23 @@ def test_twenty_planted_objects_are_named_and_stop_the_upgrade(site):
     assert "DeviceClass planted-gpu" in refused.stderr
     assert site.running()["kube-apiserver"] == f"v{OLD}"
     assert not site.command.runs.exists() or not list(site.command.runs.glob("*/journal*"))
+
+
+@pytest.mark.parametrize("version", ["1.36.3", "1.37.2"])
+def test_the_servers_of_later_versions_start_on_the_copy_too(site, version):
+    argv = [
+        "ssh",
+        "-F",
+        str(ssh.config(site.real.cluster)),
+        site.plane,
+        shlex.join(["sh", "-c", TRY_DATA.script, "sh", "", "", ""]),
+    ]
+
+    with (programs.control_plane(version) / "kube-apiserver").open("rb") as program:
+        answer = subprocess.run(argv, stdin=program, capture_output=True, text=True, check=True).stdout
+
+    result = parse_try(version, site.plane, answer)
+    assert (result.failure, result.problems, "@@unready" in answer) == ("", [], False)
 
 
 def server_of_copy(site):

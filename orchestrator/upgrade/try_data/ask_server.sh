@@ -17,6 +17,7 @@ versions='{.spec.versions[?(@.storage==true)].name} {.spec.versions[?(@.served==
 cat > options << END
 silent
 http1.1
+fail-early
 noproxy = "*"
 max-time = 30
 user-agent = "orchestrator"

@@ -11,6 +11,7 @@ from orchestrator.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
 from tests.fakes.application import SiteApps
 from tests.fakes.site import FakeSite
 from tests.fakes.time import FakeClock
+from tests.scenario.upgrade.test_trial_runs import BEGIN, FINISH, Operator
 
 UNREADABLE = """@@objects 300 /registry/
 @@new update 500
@@ -79,6 +80,27 @@ def test_an_unreadable_object_stops_plan_and_apply_until_it_is_accepted(run, app
     assert "--accept DataUnreadable" in apply.err
     assert "DataUnreadable, accepted" in accepted.out
     assert [app.plan is not None for app in apps] == [False, False, False, True]
+
+
+def test_each_version_on_the_way_is_tried_and_an_object_is_named_once(run, apps):
+    answering(apps, TRY_DATA, lambda: UNREADABLE)
+    for machine in apps.site.machines.values():
+        machine.offers["1.38"] = ("1.38.1",)
+
+    plan = json.loads(run("plan", "--try-data", "--to", "1.38", "-o", "json").out)
+
+    assert [(each["version"], len(each["problems"])) for each in plan["triedData"]] == [("v1.37.2", 1), ("v1.38.1", 0)]
+
+
+def test_the_data_are_tried_before_a_trial_and_before_its_end(tmp_path, kubeconfig, capsys):
+    operator = Operator(tmp_path / "trial", capsys)
+
+    operator.run(*BEGIN)
+    before_the_trial = tries(operator)
+    operator.type(*FINISH, "--no-try-data")
+    operator.type(*FINISH)
+
+    assert (before_the_trial, tries(operator)) == ({"cp-1": 1}, {"cp-1": 2})
 
 
 def test_an_upgrade_that_other_findings_prevent_tries_nothing(run, apps):
