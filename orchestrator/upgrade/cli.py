@@ -94,6 +94,10 @@ OnTrial = Annotated[
     bool,
     typer.Option("--trial", help="Let the new control planes behave like the old version, until `upgrade finish`."),
 ]
+Detour = Annotated[
+    bool,
+    typer.Option("--detour/--no-detour", help="In a trial, send clients of a restarting API server to another."),
+]
 
 #: kubeadm needs at least a minute for a control plane: a shorter limit is a typing error.
 SHORTEST_KUBEADM_S = 60.0
@@ -174,6 +178,7 @@ def apply(
     *,
     flags: UpgradeFlags,
     trial: OnTrial = False,
+    detour: Detour = True,
     try_data: TryData = True,
     machines: MachineFlags,
     drains: DrainFlags,
@@ -192,7 +197,8 @@ def apply(
     """
     metadata = run_metrics.begin(metrics_file, common, command="upgrade apply")
     app = application(common, quiet=quiet)
-    _carry_out(app, _options(app, flags, machines, drains, trial=trial), common.output, metadata, try_data=try_data)
+    options = replace(_options(app, flags, machines, drains, trial=trial), detour=detour)
+    _carry_out(app, options, common.output, metadata, try_data=try_data)
 
 
 @command("orchestrator upgrade finish --dry-run", ssh=True, changes=True, window=True)
@@ -285,6 +291,7 @@ def rollback(
         ),
     ] = "",
     *,
+    detour: Detour = True,
     drains: DrainFlags,
     common: Common,
 ) -> None:
@@ -299,7 +306,7 @@ def rollback(
     """
     app = application(common)
     timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None
-    back = rollbacks.prepare(app, node, flags=drain_params(drains), drain_timeout_s=timeout_s, say=say)
+    back = rollbacks.prepare(app, node, flags=drain_params(drains), drain_timeout_s=timeout_s, detour=detour, say=say)
     for loss in back.losses:
         say(f"this will be lost: {loss}")
     perform.carry_out(app, back.plan, common.output, "rolled back")

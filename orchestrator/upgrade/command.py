@@ -88,6 +88,7 @@ class UpgradeOptions(MaintenanceOptions):
     trial: TrialPhase = TrialPhase.NONE
     trusted_keys: tuple[str, ...] = ()  # fingerprints of new signing keys of the package repository
     confirm_key: Callable[[str], bool] | None = None  # asks about another such key; None if nobody can answer
+    detour: bool = True  # in a trial, another API server gets the new connections of the one that restarts
     # What `prepare` adds:
     trial_since: float | None = None  # when the trial began
     configuration: str = ""  # kubeadm's ClusterConfiguration, as YAML

@@ -27,6 +27,7 @@ MIRROR_PODS_S = 120.0
 #: Runs kubeadm on a control plane.
 RUN_KUBEADM = script(__file__, "run_kubeadm.sh")
 #: Follows an installation, and restarts the kubelet while connections are closed.
+WITH_DETOUR = ("sh", "-c", script(__file__, "with_detour.sh"), "sh")
 RESTART_KUBELET = script(__file__, "restart_kubelet.sh")
 
 
@@ -45,6 +46,7 @@ class KubeadmParams(Params, frozen=True):
     close_connections: bool = True  # close connections to servers of a control plane that stop
     #: The minor version that the static pods have to emulate afterwards; "" for none, None if it does not matter.
     emulated: str | None = None
+    detour: bool = False  # another API server gets the new connections of this one meanwhile
 
 
 class UpgradeWithKubeadm:
@@ -111,6 +113,7 @@ class UpgradeWithKubeadm:
         argv = kubeadm_command(step)
         if control_plane:
             argv = ["sh", "-c", RUN_KUBEADM, "sh", "yes" if step.params.close_connections else "no", *argv]
+            argv = [*(WITH_DETOUR if step.params.detour else ()), *argv]
         lines: list[str] = []
 
         def report(line: str) -> None:

@@ -23,7 +23,7 @@ from orchestrator.system.package_steps import FETCH
 from orchestrator.system.package_steps import INSTALL as INSTALL_UPDATES
 from orchestrator.system.reboot_steps import REBOOT_COMMAND
 from orchestrator.upgrade.rollback.steps import RESTORE_STATIC_PODS
-from orchestrator.upgrade.steps import RUN_KUBEADM
+from orchestrator.upgrade.steps import RUN_KUBEADM, WITH_DETOUR
 from tests.fakes import apt_scripts, boltfiles, recoverysets
 from tests.fakes.apt_scripts import INSTALL, INSTALL_AND_RESTART, INSTALL_KUBELET, SET_REPOSITORY
 from tests.fakes.hostupdates import FakeSystem
@@ -165,7 +165,7 @@ class FakeMachine:
         self.replaced = False
         self.fetched = set()
         self.kept, self.emulates = [], {}
-        self.images = ()
+        self.images, self.detours = (), 0
         self.errands = {}
         self.left = set()
         self.started = Counter()
@@ -318,6 +318,9 @@ class FakeMachine:
     def _program(self, argv, errand):  # noqa: C901, PLR0911  one case for each command
         if tuple(argv) in self.taught:
             return self.taught[tuple(argv)](errand)
+        if tuple(argv[:4]) == WITH_DETOUR:
+            self.detours += 1
+            return self._program(argv[4:], errand)
         match argv:
             case ["sh", "-c", script, "sh", held, sources, *wanted] if script == INSTALL:
                 return self._install(errand, held.split(), sources.split(), wanted)

@@ -19,9 +19,6 @@ from tests.lab.upgrading import ACCEPTED, COMPONENTS, NEW, PATIENCE_S, RESUME, o
 pytestmark = pytest.mark.lab
 FINISH = ("upgrade", "finish", *ACCEPTED, "--yes", "--ssh", "--log-format", "json")
 ON_NEWER = ("upgrade", "apply", "--trial", "--accept", "SystemVerification", "--yes", "--ssh")
-#: The longest time without an API, by the number of control planes. A load balancer takes up to 2 s to notice a server
-#: that is gone, and the others answer meanwhile: a request may fail, but not all of a second.
-AWAY_S = {1: 60.0, 3: 1.0}
 
 
 @pytest.fixture(scope="module", params=[Shape(1, 1), Shape(3, 1)], ids=str)
@@ -40,7 +37,11 @@ def test_a_trial_is_taken_back(tmp_path):
 def test_a_rollback_keeps_all_that_was_written_during_the_trial(site, carry_out):
     there, back = take_back(site, carry_out.__name__.replace("_", "-"), carry_out)
 
-    assert max(there.longest_outage_s, back.longest_outage_s) < AWAY_S[len(site.planes)]
+    if len(site.planes) == 1:
+        assert max(there.longest_outage_s, back.longest_outage_s) < 60
+    else:
+        assert (there.failures, back.failures) == ((), ())
+        assert not any("DETOUR" in site.access.ssh(node, "iptables-save") for node in site.planes)
 
 
 @pytest.mark.lab_full

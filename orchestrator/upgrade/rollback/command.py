@@ -39,7 +39,13 @@ class PreparedRollback:
 
 
 def prepare(
-    app: Connection, node: str, *, flags: DrainParams, drain_timeout_s: float | None, say: Callable[[str], None]
+    app: Connection,
+    node: str,
+    *,
+    flags: DrainParams,
+    drain_timeout_s: float | None,
+    detour: bool = True,
+    say: Callable[[str], None],
 ) -> PreparedRollback:
     """Check that a control plane can go back, and make the plan. Without a `node`, a trial goes back as a whole."""
     # If its API server is the only one and is down, the addresses of hosts come from an earlier run on this machine.
@@ -58,7 +64,7 @@ def prepare(
     options = MaintenanceOptions(runs.plan_name("rollback", app.clock.wall()), app.owner, flags, drain_timeout_s)
     is_control_plane = any(n.name == node and n.control_plane for n in nodes)
     if not node or (is_control_plane and configured_trial(view.kubeadm_configuration())):
-        return PreparedRollback(*trials.prepare(view, nodes, node, options.name), ())
+        return PreparedRollback(*trials.prepare(view, nodes, node, options.name, detour=detour), ())
     if of_services := services.prepare(app, node, None if down else nodes, options, say):
         return PreparedRollback(*of_services, ())
     cached = load_cached_cluster(app, node, down, say) if down else None

@@ -16,7 +16,13 @@ from orchestrator.shell import script
 from orchestrator.steps import packages
 from orchestrator.steps.kubeadm_config import write_cluster_configuration
 from orchestrator.steps.static_pods import describe_static_pods, recovery_commands, static_pod_versions
-from orchestrator.upgrade.steps import install_and_restart, kubelet_state, other_versions, outdated_components
+from orchestrator.upgrade.steps import (
+    WITH_DETOUR,
+    install_and_restart,
+    kubelet_state,
+    other_versions,
+    outdated_components,
+)
 
 RESTORE_STATIC_PODS = script(__file__, "restore_static_pods.sh")
 
@@ -32,6 +38,7 @@ class StaticPodsParams(Params, frozen=True, kw_only=True):
     backup: str = ""  # the directory of the manifests, in runs of an earlier version
     data: str  # a copy of the etcd member's data that replaces the present data; "" to keep those
     etcd: str  # the version of etcd's manifest, if that is restored; else ""
+    detour: bool = False  # another API server gets the new connections of this one meanwhile
 
 
 class RollBackStaticPods:
@@ -68,7 +75,7 @@ class RollBackStaticPods:
         run.guard()
         manifests = step.params.manifests or (step.params.backup,)
         argv = ["sh", "-c", RESTORE_STATIC_PODS, "sh", step.params.data, step.params.plan, *manifests]
-        done = packages.run_job(hands, step, argv, run)
+        done = packages.run_job(hands, step, [*(WITH_DETOUR if step.params.detour else ()), *argv], run)
         try:
             check_result(hands.host(step.node), done, remedy=recovery_commands(step, run.run, control_plane=True))
         except CommandFailed as err:

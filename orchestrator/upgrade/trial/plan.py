@@ -76,7 +76,8 @@ class TrialBuilder(UpgradeBuilder):
         """Keep everything back that could not return to the old version."""
         params = super().kubeadm_params(node)
         options = (*params.options, *_KEPT_BACK[params.mode])
-        return msgspec.structs.replace(params, options=options, emulated=self.emulated())
+        detour = self.options.detour and len(params.control_planes) > 1
+        return msgspec.structs.replace(params, options=options, emulated=self.emulated(), detour=detour)
 
     def emulated(self) -> str:
         """Return the minor version before the new one."""
@@ -125,6 +126,7 @@ class TrialRollback:
     returning: tuple[ReturningControlPlane, ...]  # in their order
     member: str  # the control plane that takes a snapshot of etcd; "" if none can
     ends: bool  # no control plane is on trial afterwards
+    detour: bool = False  # another API server gets the new connections of the one that restarts
 
 
 def rollback(request: TrialRollback) -> Plan:
@@ -141,7 +143,12 @@ def rollback(request: TrialRollback) -> Plan:
     def static_pods(node: ReturningControlPlane, back: tuple[str, ...]) -> Iterator[Step[Any]]:
         version = str(node.version)
         manifests = StaticPodsParams(
-            version=version, manifests=node.manifests, data="", etcd="", control_planes=request.control_planes
+            version=version,
+            manifests=node.manifests,
+            data="",
+            etcd="",
+            control_planes=request.control_planes,
+            detour=request.detour,
         )
         yield build.step(node.name, manifests, KUBEADM_S)
         # Only API servers that are back have to answer: the new version may be broken on the others.

@@ -18,7 +18,7 @@ from orchestrator.upgrade.trial import facts
 from orchestrator.upgrade.trial.plan import TrialRollback, rollback
 
 
-def prepare(view: ClusterReader, nodes: Sequence[Node], node: str, name: str) -> tuple[Version, Plan]:
+def prepare(view: ClusterReader, nodes: Sequence[Node], node: str, name: str, *, detour: bool) -> tuple[Version, Plan]:
     """Return the old version, and the plan `name` that takes a control plane back to it; without a `node`, all."""
     planes = tuple(each.name for each in nodes if each.control_plane)
     configuration = view.kubeadm_configuration()
@@ -45,6 +45,7 @@ def prepare(view: ClusterReader, nodes: Sequence[Node], node: str, name: str) ->
         returning,
         member=members[0] if members and read_members(view, members).statuses else "",
         ends=all(_is_back(host, to) for host in staying),
+        detour=detour and len(planes) > 1,
     )
     return to, rollback(request)
 

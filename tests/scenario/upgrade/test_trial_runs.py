@@ -117,6 +117,14 @@ def test_control_planes_go_back_one_by_one_and_the_last_ends_the_trial(three):
     assert (on, three.planes()) == (["1.36", "1.36", ""], AS_BEFORE)
 
 
+@pytest.mark.parametrize(("flags", "detours"), [((), 2), (("--no-detour",), 0)])
+def test_clients_of_an_api_server_that_restarts_go_to_another_unless_that_is_switched_off(three, flags, detours):
+    three.run(*BEGIN, *flags)
+    three.run(*ROLLBACK, *flags)
+
+    assert {machine.detours for machine in three.site.planes()} == {detours}
+
+
 def test_api_servers_that_are_broken_go_back_first(three):
     three.run(*BEGIN)
     for name in ("cp-2", "cp-3"):
