@@ -26,11 +26,13 @@ from orchestrator.power.order import STOPPED, Comeback, StagedApplication
 from orchestrator.steps.health_gate import LeaseAge, node_problem
 from orchestrator.steps.nodes import find_node
 from orchestrator.steps.poll import poll_until_clear
-from orchestrator.text import names
+from orchestrator.text import names, shorten
 
 #: The kinds of runs.
 STOP, START = "cluster-stop", "cluster-start"
 REQUEST_S = 30.0
+#: Characters of what Kubernetes says about a pod.
+CAUSE = 120
 #: An API server that did not answer is not asked again for this long: a preview would wait for it in each step.
 SILENT_S = 1.0
 _LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{permissions.NAMESPACE}/leases"
@@ -264,7 +266,8 @@ class AwaitApplications:
             return {"problem": why, "silent": True}
         short = [each for each in read_comebacks(view, step.params) if not each.whole]
         causes = find_causes(view, [pod for each in short for pod in each.unready], ())
-        return {"problem": "; ".join([names([*map(str, short)]), *map(str, causes[:1])]), "silent": False}
+        said = [f"{cause.of}: {shorten(cause.says, CAUSE)}" for cause in causes[:1]]
+        return {"problem": "; ".join([names([*map(str, short)]), *said]), "silent": False}
 
     def decide(self, now: Facts, step: Step[Any], past: Past) -> Decision:
         if not now["problem"]:
@@ -307,7 +310,7 @@ class Admit(AwaitApplications):
         def admit_next() -> str:
             refusal = self._admit(hands, applications, run.waiting, in_order=True)
             problem = self.probe(hands, step)["problem"]
-            return f"{problem}; {refusal}" if problem and refusal else problem
+            return f"{problem.partition('; ')[0]}; {refusal}" if problem and refusal else problem
 
         if problem := poll_until_clear(run, admit_next, step.params.patience_s):
             self._admit(hands, applications, run.waiting, in_order=False)

@@ -51,7 +51,7 @@ def _notes(applications: Sequence[StagedApplication]) -> Iterator[str]:
     if any(each.stays == EMPTY_DIR for each in applications):
         yield "pods with emptyDir data stop after all deleted pods, unless you pass --delete-emptydir-data"
     if ending := [str(each) for each in applications if each.kind in ("Job", "Pod")]:
-        yield f"these fail if their restartPolicy is Never: {names(ending)}"
+        yield f"these end for good if their restartPolicy is Never: {names(ending)}"
 
 
 def stopped_text(request: StopRequest) -> str:
