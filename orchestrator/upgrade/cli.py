@@ -30,7 +30,7 @@ from orchestrator.system.plan import RebootPolicy
 from orchestrator.upgrade import command as upgrades
 from orchestrator.upgrade import output as report
 from orchestrator.upgrade import plan as planner
-from orchestrator.upgrade.command import HookCommand, UpgradeOptions
+from orchestrator.upgrade.options import HookCommand, UpgradeOptions
 from orchestrator.upgrade.rollback import command as rollbacks
 from orchestrator.upgrade.signing_key.command import parse_fingerprint
 from orchestrator.upgrade.trial.facts import TrialPhase

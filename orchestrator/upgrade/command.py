@@ -2,23 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 
 from orchestrator.cluster.connection import Connection, DryRun
-from orchestrator.cluster.facts import kubeadm, queries
 from orchestrator.cluster.facts.emulation import Trial
-from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.services import API_SERVER, ETCD, ClusterServices
-from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.drain.maintenance_plan import MaintenanceOptions
-from orchestrator.engine.parallel import merge_errors, run_all
 from orchestrator.engine.plan import Plan, PlanBuilder
-from orchestrator.errors import OrchestratorError, Refused
-from orchestrator.etcd.members import EtcdFacts
-from orchestrator.etcd.quorum import leading_nodes, read_members
-from orchestrator.kube.model import Node
+from orchestrator.errors import Refused
+from orchestrator.etcd.quorum import leading_nodes
 from orchestrator.kube.versions import (
     Stage,
     UpgradePath,
@@ -26,9 +18,6 @@ from orchestrator.kube.versions import (
     WorkerOrder,
     downgrade,
     minor,
-    parse,
-    target,
-    upgrade_path,
 )
 from orchestrator.node.add.plan import AddRequest
 from orchestrator.node.replace.command import find_machines
@@ -37,21 +26,19 @@ from orchestrator.node.replace.plan import Replacement
 from orchestrator.output.text import count
 from orchestrator.programs.files.locations import ReleaseFiles
 from orchestrator.programs.sources import FILES
-from orchestrator.steps.stage_files import StageFilesParams
-from orchestrator.steps.static_pods import find_misplaced_data
-from orchestrator.system.command import HostOptions, HostWork, check_hosts, read_work, resolve_strategy
+from orchestrator.system.command import HostWork, check_hosts, read_work, resolve_strategy
 from orchestrator.system.plan import HostTask, RebootPolicy
-from orchestrator.upgrade import offers
+from orchestrator.upgrade import kubeadm_cluster, offers
 from orchestrator.upgrade import plan as planner
-from orchestrator.upgrade.offers import NodePackages
+from orchestrator.upgrade.kubeadm_cluster import KubeadmCluster
+from orchestrator.upgrade.options import UpgradeOptions
 from orchestrator.upgrade.preflight import all_checks, distribution
 from orchestrator.upgrade.preflight.facts import CLUSTER, Finding, Severity, Situation
 from orchestrator.upgrade.services import command as services
 from orchestrator.upgrade.services.facts import PlacedService
 from orchestrator.upgrade.signing_key import command as signing_key
 from orchestrator.upgrade.signing_key.steps import SigningKeyParams
-from orchestrator.upgrade.situation import HostSurvey, parse_target, read_situation, select_hosts, survey_hosts
-from orchestrator.upgrade.steps import KubeadmParams
+from orchestrator.upgrade.situation import HostSurvey, parse_target, select_hosts, survey_hosts
 from orchestrator.upgrade.trial import facts as trials
 from orchestrator.upgrade.trial.facts import TrialPhase
 from orchestrator.upgrade.trial.output import WAYS_OUT
@@ -59,40 +46,6 @@ from orchestrator.upgrade.trial.plan import FinishBuilder, TrialBuilder
 from orchestrator.upgrade.try_data.schema import TriedData
 
 _BUILDERS = {TrialPhase.NONE: planner.UpgradeBuilder, TrialPhase.BEGIN: TrialBuilder, TrialPhase.FINISH: FinishBuilder}
-
-
-@dataclass(frozen=True, slots=True)
-class HookCommand:
-    """A command of the user, before or after each node."""
-
-    argv: tuple[str, ...]
-    timeout_s: float
-    on_node: bool = False  # run the command on the node, as root, instead of on this machine
-
-
-@dataclass(frozen=True, slots=True)
-class UpgradeOptions(MaintenanceOptions):
-    """The options of `upgrade plan` and `upgrade apply`."""
-
-    to: str = ""  # a minor or a patch version; "" for the newest patch of the next minor version
-    files: tuple[str, ...] = ()  # where the programs for hosts without packages are
-    workers: WorkerOrder = WorkerOrder.EACH_HOP
-    pause_after: str = ""  # one of `PAUSES`, or ""
-    before: HookCommand | None = None
-    after: HookCommand | None = None
-    hosts: HostOptions | None = None  # updates and reboots of the hosts; None to leave them alone
-    options: tuple[str, ...] = ()  # further options of kubeadm
-    renews: bool = True  # kubeadm renews certificates
-    close_connections: bool = True  # close connections to servers of a control plane that stop
-    kubeadm_timeout_s: float = planner.KUBEADM_S  # kubeadm is ended on a node after this time
-    trial: TrialPhase = TrialPhase.NONE
-    trusted_keys: tuple[str, ...] = ()  # fingerprints of new signing keys of the package repository
-    confirm_key: Callable[[str], bool] | None = None  # asks about another such key; None if nobody can answer
-    detour: bool = True  # in a trial, another API server gets the new connections of the one that restarts
-    # What `prepare` adds:
-    trial_since: float | None = None  # when the trial began
-    configuration: str = ""  # kubeadm's ClusterConfiguration, as YAML
-    replacements: tuple[Replacement, ...] = ()  # the workers that are replaced instead of upgraded
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,25 +73,6 @@ class PreparedUpgrade:
     def renews_keys(self) -> bool:
         """The plan renews a host's copy of the key of the package repository."""
         return any(self.plan.steps_of(SigningKeyParams))
-
-
-@dataclass(frozen=True, slots=True)
-class _UpgradeFacts:
-    """What was read of the cluster and its hosts."""
-
-    nodes: tuple[Node, ...]
-    hosts: Mapping[str, HostFacts]  # hosts that answered
-    unreachable: Mapping[str, OrchestratorError]  # node -> why its host did not answer
-    control_planes: tuple[str, ...]  # if a host did not answer, its Node object decides
-    selected: tuple[str, ...]  # nodes to upgrade
-    current: Version  # the version of the oldest API server
-    etcd: EtcdFacts
-    configuration: str
-
-    @property
-    def planes(self) -> list[HostFacts]:
-        """The hosts of control planes that answered."""
-        return [self.hosts[name] for name in self.control_planes if name in self.hosts]
 
 
 def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]) -> PreparedUpgrade:
@@ -173,7 +107,7 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
     found = services.recognise(app, survey, with_files=bool(options.files))
     if found.of(API_SERVER):
         return _prepare_services(app, options, survey, found, ready, say)
-    state = _read(app, survey, selected, found)
+    state = kubeadm_cluster.read_cluster(app, survey, selected, found)
     select_hosts((*known, *(name for name in found.of(ETCD) if name not in known)), options.nodes)
     trial = trials.find_trial(state.configuration, state.planes)
     if trial and not options.trial:
@@ -189,7 +123,7 @@ def _prepare_kubeadm(
     options: UpgradeOptions,
     survey: HostSurvey,
     found: ClusterServices,
-    state: _UpgradeFacts,
+    state: KubeadmCluster,
     ready: tuple[Finding, ...],
     say: Callable[[str], None],
 ) -> PreparedUpgrade:
@@ -210,12 +144,12 @@ def _prepare_kubeadm(
     files = ReleaseFiles(options.files, say)
     etcd = services.read_etcd(app.reader, found, options, files)
     options = replace(options, files=()) if only_for_etcd else options
-    packages = _read_packages(view, state, files, options.to, asked)
+    packages = kubeadm_cluster.read_packages(view, state, files, options.to, asked)
     keys = signing_key.find_renewals(view, packages, options.trusted_keys, options.confirm_key, app.clock.wall())
     packages = keys.packages
     if replaces:
         options = replace(options, workers=WorkerOrder.LAST)
-    path, missing_minor = _upgrade_path(state, options, wanted, packages) if state.selected else ((), "")
+    path, missing_minor = kubeadm_cluster.find_path(state, options, wanted, packages) if state.selected else ((), "")
     if options.trial is TrialPhase.BEGIN:
         path, etcd = trials.remaining_path(path, state.planes, state.configuration), replace(etcd, path=())
     elif options.trial:
@@ -230,7 +164,7 @@ def _prepare_kubeadm(
     work = read_work(view, hosts, options.hosts, state.control_planes, leaders) if options.hosts else HostWork()
     plan = _plan(options, state, path, files, work.targets, etcd, keys)
     situation = replace(
-        _situation(app, plan, survey, state, packages, files, path),
+        kubeadm_cluster.situation(app, plan, survey, state, packages, files, path),
         readiness=ready, missing_minor=missing_minor, at_once=at_once, renews=options.renews,
     )  # fmt: skip
     findings = etcd.with_findings(
@@ -244,7 +178,7 @@ def _prepare_kubeadm(
         options.strategy,
         why,
         plan,
-        () if path else _behind(state),
+        () if path else kubeadm_cluster.older_nodes(state),
         work,
         etcd.layout.services,
         etcd.path,
@@ -252,7 +186,7 @@ def _prepare_kubeadm(
     )
 
 
-def _held_by_trial(state: _UpgradeFacts, trial: Trial, options: UpgradeOptions) -> PreparedUpgrade:
+def _held_by_trial(state: KubeadmCluster, trial: Trial, options: UpgradeOptions) -> PreparedUpgrade:
     """Return an upgrade without steps: a trial has to end first."""
     text = f"no other upgrade starts while the control planes emulate {minor(trial.emulated)}"
     found = (Finding("TrialOn", Severity.FORBIDDEN, CLUSTER, text, WAYS_OUT),)
@@ -303,167 +237,11 @@ def _judge(
     return all_checks.unaccepted(counting, accept), tuple(sorted({f.check for f in findings} & set(accept)))
 
 
-# ---- the cluster and its hosts --------------------------------------------------------------------------------------
-
-
-def _read(app: Connection, survey: HostSurvey, selected: tuple[str, ...], found: ClusterServices) -> _UpgradeFacts:
-    """Read etcd and kubeadm's settings. Raise an error if this upgrade cannot be judged, or is not supported."""
-    nodes, hosts, unreachable = survey.nodes, survey.hosts, survey.unreachable
-
-    control_planes = tuple(node.name for node in nodes if (hosts.get(node.name) or node).control_plane)
-    for needed in (control_planes, selected):
-        _check_answers(needed, unreachable)
-    _check_supported(hosts, found)
-    known = tuple(name for name in control_planes if name in hosts)
-    current, etcd = _current_version(hosts, known), read_members(app.reader, known)
-    configuration = app.reader.kubeadm_configuration()
-    return _UpgradeFacts(nodes, hosts, unreachable, control_planes, selected, current, etcd, configuration)
-
-
-def _check_answers(needed: Sequence[str], unreachable: Mapping[str, OrchestratorError]) -> None:
-    """Raise the first error if none of these hosts answered."""
-    errors = [unreachable[name] for name in needed if name in unreachable]
-    if errors and len(errors) == len(needed):
-        raise merge_errors(errors)
-
-
-def _check_supported(hosts: Mapping[str, HostFacts], found: ClusterServices) -> None:
-    services.check_reached(found)
-    if other := distribution.other_installation(hosts):
-        raise Refused(f"kubeadm does not run this cluster: {other.evidence}", remedy=other.remedy)
-
-
-# ---- versions -------------------------------------------------------------------------------------------------------
-
-
-def _current_version(hosts: Mapping[str, HostFacts], control_planes: Sequence[str]) -> Version:
-    versions = {name: hosts[name].server for name in control_planes}
-    unknown = [name for name, version in versions.items() if version is None]
-    if unknown or not control_planes:
-        raise Refused(
-            f"the version of the API server is not known on {', '.join(unknown) or 'any host'}",
-            remedy="see that kube-apiserver runs there, from /etc/kubernetes/manifests",
-        )
-    return min(version for version in versions.values() if version)
-
-
-def _read_packages(
-    view: ClusterReader, state: _UpgradeFacts, files: ReleaseFiles, to: str, nodes: Sequence[str]
-) -> NodePackages:
-    """Ask what nodes are offered, from the current minor version to the wanted one."""
-    current, wanted = state.current, parse_target(to, state.current)
-    minors = [f"{current.major}.{number}" for number in range(current.minor, max(current.minor, wanted.minor) + 1)]
-    found = offers.read_offers(view, [state.hosts[name] for name in nodes if name in state.hosts], files, minors, to)
-    return {name: found.get(name, {}) for name in nodes}
-
-
-def _upgrade_path(
-    state: _UpgradeFacts, options: UpgradeOptions, wanted: Version, packages: NodePackages
-) -> tuple[UpgradePath, str]:
-    """Return the versions on the way, and the next minor version if no repository offers it."""
-    # Versions that all nodes are offered are preferred. If only some nodes are offered one, that is a finding.
-    missing = ""
-    by_node = [{v for offer in minors.values() for v in offer.versions} for minors in packages.values()]
-    common = set.intersection(*by_node) if by_node else set()
-    offered = common if wanted.line in {v.line for v in common} else set().union(*by_node)
-    if not options.to and wanted.line not in {v.line for v in offered}:
-        wanted, missing = state.current, minor(wanted)  # upgrade to the newest patch of the current minor version
-    try:
-        to = target(options.to or minor(wanted), offered | ({wanted} if wanted == state.current else set()))
-    except Refused as err:
-        if options.files:
-            known = ", ".join(map(str, sorted(offered)))
-            text = f"{', '.join(options.files)} has no Kubernetes {options.to or minor(wanted)}"
-            remedy = "where neither a path nor stable-MINOR.txt tells the version, name it whole, such as --to 1.37.2"
-            raise Refused(text, remedy=f"it has {known}" if known else remedy) from err
-        for text in dict.fromkeys(o.error for minors in packages.values() for o in minors.values() if o.error):
-            err.add_note(f"the package manager says: {text}")
-        raise
-    kubelets = [
-        state.hosts[n.name].kubelet if n.name in state.hosts else parse(n.kubelet_version)
-        for n in state.nodes
-        if n.name in state.selected
-    ]
-    oldest = min((k for k in kubelets if k), default=state.current)
-    path = upgrade_path(state.current, to, offered | {to}, workers=options.workers, kubelet=min(oldest, state.current))
-    return path, missing
-
-
-def _behind(state: _UpgradeFacts) -> tuple[str, ...]:
-    """Return the nodes that were not selected and are older than the API servers, with their versions."""
-    versions = {n.name: parse(n.kubelet_version) for n in state.nodes if n.name not in state.selected}
-    return tuple(f"{name} ({version})" for name, version in versions.items() if version and version < state.current)
-
-
-# ---- preflight ------------------------------------------------------------------------------------------------------
-
-
-def _situation(
-    app: Connection,
-    plan: Plan,
-    survey: HostSurvey,
-    state: _UpgradeFacts,
-    packages: NodePackages,
-    files: ReleaseFiles,
-    path: UpgradePath,
-) -> Situation:
-    view, hosts, current = app.reader, state.hosts, state.current
-    first, last = (path[0].to, path[-1].to) if path else (None, None)
-    control_planes = [name for name in state.control_planes if name in hosts]
-    selected = [name for name in state.selected if name in hosts]
-    checks = (
-        run_all(selected, lambda n: offers.run_kubeadm_checks(view, hosts[n], packages, files, first)) if first else {}
-    )
-    imported = {
-        image for step in plan.steps_of(StageFilesParams) for each in step.params.images for image in each.names
-    }
-    # In the middle of an upgrade, manifests differ from those of another kubeadm without being edited.
-    comparable = [name for name in checks if name in control_planes and hosts[name].kubeadm == hosts[name].server]
-    options = [option for step in plan.steps_of(KubeadmParams) for option in step.params.options]
-    patches = next((option.partition("=")[2] for option in options if option.startswith("--patches=")), "")
-    diffs = run_all(comparable, partial(_diff, view, hosts, patches))
-    return replace(
-        read_situation(app, survey, plan, control_planes, current, path),
-        etcd=state.etcd,
-        available=packages,
-        kubeadm_checks={name: errors for name, (errors, _, _) in checks.items()},
-        needed_images={name: images for name, (_, images, _) in checks.items() if images},
-        imported_images=frozenset(imported),
-        unlisted_images={name: problem for name, (_, _, problem) in checks.items() if problem},
-        manifest_diffs={name: diff for name, (diff, _) in diffs.items()},
-        not_compared={name: problem for name, (_, problem) in diffs.items() if problem},
-        misplaced_data=find_misplaced_data(view, {name: hosts[name] for name in control_planes}, state.configuration),
-        addons=_addons(view, hosts, patches, comparable),
-        configuration=state.configuration,
-        kubelet=view.component_configuration("kubelet") if last else "",
-        proxy=view.component_configuration("kube-proxy") if last else "",
-        upgrading=state.selected,
-    )
-
-
-def _diff(view: ClusterReader, hosts: Mapping[str, HostFacts], patches: str, name: str) -> tuple[str, str]:
-    """Return how manifests differ from what kubeadm would write with these patches, and why the diff is incomplete."""
-    try:
-        return kubeadm.parse_edited(
-            view.ask(name, queries.EDITED, str(hosts[name].server), *([patches] if patches else []))
-        )
-    except OrchestratorError as err:
-        return "", str(err)
-
-
-def _addons(view: ClusterReader, hosts: Mapping[str, HostFacts], patches: str, names: Sequence[str]) -> str:
-    """Have one control plane say what kubeadm would make of the cluster's addons; "" if it does not answer."""
-    try:
-        return view.ask(names[0], queries.ADDONS, str(hosts[names[0]].server), patches) if names else ""
-    except OrchestratorError:
-        return ""  # another check reports the host
-
-
 # ---- the plan -------------------------------------------------------------------------------------------------------
 
 
 def _replacements(
-    app: Connection, options: UpgradeOptions, state: _UpgradeFacts, path: UpgradePath, files: ReleaseFiles
+    app: Connection, options: UpgradeOptions, state: KubeadmCluster, path: UpgradePath, files: ReleaseFiles
 ) -> tuple[Replacement, ...]:
     """Find a new machine for each selected worker that is older than the last version on the way."""
     to = path[-1].to
@@ -490,7 +268,7 @@ def _replacements(
 
 def _plan(
     options: UpgradeOptions,
-    state: _UpgradeFacts,
+    state: KubeadmCluster,
     path: UpgradePath,
     files: ReleaseFiles,
     tasks: Sequence[HostTask],

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from orchestrator.engine.plan import Plan, Step
     from orchestrator.kube.versions import Stage
     from orchestrator.steps.stage_files import StageFilesParams
-    from orchestrator.upgrade.command import HookCommand, UpgradeOptions
+    from orchestrator.upgrade.options import HookCommand, UpgradeOptions
 
 #: Timeouts in seconds. kubeadm waits up to five minutes for each of four static pods.
 FETCH_S = 900.0

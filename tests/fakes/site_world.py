@@ -17,7 +17,7 @@ from orchestrator.etcd.backup.records import Part, Peer, Record
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.operations import RunOutcome
 from orchestrator.registry import actions
-from orchestrator.upgrade.command import UpgradeOptions
+from orchestrator.upgrade.options import UpgradeOptions
 from orchestrator.upgrade.plan import UpgradeNode, upgrade
 from tests.fakes.crash import Crash, Life
 from tests.fakes.lease import FakeLeases

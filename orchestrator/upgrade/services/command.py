@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from orchestrator.cluster.protocols import ClusterReader
     from orchestrator.engine.plan import Plan, PlanBuilder
     from orchestrator.programs.files.facts import ProgramFile
-    from orchestrator.upgrade.command import UpgradeOptions
+    from orchestrator.upgrade.options import UpgradeOptions
 
 #: The checks of kubeadm's clusters that need no kubeadm.
 _USUAL = (cluster.nodes, cluster.pods, hosts.clocks, hosts.ready, settings.apis, *applications.CHECKS)

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from orchestrator.etcd.backup.records import RecordedHost
     from orchestrator.kube.versions import Stage, Version
     from orchestrator.programs.files.facts import ProgramFile
-    from orchestrator.upgrade.command import UpgradeOptions
+    from orchestrator.upgrade.options import UpgradeOptions
     from orchestrator.upgrade.services.facts import PlacedService
 
     #: Returns the files that a service needs for a version: its program first, then its tools.

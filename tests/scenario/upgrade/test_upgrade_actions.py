@@ -8,7 +8,7 @@ from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import CommandFailed, CommandVanished, FactUnreadable, Paused, SnapshotInvalid
 from orchestrator.etcd.backup.take_snapshot import read_record
 from orchestrator.steps.hooks import CLEAR
-from orchestrator.upgrade.command import HookCommand
+from orchestrator.upgrade.options import HookCommand
 from tests.fakes.site_machines import LIST, FakePackage
 from tests.fakes.site_world import SiteWorld
 from tests.fakes.stage import Stage, installed, moved

@@ -19,7 +19,7 @@ from orchestrator.kube.versions import Stage, parse
 from orchestrator.operations import App
 from orchestrator.steps.hooks import hook_command
 from orchestrator.upgrade.cli import UpgradeFlags, read_options
-from orchestrator.upgrade.command import UpgradeOptions
+from orchestrator.upgrade.options import UpgradeOptions
 from orchestrator.upgrade.plan import UpgradeNode, upgrade
 from tests.fakes.application import SERVER, SiteApps
 from tests.fakes.site import FakeSite

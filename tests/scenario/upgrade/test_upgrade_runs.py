@@ -11,7 +11,7 @@ import pytest
 from orchestrator.engine import journal
 from orchestrator.engine.plan import Blocked
 from orchestrator.errors import CommandFailed, Paused
-from orchestrator.upgrade.command import HookCommand
+from orchestrator.upgrade.options import HookCommand
 from tests.fakes.crash import Crash, Life
 from tests.fakes.matrix import WHOLE
 from tests.fakes.site_machines import LIST

@@ -10,7 +10,7 @@ from orchestrator.node.add.plan import WORKER, NewMachine
 from orchestrator.node.replace.labels import labels_of, taints_of
 from orchestrator.node.replace.machines import Machines, check, new_names, parse_hosts, version_suffix
 from orchestrator.node.replace.plan import Replacement, undo
-from orchestrator.upgrade.command import UpgradeOptions
+from orchestrator.upgrade.options import UpgradeOptions
 from orchestrator.upgrade.plan import UpgradeNode, upgrade
 from tests.fakes.steps import KINDS
 from tests.fakes.world import FLAGS

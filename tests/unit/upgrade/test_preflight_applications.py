@@ -9,7 +9,7 @@ from orchestrator.forecast.command import of_plan
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.node.add.plan import WORKER, NewMachine
 from orchestrator.node.replace.plan import Replacement
-from orchestrator.upgrade.command import UpgradeOptions
+from orchestrator.upgrade.options import UpgradeOptions
 from orchestrator.upgrade.plan import UpgradeNode, upgrade
 from orchestrator.upgrade.preflight import applications
 from orchestrator.upgrade.preflight.facts import Severity

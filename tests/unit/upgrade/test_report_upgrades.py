@@ -9,7 +9,8 @@ from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.output import bodies
 from orchestrator.upgrade import output as report
-from orchestrator.upgrade.command import HookCommand, PreparedUpgrade, UpgradeOptions
+from orchestrator.upgrade.command import PreparedUpgrade
+from orchestrator.upgrade.options import HookCommand, UpgradeOptions
 from orchestrator.upgrade.plan import UpgradeNode, upgrade
 from orchestrator.upgrade.preflight.facts import Finding, Severity
 from tests.fakes import steps

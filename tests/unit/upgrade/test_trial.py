@@ -8,7 +8,7 @@ from orchestrator.cluster.facts.emulation import Trial, with_emulation
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, KubeadmBackup, with_version
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.upgrade.command import UpgradeOptions
+from orchestrator.upgrade.options import UpgradeOptions
 from orchestrator.upgrade.plan import UpgradeNode, upgrade
 from orchestrator.upgrade.preflight.facts import Finding, Severity
 from orchestrator.upgrade.steps import KubeadmParams, kubeadm_command

@@ -12,7 +12,7 @@ from orchestrator.etcd.members import EtcdFacts
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.programs.files.facts import ProgramFile
-from orchestrator.upgrade.command import HookCommand, UpgradeOptions
+from orchestrator.upgrade.options import HookCommand, UpgradeOptions
 from orchestrator.upgrade.services import checks, facts, output, plan
 from orchestrator.upgrade.services.facts import RefusedSetting
 from orchestrator.upgrade.services.plan import ServiceLayout

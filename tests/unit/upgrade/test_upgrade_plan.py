@@ -11,7 +11,7 @@ from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Stage, WorkerOrder, parse
 from orchestrator.system.command import SystemOptions
 from orchestrator.system.plan import HostTask
-from orchestrator.upgrade.command import HookCommand, UpgradeOptions
+from orchestrator.upgrade.options import HookCommand, UpgradeOptions
 from orchestrator.upgrade.plan import PAUSES, UpgradeNode, check, control_plane_order, upgrade, workers_mode
 from tests.fakes.steps import KINDS
 from tests.fakes.world import FLAGS
