@@ -47,6 +47,7 @@ def test_a_rollback_keeps_all_that_was_written_during_the_trial(site, carry_out)
 @pytest.mark.lab_full
 def test_a_trial_survives_kubeadm_and_is_finished(site):
     undisturbed(site.command, TRIAL)
+    listed = create_objects(site.real, "finished")
     site.access.ssh(site.plane, "kubeadm upgrade node phase control-plane --etcd-upgrade=false", timeout_s=600)
     emulating = [site.access.ssh(n, "grep -l emulated-version /etc/kubernetes/manifests/*") for n in site.planes]
 
@@ -57,7 +58,7 @@ def test_a_trial_survives_kubeadm_and_is_finished(site):
     assert set(site.kubelets().values()) == {(f"v{NEW}", False)}
     assert "resource.k8s.io/v1" in site.real.kubectl("api-versions").split()
     assert site.command.json("status")["trial"] is None
-    assert len(site.real.read("widgets", "-A")["items"]) == 20
+    assert len(site.real.read(*listed)["items"]) == 200
     proxy = ("-n", "kube-system", "daemonset/kube-proxy")
     assert site.real.read(*proxy)["spec"]["template"]["spec"]["containers"][0]["image"].endswith(NEW)
 
