@@ -84,14 +84,6 @@ _DRA, _NETWORK = "resource.k8s.io/v1alpha3", "networking.k8s.io/v1alpha1"
 _CLAIM = {"devices": {"requests": [{"name": "gpu", "deviceClassName": "gpu"}]}}
 _SLICE = {"driver": "gpu.example.com", "allNodes": True, "pool": {"name": "p", "resourceSliceCount": 1}}
 _PARENT = {"parentRef": {"group": "example.com", "resource": "gateways", "name": "g"}}
-#: As its controller leaves it: else that would store it anew.
-_SETTLED_RANGE = {
-    "apiVersion": _NETWORK,
-    "kind": "ServiceCIDR",
-    "metadata": {"name": "planted", "finalizers": ["networking.k8s.io/service-cidr-finalizer"]},
-    "spec": {"cidrs": ["198.19.200.0/24"]},
-    "status": {"conditions": [{"type": "Ready", "status": "True", "message": "Kubernetes Service CIDR is ready"}]},
-}
 _RAW_DISK = pod_spec(
     {"volumeDevices": [{"name": "disk", "devicePath": "/dev/disk"}]},
     hostUsers=False,
@@ -118,7 +110,7 @@ DIFFERENCES = (
     _removed("resourceclaims", _DRA, "ResourceClaim", "gpu", NAMESPACE, _CLAIM),
     _removed("resourceclaimtemplates", _DRA, "ResourceClaimTemplate", "gpu", NAMESPACE, {"spec": _CLAIM}),
     _removed("resourceslices", _DRA, "ResourceSlice", "planted-gpus", "", _SLICE),
-    _stored("servicecidrs", "DataUnreadable", "", "v1alpha1", _SETTLED_RANGE),
+    _removed("ipaddresses", _NETWORK, "IPAddress", "2001:db8::7", "", _PARENT),
     _removed("ipaddresses", _NETWORK, "IPAddress", "198.19.200.7", "", _PARENT),
     # Stored while the gate PodLevelResources was on. This rule does not ratchet.
     _stored(

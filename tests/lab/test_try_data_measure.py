@@ -29,6 +29,33 @@ PLAN = ("upgrade", "plan", "--try-data", "--ssh", *ACCEPTED)
 APPLY = ("upgrade", "apply", "--yes", "--ssh", *ACCEPTED)
 IMAGE = f"registry.k8s.io/kube-apiserver:v{NEW}"
 PATIENCE_S = 900
+#: A registry on the node's loopback with the node's own images, which it has only while /run/registry-open exists.
+REGISTRY = r"""
+cat > /run/registry.py << 'PROGRAM'
+import os, socket, subprocess
+listed = subprocess.check_output("ctr --namespace k8s.io images ls".split(), text=True).splitlines()
+images = {words[0].rpartition("/")[2]: words[1:3] for words in map(str.split, listed)}
+def answer(request):
+    verb, path = request.decode().split()[:2]
+    name, _, wanted = path.partition("?")[0].split("/")[-3:]
+    kind, digest = images.get(f"{name}:{wanted}", ("application/octet-stream", wanted))
+    os.stat("/run/registry-open")
+    blob = open("/var/lib/containerd/io.containerd.content.v1.content/blobs/" + digest.replace(":", "/"), "rb").read()
+    head = f"Content-Type: {kind}\r\nContent-Length: {len(blob)}\r\nDocker-Content-Digest: {digest}\r\n"
+    return f"HTTP/1.0 200 OK\r\n{head}\r\n".encode() + (blob if verb == "GET" else b"")
+server = socket.create_server(("127.0.0.1", 5000))
+open("/run/registry-up", "w")
+while True:
+    with server.accept()[0] as client:
+        try:
+            said = answer(client.recv(65536))
+        except (OSError, ValueError):
+            said = b"HTTP/1.0 404 Not Found\r\n\r\n"
+        client.sendall(said)
+PROGRAM
+systemd-run -q --collect --unit=lab-registry python3 /run/registry.py
+timeout 60 sh -c 'until [ -e /run/registry-up ]; do sleep 0.1; done'
+"""
 OBJECTS, LIMIT_S, ROUNDS = 5000, 60, 3
 
 
@@ -124,14 +151,14 @@ def test_twenty_planted_objects_are_named_and_stop_the_upgrade(site):
     with planted.planting(site.real, site.plane, objects):
         result = tried(site, code=20)
         refused = site.command(*APPLY, code=20, timeout_s=PATIENCE_S)
-        rewritten = site.real.kubectl("get", "ipaddress/198.19.200.7", "servicecidr/planted", "-o", "json")
+        rewritten = site.real.kubectl("get", "ipaddress/198.19.200.7", "ipaddress/2001:db8::7", "-o", "json")
         site.real.kubectl("replace", "-f", "-", stdin=rewritten)
         mended = tried(site, "--accept", "DataUnreadable,DataRefused")
 
     assert len(objects) == 20
     # A server that cannot read an IPAddress gives no Service an address.
     planted.check_named(result, objects, untried=["Service"])
-    planted.check_named(mended, [each for each in objects if not each.key.startswith(("ipaddresses", "servicecidrs"))])
+    planted.check_named(mended, [each for each in objects if not each.key.startswith("ipaddresses")])
     assert "DeviceClass planted-gpu" in refused.stderr
     assert site.running()["kube-apiserver"] == f"v{OLD}"
     assert not site.command.runs.exists() or not list(site.command.runs.glob("*/journal*"))
@@ -189,18 +216,28 @@ def test_the_next_try_removes_what_a_killed_script_left(site):
     assert tried(site)["failure"] == ""
 
 
-def test_a_dry_run_fetches_no_image_and_a_missing_one_is_a_warning(site):
-    ctr = "ctr --namespace k8s.io images"
-    site.access.ssh(site.plane, f"{ctr} tag {IMAGE} lab/kept:1; {ctr} rm {IMAGE}")
-    try:
-        dry = site.command(*APPLY, "--dry-run", code=3, timeout_s=PATIENCE_S)
-        unfetched = tried(site)  # nodes of the lab reach no registry
-    finally:
-        site.access.ssh(site.plane, f"{ctr} tag lab/kept:1 {IMAGE}")
+def test_the_image_is_pulled_but_not_by_a_dry_run_and_a_failed_pull_is_a_warning(site):
+    def use(old, new):
+        settings = site.real.kubectl("get", "-n", "kube-system", "configmap/kubeadm-config", "-o", "json")
+        site.real.kubectl("replace", "-f", "-", stdin=settings.replace(f"Repository: {old}", f"Repository: {new}"))
 
+    site.access.ssh(site.plane, REGISTRY)
+    use("registry.k8s.io", "127.0.0.1:5000")
+    accepted = ("--accept", "EditedManifests,EditedAddons")
+    try:
+        unfetched = tried(site, *accepted)
+        site.access.ssh(site.plane, "touch /run/registry-open")
+        dry = site.command(*APPLY, *accepted, "--dry-run", code=3, timeout_s=PATIENCE_S)
+        images = site.access.ssh(site.plane, "ctr --namespace k8s.io images ls -q")
+        fetched = tried(site, *accepted)
+    finally:
+        use("127.0.0.1:5000", "registry.k8s.io")
+
+    assert unfetched["failure"].startswith("the images could not be fetched: ")
+    assert "127.0.0.1:5000/kube-apiserver" in unfetched["failure"]
     assert "a dry run fetches no image" in " ".join(dry.stderr.split())
-    assert "fetching" not in dry.stderr
-    assert "pull" in unfetched["failure"]
+    assert "127.0.0.1:5000" not in images
+    assert (fetched["failure"], fetched["problems"]) == ("", [])
 
 
 def fill(site, number):

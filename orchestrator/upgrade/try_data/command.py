@@ -10,13 +10,13 @@ from pathlib import Path
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.facts.services import API_SERVER
-from orchestrator.engine.host import check_result
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import HostError
 from orchestrator.etcd.backup import recovery_set
 from orchestrator.shell import script
 from orchestrator.steps.packages import PrefetchParams
 from orchestrator.steps.stage_files import IMPORT_IMAGE, StageFilesParams
+from orchestrator.text import without_passwords
 from orchestrator.upgrade.command import PreparedUpgrade
 from orchestrator.upgrade.plan import FETCH_S
 from orchestrator.upgrade.preflight import all_checks
@@ -82,16 +82,20 @@ def _try_image(
             why = "a dry run fetches no image; `orchestrator upgrade plan --try-data` does"
             return facts.not_tried(version, node, why)
         say(f"fetching the images of {version} to {node}")
-        _fetch(app, plan, node, version, image)
+        if why := _fetch(app, plan, node, version, image):
+            return facts.not_tried(version, node, f"the images could not be fetched: {why}")
     keys_at, sockets = recovery_set.encryption_config_path(manifest), recovery_set.kms_socket_script(manifest)
     return facts.parse_try(version, node, app.reader.ask(node, TRY_DATA, image, keys_at, sockets))
 
 
-def _fetch(app: Connection, plan: Plan, node: str, version: str, image: str) -> None:
-    """Get an image from where the upgrade would: an archive of `--files`, else the registry."""
+def _fetch(app: Connection, plan: Plan, node: str, version: str, image: str) -> str:
+    """Get an image as the upgrade would: from an archive of `--files`, else the registry. Return why that failed."""
     host, staged = app.host(node), (s.params for s in plan.steps_of(StageFilesParams) if s.node == node)
     if archive := next((each for params in staged for each in params.images if image in each.names), None):
         argv = ["sh", "-c", IMPORT_IMAGE, "sh", *archive.images]
-        check_result(host, host.run(argv, timeout_s=FETCH_S, stdin=Path(archive.path), repeatable=True))
+        done = host.run(argv, timeout_s=FETCH_S, stdin=Path(archive.path), repeatable=True)
     else:
-        check_result(host, host.run(["sh", "-c", _PULL_IMAGES, "sh", version], timeout_s=FETCH_S, repeatable=True))
+        done = host.run(["sh", "-c", _PULL_IMAGES, "sh", version], timeout_s=FETCH_S, repeatable=True)
+    # Source: kubeadm ends each error with a line about stack traces.
+    lines = [line for line in done.stderr.decode(errors="replace").splitlines() if "stack trace" not in line]
+    return without_passwords(lines[-1] if lines else f"exit code {done.rc}")[:400] if done.rc else ""
