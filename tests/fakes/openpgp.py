@@ -29,7 +29,7 @@ class Signer:
         self.framed = b"\x99" + len(self.body).to_bytes(2) + self.body
         self.fingerprint = hashlib.sha1(self.framed, usedforsecurity=False).hexdigest().upper()
 
-    def key(self, ends=None, *, signed_by=(), revoked=False):
+    def key(self, ends=None, *, signed_by=(), revoked=False, signed=CREATED + 1):
         """The public key, which ends then."""
         named = self.framed + b"\xb4" + len(self.name).to_bytes(4) + self.name
         lifetime = b"\x05\x09" + int(ends - CREATED).to_bytes(4) if ends else b""
@@ -37,12 +37,12 @@ class Signer:
             packet(6, self.body),
             self._sign(0x20, self.framed) if revoked else b"",
             packet(13, self.name),
-            self._sign(0x13, named, lifetime),
+            self._sign(0x13, named, lifetime, signed),
             *(other._sign(0x10, named) for other in signed_by),
         ])  # fmt: skip
 
-    def _sign(self, kind, subject, more=b""):
-        subpackets = b"\x05\x02" + (CREATED + 1).to_bytes(4) + more
+    def _sign(self, kind, subject, more=b"", at=CREATED + 1):
+        subpackets = b"\x05\x02" + at.to_bytes(4) + more
         head = bytes([4, kind, 22, 8]) + len(subpackets).to_bytes(2) + subpackets
         digest = hashlib.sha256(subject + head + b"\x04\xff" + len(head).to_bytes(4)).digest()
         signed, issuer = self._secret.sign(digest), b"\x09\x10" + bytes.fromhex(self.fingerprint[-16:])

@@ -76,6 +76,11 @@ class PgpKey:
         lifetime_s = self.newest.lifetime_s if self.newest else 0
         return int.from_bytes(self.body[1:5]) + lifetime_s if lifetime_s else math.inf
 
+    def extends(self, copy: PgpKey) -> bool:
+        """Return whether this copy of a key ends later than another one, and does not undo what that says since."""
+        signed, before = (key.newest.created if key.newest else 0 for key in (self, copy))
+        return self.ends > copy.ends and signed >= before and not copy.revoked
+
 
 def parse_keys(content: bytes) -> tuple[PgpKey, ...]:
     """Parse a keyring, binary or armored. It has no keys if any part of it is something else."""

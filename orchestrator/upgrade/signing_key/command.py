@@ -118,7 +118,7 @@ def _renew(
         KeyRenewal(path, key, (copy,))
         for path, keys in keyrings.items()
         for copy in {each.fingerprint: each for each in sorted(keys, key=lambda each: each.ends)}.values()
-        if (key := published.get(copy.fingerprint)) and key.ends > copy.ends and not copy.revoked
+        if (key := published.get(copy.fingerprint)) and key.extends(copy)
     ]
     renewals = list(candidates)
     # A new key counts only where apt refuses the repository without it: mirrors that sign by themselves may still

@@ -80,6 +80,19 @@ def test_a_revoked_key_is_not_genuine_and_vouches_for_nothing():
     )
 
 
+@pytest.mark.parametrize(
+    ("copy", "extended"),
+    [
+        (OURS.key(ENDS - 1), True),
+        (OURS.key(ENDS), False),
+        (OURS.key(ENDS - 1, revoked=True), False),
+        (OURS.key(ENDS - 1, signed=ENDS - 100), False),
+    ],
+)
+def test_a_later_end_does_not_undo_what_the_owner_has_said_since(copy, extended):
+    assert only(OURS.key(ENDS)).extends(only(copy)) == extended
+
+
 @given(st.integers(0, len(OURS.key(ENDS)) - 1), st.integers(1, 255))
 def test_no_damaged_key_raises_or_gets_a_later_end(at, change):
     content = bytearray(OURS.key(ENDS))
