@@ -27,7 +27,8 @@ KUBECONFIG=/etc/kubernetes/admin.conf kubectl -n kube-system get configmap kubea
   -o 'jsonpath={.data.ClusterConfiguration}' | sed 's/^certificateValidityPeriod:.*/certificateValidityPeriod: 1s/'
 """
 _KUBELET = """
-kubeadm kubeconfig user --config /root/short.yaml --org system:nodes --client-name system:node:{node} 2> /dev/null |
+kubeadm kubeconfig user --config /root/short.yaml --org system:nodes --client-name system:node:{node} \
+  --validity-period 1s 2> /dev/null |
   sed -n 's/.*client-.*-data: //p' | while read -r part; do echo "$part" | base64 -d; done
 """
 

@@ -55,6 +55,8 @@ def renew_when_all_has_ended(site, tmp_path):
     certifying.power_cycle(site)
     newcomer = site.operator(tmp_path / "newcomer")
     newcomer.kubeconfig, site.command = site.command.kubeconfig, newcomer
+    for node in site.nodes:
+        site.access.ssh(node, "! openssl x509 -checkend 0 -in /var/lib/kubelet/pki/kubelet-client-current.pem")
 
     began = time.monotonic()
     run(site, *RENEW, "--node", site.plane)
