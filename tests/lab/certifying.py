@@ -9,6 +9,8 @@ import time
 from contextlib import contextmanager
 from pathlib import Path
 
+import yaml
+
 from lab import images, progress, ssh
 from lab.processes import attempt
 from lab.upgrades import asking
@@ -144,6 +146,24 @@ def start_pods(site):
         site.real.kubectl("apply", "-f-", stdin=json.dumps(deployment))
     for node in (site.plane, site.workers[0]):
         until(f"answers on {node}", lambda node=node: any(one.right for one in pod_answers(site, node).each[-5:]))
+
+
+def start_static_pod(site):
+    """One that has admin.conf, as kube-vip does. Return its name."""
+    container = {
+        "name": "vip",
+        "image": images.TEST_IMAGE,
+        "command": ["/bin/busybox", "httpd", "-f"],
+        "volumeMounts": [{"name": "admin", "mountPath": "/admin.conf"}],
+    }
+    spec = {
+        "containers": [container],
+        "volumes": [{"name": "admin", "hostPath": {"path": "/etc/kubernetes/admin.conf"}}],
+    }
+    manifest = yaml.safe_dump({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "vip"}, "spec": spec})
+    site.access.ssh(site.plane, f"cat > /etc/kubernetes/manifests/vip.yaml <<'END'\n{manifest}END\n")
+    until("the static pod", lambda: "Running" in site.real.attempt("get", "pod", f"vip-{site.plane}").stdout)
+    return f"vip-{site.plane}"
 
 
 def pod_answers(site, node):

@@ -112,13 +112,14 @@ class TestOneControlPlane:
         renew_when_all_has_ended(site, tmp_path)
 
     def test_a_renewal_is_resumed_after_a_kill_in_each_step(self, site):
-        before = by_file(site.command)
+        before, reader = by_file(site.command), certifying.start_static_pod(site)
 
         killed = certifying.killed_at_each_step(site.command, RENEW)
 
         share_kubeconfig(site)
         same = [path for (node, path), each in by_file(site.command).items() if each == before[node, path]]
         assert len(killed) == 4
+        assert site.real.read("pod", reader)["status"]["containerStatuses"][0]["restartCount"] == 1
         assert [path for path in same if not path.endswith("ca.crt") and "/kubelet/" not in path] == []
 
     def test_a_replacement_is_resumed_after_a_kill_in_each_step_and_can_pause(self, site, tmp_path):
@@ -152,3 +153,26 @@ class TestOneControlPlane:
 
         assert "certificates replace-ca" in refusal
         assert_only_new_authorities(site, old, before)
+
+
+def test_beside_an_etcd_that_is_a_service_all_is_listed_and_only_kubeadms_certificates_change(tmp_path):
+    form = {"scratch": "mixed", "packages": "none", "own_etcd_hosts": 1}
+    with own_cluster("certs-mixed", tmp_path, shape=Shape(1, 0), **form) as site:
+        before = by_file(certifying.with_own_kubeconfig(site.command))
+
+        said = run(site, *RENEW)
+        plan = site.command("certificates", "replace-ca", "--dry-run", "--ssh", code=3).stderr
+
+        of_etcd = {place: each for place, each in before.items() if "etcd" in each["usedBy"]}
+        assert {node for node, _ in of_etcd} == {"certs-mixed-etcd"}
+        assert of_etcd.items() <= by_file(site.command).items()
+        assert "did not issue them" in said
+        assert "new authorities: cluster, front-proxy, service-accounts" in plan
+
+
+def test_without_kubeadm_the_certificates_of_services_are_listed_and_not_renewed(tmp_path):
+    with own_cluster("certs-units", tmp_path, shape=Shape(1, 0), scratch="services", packages="none") as site:
+        users = {user for each in by_file(site.command).values() if not each["authority"] for user in each["usedBy"]}
+
+        assert users >= {"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy"}
+        assert "no host has a control plane of kubeadm" in site.command(*RENEW, code=20).stderr
