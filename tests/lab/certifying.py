@@ -33,6 +33,11 @@ kubeadm kubeconfig user --config /root/short.yaml --org system:nodes --client-na
   --validity-period 1s 2> /dev/null |
   sed -n 's/.*client-.*-data: //p' | while read -r part; do echo "$part" | base64 -d; done
 """
+_SELF_SIGNED = """
+cd /var/lib/kubelet/pki
+openssl x509 -in kubelet.crt -signkey kubelet.key -subj /CN=node-ca@1 -days 0 -out ended.crt
+mv ended.crt kubelet.crt
+"""
 
 
 def with_own_kubeconfig(command):
@@ -60,6 +65,7 @@ def end_all_certificates(site):
     for node in (*site.planes, *site.workers):
         pair = site.access.ssh(site.plane, _KUBELET.format(node=node))
         site.access.ssh(node, f"cat > /var/lib/kubelet/pki/kubelet-client-current.pem <<'END'\n{pair}\nEND\n")
+        site.access.ssh(node, _SELF_SIGNED)
     for node in site.planes:
         site.access.ssh(node, "kubeadm certs renew all --config /root/short.yaml")
     [server] = re.findall("server: .*", site.command.kubeconfig.read_text())
