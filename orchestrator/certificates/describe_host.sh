@@ -27,7 +27,7 @@ describe() {
     for field in certificate-authority client-certificate; do
       head embedded "$1" "$real"; kubeconfig_value "$1" "$field-data" | base64 -d 2> /dev/null | blocks CERTIFICATE
     done
-  else
+  elif ! grep -q -e 'PUBLIC KEY-----' "$1"; then  # the key of service accounts may have any name
     case $1 in *.crt) head file "$1" "$real" ;; esac
   fi
 }

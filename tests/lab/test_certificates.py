@@ -1,7 +1,10 @@
 """`certificates` and `certificates renew` on the shared cluster. The old certificates stay valid."""
 
+import shutil
+
 import pytest
 
+from lab import ssh
 from tests.lab.certifying import by_file, status_for, with_own_kubeconfig
 
 pytestmark = pytest.mark.lab
@@ -12,6 +15,8 @@ NAMES = f"openssl x509 -noout -subject -ext subjectAltName,extendedKeyUsage -in 
 
 def test_all_that_kubeadm_issued_is_renewed_and_in_use_afterwards(real, orchestrator):
     command = with_own_kubeconfig(orchestrator)
+    (command.home / ".ssh").mkdir(mode=0o700)
+    shutil.copy(ssh.config(real.cluster), command.home / ".ssh" / "config")
     [plane] = [node.name for node in real.cluster.nodes() if node.role == "control-plane"]
     before, names = by_file(command), real.ssh(plane, NAMES)
 

@@ -64,6 +64,13 @@ def test_the_files_of_a_service_are_found_through_its_settings_also_with_windows
     assert (file.path, file.first.name, file.users) == ("/etc/ssl/member.pem", "etcd-1", ("etcd",))
 
 
+def test_a_file_that_is_named_like_a_certificate_is_damaged_unless_it_has_a_public_key(host):
+    host.write(f"{PKI}/service-accounts.crt", "-----BEGIN PUBLIC KEY-----\n")
+    host.write(f"{PKI}/apiserver.crt")
+
+    assert parse_host_certificates("cp-1", described(host)).damaged == (f"{PKI}/apiserver.crt",)
+
+
 def test_the_certificates_of_k3s_are_found_in_its_directory(host):
     host.write("/etc/kubernetes/rancher/k3s/server/tls/client-admin.crt", Pair("admin", Pair("k3s")).pem.decode())
     with_unit(host, "k3s")
