@@ -90,6 +90,7 @@ def namespaces(real, name):
     finally:
         real.kubectl("delete", "namespace", *(place.name for place in places), "--wait=false")
         real.kubectl("delete", "persistentvolume", name, "--wait=false", "--ignore-not-found")
+        until("their pods to end", lambda: not any(place.pods() for place in places))
 
 
 def take_diary(access):
