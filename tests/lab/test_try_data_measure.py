@@ -293,7 +293,7 @@ def test_five_thousand_objects_take_less_than_a_minute_and_others_wait_as_during
 
     with other_client(site) as ask:
         for _ in range(ROUNDS):
-            waits["rest"] += at_rest(ask, 10.0)
+            waits["rest"] += at_rest(ask, 5.0)
             for _ in range(3):  # a backup is short
                 waits["backup"] += beside(ask, lambda: site.command("etcd", "backup", "--ssh", "--to", str(tmp_path)))[
                     0

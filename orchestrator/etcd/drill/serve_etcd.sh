@@ -51,7 +51,9 @@ head restored; clock | body
 tied=; ! setpriv --pdeathsig KILL true 2> /dev/null || tied="setpriv --pdeathsig KILL"
 limited() {
   if command -v systemd-run > /dev/null && [ -d /run/systemd/system ] && [ "$(id -u)" = 0 ]; then
-    echo "$tied systemd-run --scope --quiet --collect -p MemoryMax=$1 -p CPUWeight=10 -p IOWeight=10 nice -n 19"
+    # Source: systemd.resource-control(5): weights count among siblings, and the slice of all pods is at the top.
+    echo "$tied systemd-run --scope --slice=-.slice --quiet --collect -p MemoryMax=$1 -p CPUWeight=10 -p IOWeight=10" \
+      "nice -n 19"
   else
     echo "$tied nice -n 19"
   fi

@@ -25,10 +25,12 @@ cacert = "$dir/certs/apiserver.crt"
 header = "Authorization: Bearer $token"
 write-out = "%{http_code}\\n"
 END
-url=https://127.0.0.1:$port
+# The objects are the server's own, so the search for unknown fields would only cost time.
+url=https://127.0.0.1:$port query='dryRun=All&fieldValidation=Ignore'
 send() { beside_server curl -q -K "$@"; }
 ask_updates() {
-  awk -v url="$url" -v at="$objects" '{ print "url = " url $1 "/" $2 "?dryRun=All\noutput = " at "/update." NR }' "$1" |
+  awk -v url="$url" -v query="$query" -v at="$objects" '
+    { print "url = " url $1 "/" $2 "?" query "\noutput = " at "/update." NR }' "$1" |
     send options -K - -X PATCH -H 'Content-Type: application/merge-patch+json' -d '{}' > update.codes
 }
 # What the server assigned to a Service or a Job is taken, or refused, in a new one.
@@ -38,11 +40,11 @@ ask_creations() {
     xargs -r sed -i -E -e 's/"(nodePort|healthCheckNodePort)":[0-9]+/"\1":0/g' \
       -e 's/"clusterIP":"[0-9a-f.:]+","clusterIPs":\[[^]]*\]/"clusterIP":""/' \
       -e 's/"manualSelector":false,//' -e '/^\{"kind":"Job"/s/"selector":\{"match/"manualSelector":true,&/'
-  paste -d ' ' update.codes "$1" | awk -v url="$url" -v at="$objects" '
+  paste -d ' ' update.codes "$1" | awk -v url="$url" -v query="$query" -v at="$objects" '
     FILENAME == "options" { options = options $0 "\n"; next }
     $1 == 200 {
       printf "%s%sheader = \"Content-Type: application/json\"\n", many++ ? "next\n" : "", options
-      print "url = " url $2 "?dryRun=All\ndata-binary = @" at "/update." FNR "\noutput = " at "/create." FNR
+      print "url = " url $2 "?" query "\ndata-binary = @" at "/update." FNR "\noutput = " at "/create." FNR
     }' options - > creations
   : > create.codes
   [ ! -s creations ] || send creations > create.codes

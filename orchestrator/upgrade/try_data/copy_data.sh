@@ -2,6 +2,7 @@
 # the database. `$objects` is a directory in memory: Secrets that are encrypted at rest stay off the disk.
 # `impossible KIND TEXT` ends the script. One try runs at a time; it removes what a killed one left.
 # Source: proc(5), `oom_score_adj`: children inherit it, and the kernel ends them before any other process.
+# Source: sched(7): `SCHED_IDLE` is below every value of nice(1), and children inherit it.
 # Source: kubelet, `DefaultEvictionHard`: unless its configuration has other limits, it evicts pods below 10 % of free
 # disk, and with images on that disk below 15 %.
 . ./at_exit.sh; . ./cluster/facts/frame.sh; . ./etcd/external_member.sh
@@ -19,6 +20,7 @@ clear_copy() { cd /; rm -rf -- "$dir"; clear_objects; }
 clear_copy
 at_exit clear_copy
 echo 1000 2> /dev/null > /proc/self/oom_score_adj
+chrt --idle --pid 0 $$ 2> /dev/null
 mkdir -p "$dir" && cd "$dir" || exit
 
 size=$(etcdctl endpoint status 2> said | sed -n 's/.*"dbSize":\([0-9]*\).*/\1/p')
