@@ -98,13 +98,14 @@ class DeletePodsParams(Params, frozen=True):
 
     applications: tuple[StagedApplication, ...]
     nodes: tuple[str, ...]  # the nodes that stop; pods and volumes of others are left alone
-    volumes: tuple[str, ...] = ()  # what has to be detached, as the status of a node names it
+    volumes: tuple[str, ...] = ()  # what has to be unmounted, as the status of a node names it
 
 
 class DeletePods:
-    """Delete the pods of applications, and wait until they have ended and their volumes are detached.
+    """Delete the pods of applications, and wait until they have ended and their volumes are unmounted.
 
     This is no eviction: a budget keeps an application available, and these are meant to stop.
+    Source: `attachdetach/reconciler`: a volume leaves the status of its node once it is unmounted, before the detach.
     """
 
     params = DeletePodsParams

@@ -155,7 +155,7 @@ def test_etcd_and_api_servers_that_are_services_stop_last_and_start_first(run, c
     assert happened_in_order(cluster, *order)
 
 
-def test_the_storage_system_runs_until_the_volumes_are_detached(run, cluster):
+def test_the_storage_system_runs_until_the_nodes_have_given_up_the_volumes(run, cluster):
     cluster.change_node("worker-1", attached_volumes=(VOLUME,))
 
     said = run(cluster, *STOP, code=30)
