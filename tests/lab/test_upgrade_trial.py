@@ -1,5 +1,7 @@
 """Trials on real clusters: taken back with all that was written meanwhile, and finished."""
 
+from contextlib import contextmanager
+
 import pytest
 
 from lab.state import Shape
@@ -82,6 +84,20 @@ def test_with_dnf_a_trial_goes_back_while_its_only_api_server_is_down(tmp_path):
         assert "emulated" not in site.real.kubectl("-n", "kube-system", "get", "cm/kubeadm-config", "-o", "yaml")
 
 
+@contextmanager
+def closed_registry(site):
+    """kubeadm pulls images from a port of the node's loopback at which nothing listens."""
+
+    def use(old, new):
+        settings = site.real.kubectl("get", "-n", "kube-system", "configmap/kubeadm-config", "-o", "json")
+        assert f"Repository: {old}" in settings
+        site.real.kubectl("replace", "-f", "-", stdin=settings.replace(f"Repository: {old}", f"Repository: {new}"))
+
+    use("registry.k8s.io", "127.0.0.1:5000")
+    yield
+    use("127.0.0.1:5000", "registry.k8s.io")
+
+
 @pytest.mark.lab_full
 def test_without_packages_a_trial_goes_back_once_the_old_images_are_there(tmp_path):
     with own_cluster("uf-trial-plain", tmp_path, shape=Shape(1, 0), version=OLDER, offered=(), packages="none") as site:
@@ -90,7 +106,8 @@ def test_without_packages_a_trial_goes_back_once_the_old_images_are_there(tmp_pa
         undisturbed(site.command, (*ON_NEWER, *from_image(NEWER)))
         site.access.ssh(site.plane, f"{ctr} tag {image} localhost/kept:1 && {ctr} rm {image}")
 
-        site.command(*ROLLBACK, code=11, timeout_s=PATIENCE_S)  # the lab has no registry
+        with closed_registry(site):
+            site.command(*ROLLBACK, code=11, timeout_s=PATIENCE_S)
         still = site.running()["kube-apiserver"]
         site.access.ssh(site.plane, f"{ctr} tag localhost/kept:1 {image}")
         undisturbed(site.command, RESUME)
