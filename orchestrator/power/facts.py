@@ -10,6 +10,7 @@ import msgspec
 
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.facts.services import API_SERVER, ETCD, HostServices
+from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable
 from orchestrator.hosts.locate import network_address
 from orchestrator.kube.expiry import of_certificate
@@ -97,7 +98,7 @@ def parse_notes(host: str, answer: str) -> HostNotes:
     """Parse the answer to `HOST_NOTES`."""
     parts = sections(answer)
     try:
-        record = msgspec.json.decode(parts.text("record"), type=StopRecord) if "record" in parts else None
+        record = decoder(StopRecord).decode(parts.text("record").encode()) if "record" in parts else None
     except msgspec.MsgspecError as err:
         raise FactUnreadable(
             f"{host}: the record of the stop cannot be read: {err}",

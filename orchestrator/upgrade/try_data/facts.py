@@ -9,6 +9,7 @@ from dataclasses import dataclass
 import msgspec
 
 from orchestrator.cluster.facts.sections import Section, Sections, sections
+from orchestrator.decoding import decoder
 from orchestrator.etcd.backup.snapshot.contents import ROOT, parse_key
 from orchestrator.output.text import count
 from orchestrator.upgrade.preflight.facts import CLUSTER, Finding, Severity
@@ -152,7 +153,7 @@ def _objection(section: Section) -> tuple[str, Objection]:
     key, _, text = section.text.partition("\n")
     request, code = section.words
     try:
-        status = msgspec.json.decode(text.encode(), type=_FailureStatus)
+        status = decoder(_FailureStatus).decode(text.encode())
     except msgspec.DecodeError:  # none, or cut off
         status = _FailureStatus()
     listed = status.details.causes if status.details else []

@@ -62,11 +62,9 @@ def test_a_lock_in_doubt_or_kept_says_what_that_means():
 
 
 def test_every_event_that_is_shown_has_a_line_of_its_own_name():
-    assert all(
-        name.partition(".")[0]
-        in ("step", "retry", "lease", "drain", "kubeadm", "gate", "etcd", "rebuild", "ssh", "status", "forecast")
-        for name in LINES
-    )
+    subjects = {"step", "retry", "lease", "drain", "kubeadm", "gate", "etcd", "rebuild", "ssh", "status", "forecast"}
+
+    assert {name.partition(".")[0] for name in LINES} <= {*subjects, "power"}
 
 
 @pytest.mark.parametrize(

@@ -5,8 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.facts.reboot import RebootNeed
 from orchestrator.kube.server_info import Credentials
+from orchestrator.kube.versions import parse
 from orchestrator.status.metrics import render
 from orchestrator.status.overview import NewestBackup
 from tests.fakes.statuses import NOW, node, pod, status
@@ -18,6 +20,7 @@ KNOWN = {
     "credentials": Credentials("client certificate", NOW + 7 * DAY),
     "backup": NewestBackup("prod-1", NOW - DAY),
     "reboots": {"n1": RebootNeed(required=True), "n2": RebootNeed(required=False), "n3": RebootNeed(required=None)},
+    "trial": Trial(parse("1.36"), NOW - 2 * DAY),
 }
 
 
@@ -53,6 +56,7 @@ def test_the_file_has_times_nodes_and_the_number_of_findings():
         'api_server_certificate_expiration_timestamp_seconds{context="prod"}': NOW + 30 * DAY,
         'credentials_expiration_timestamp_seconds{context="prod"}': NOW + 7 * DAY,
         'last_backup_timestamp_seconds{context="prod"}': NOW - DAY,
+        'trial_start_timestamp_seconds{context="prod"}': NOW - 2 * DAY,
     }
 
 

@@ -103,6 +103,7 @@ MIRROR = "http://198.18.0.1:8089/core:/stable:/v1.37/deb/Release.key"
     [
         (None, KEY, f"curl -fsSL {MIRROR} | gpg --dearmor --yes -o {KEY}"),
         ((), "/k.asc", "curl -fsSL https://pkgs.k8s.io/core:/stable:/v1.37/deb/Release.key -o /k.asc"),
+        (None, "/k.sources", f"replace the key in /k.sources by {MIRROR}"),
     ],
 )
 def test_a_key_that_ends_soon_is_told_with_the_line_that_renews_it(sources, path, line):
