@@ -16,10 +16,10 @@ from orchestrator.engine.plan import Decision, Done, Facts, Needed, Past, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import GoalNotReached
 from orchestrator.output.text import count
+from orchestrator.steps.health_gate import LEADERS
 from orchestrator.steps.poll import poll_until_clear
 from orchestrator.text import names
 
-LEADERS = ("kube-controller-manager", "kube-scheduler")
 #: Source: client-go `transport/token_source.go`: a token is read from its file again after a minute.
 REREAD_S = 70.0
 #: For the pods of one controller to be replaced.

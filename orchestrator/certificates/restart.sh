@@ -3,7 +3,7 @@
 # note_peer.sh has named the end of the detour.
 # The processes are ended while the kubelet is stopped. A kubelet that starts runs them again at once, without a back-off,
 # and also without an API server.
-. ./cluster/facts/ask_api.sh; . ./steps/kubelet.sh; . ./certificates/places.sh; . ./certificates/detour.sh
+. ./cluster/facts/ask_api.sh; . ./steps/kubelet.sh; . ./certificates/places.sh; . ./steps/detour.sh
 take_turn
 [ -e "$pending" ] || exit 0
 

@@ -1,6 +1,6 @@
 # Run a command that restarts this host's API server. Meanwhile another one that is ready gets its new connections.
 # Source: Kubernetes, `pkg/controlplane/reconcilers`: the EndpointSlice `kubernetes` has the addresses of all API servers.
-. ./at_exit.sh; . ./cluster/facts/ask_api.sh; . ./certificates/detour.sh
+. ./at_exit.sh; . ./cluster/facts/ask_api.sh; . ./steps/detour.sh
 find_peer() {
   for peer in $(api -n default get endpointslice kubernetes -o 'jsonpath={.endpoints[*].addresses[0]}' | grep -x '[0-9a-f.: ]*'); do
     case $peer in *:*) peer="[$peer]" ;; esac
