@@ -24,6 +24,7 @@ from orchestrator.certificates.steps import (
     WriteFilesParams,
 )
 from orchestrator.engine.plan import Plan, PlanBuilder, Step
+from orchestrator.steps.hooks import TidyParams
 
 RENEW, REPLACE = "certificates-renew", "certificates-replace-ca"
 FILES_S, RESTART_S, GATE_S = 120.0, 420.0, 300.0
@@ -59,6 +60,7 @@ def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]]) -> Plan
         build.add(planes[0], rollout.kubeconfig, FILES_S)
     if nodes:
         _wait_for_nodes(build, rollout, nodes)
+    _tidy(build)
     return build.plan(RENEW, "renew certificates")
 
 
@@ -104,6 +106,7 @@ def replace_authorities(
     if Phase.DROP in phases and Phase.PODS in phases:
         for node in (*others, source):
             build.add(node, FinishReplacementParams(), FILES_S)
+    _tidy(build)
     return build.plan(REPLACE, "replace authorities")
 
 
@@ -137,6 +140,13 @@ def _change_hosts(
         waves = min(len(group), 1 if rollout.at_once else most)
         for first in range(waves):
             build.wave(*map(lane, group[first::waves]))
+
+
+def _tidy(build: PlanBuilder) -> None:
+    """Remove what the restarts have left on their hosts."""
+    steps = (step for wave in build.waves for lane in wave.lanes for step in lane.steps)
+    if nodes := dict.fromkeys(step.node for step in steps if step.action == RestartReadersParams.ACTION):
+        build.wave(*([build.step(node, TidyParams(), FILES_S)] for node in nodes))
 
 
 def _wait_for_nodes(build: PlanBuilder, rollout: Rollout, nodes: Sequence[str]) -> None:

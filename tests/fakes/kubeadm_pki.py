@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from orchestrator.certificates import queries
 from orchestrator.certificates.facts import CONTROLLER_MANAGER, PKI, STAGE_DIRECTORY, parse_certificates
 from orchestrator.certificates.issuing import private_pem
-from orchestrator.cluster.facts.queries import CLOCK
+from orchestrator.cluster.facts.queries import CLOCK, LOOK
 from orchestrator.cluster.inventory import node_at, save_nodes
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.engine.host import Completed
@@ -27,6 +27,7 @@ from orchestrator.errors import ApiUnauthorized, HostUnreachable
 from orchestrator.etcd.queries import ETCD
 from orchestrator.operations import App
 from orchestrator.shell import script
+from orchestrator.steps.hooks import CLEAR
 from tests.fakes.crash import Crash
 from tests.fakes.lease import FakeLeases
 from tests.fakes.time import FakeClock
@@ -156,6 +157,9 @@ class PkiHost:
         return self.files[path]
 
     def run(self, argv, *, stdin=b"", **options):
+        if argv[2] == CLEAR:
+            self.cluster.left.discard((self.name, argv[4].rpartition("/")[2]))
+            return Completed(tuple(argv), 0, b"", b"", 0.0)
         lines, words = [line.split() for line in stdin.decode().splitlines()], argv[4:]
         known = ("install_files", "create_stage", "remove_stage", "note_peer", "publish", "patch")
         [name] = [name for name in known if script(queries.__file__, f"{name}.sh") == argv[2]]
@@ -235,6 +239,7 @@ class PkiCluster:
                     files[f"{MANIFESTS}/{pod}.yaml"] = "".join(lines).encode()
             self.hosts[name] = PkiHost(self, name, files)
         self.published, self.token_key, self.pod_started, self.stuck = self.authority.pem, "", self.time(), False
+        self.left = set()  # hosts, and the plans whose commands left files there
         self.changes, self.arguments, self.after_change = [], [], lambda: None
         self.clock.sleep(5)
 
@@ -333,6 +338,7 @@ class PkiHands:
             queries.PENDING: lambda: section("pending") * host.pending,
             queries.MEMBERS: lambda: section("members", "\n".join(f"https://{name}:2380 {name}" for name in planes)),
             ETCD: lambda: "",
+            LOOK: lambda: section("left", "\n".join(plan for at, plan in self._cluster.left if at == host.name)),
             CLOCK: lambda: section("clock", f"{self._cluster.clock.wall() + host.ahead_s}"),
         }
         return own[query]() if query in own else self._cluster.answer(host, query)
@@ -342,6 +348,7 @@ class PkiHands:
 
     def run_to_completion(self, node, argv, job, **options):
         self.host(node).restart()
+        self._cluster.left.add((self.host(node).name, job.plan))
         self._cluster.changed(node, "restart")
         return Completed(tuple(argv), 0, b"", b"", 0.0)
 

@@ -28,5 +28,6 @@ def test_all_that_kubeadm_issued_is_renewed_and_in_use_afterwards(real, orchestr
     assert renewed == issued >= {(plane, ADMIN), (plane, SERVER)}
     assert len({node for node, path in before if path.endswith("kubelet-client-current.pem")}) == 3
     assert real.ssh(plane, NAMES) == names
+    assert real.ssh(plane, "ls -d /var/lib/orchestrator/certificates-* 2> /dev/null; true") == ""
     assert status_for(command.kubeconfig) == 200
     assert after[plane, ADMIN]["ends"] in real.ssh(plane, "kubeadm certs check-expiration -o json")

@@ -345,6 +345,16 @@ def test_nobody_refuses_anybody_at_any_moment_of_a_replacement_and_no_key_is_rec
     assert encoded(b"-----BEGIN EC PRI")[:20] not in records
 
 
+@pytest.mark.parametrize("words", [RENEW, REPLACE])
+def test_no_files_of_the_restarts_stay_on_the_hosts(operate, words):
+    cluster = PkiCluster()
+
+    operate(cluster)(*words)
+
+    assert restarts(cluster)
+    assert cluster.left == set()
+
+
 @pytest.mark.parametrize("way", [("resume", "last"), REPLACE], ids=["resume", "again"])
 @pytest.mark.parametrize("changes", sample(range(1, 42), lambda number: number // 14))
 def test_a_replacement_goes_on_after_a_kill(operate, changes, way):

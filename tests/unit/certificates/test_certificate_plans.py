@@ -7,7 +7,12 @@ import pytest
 from orchestrator.certificates.cluster_steps import AwaitHeartbeatsParams
 from orchestrator.certificates.facts import Authority, Phase
 from orchestrator.certificates.plan import Rollout, phases_left, renew, replace_authorities
-from orchestrator.certificates.steps import Renewal, RestartReadersParams, UpdateKubeconfigParams
+from orchestrator.certificates.steps import (
+    FinishReplacementParams,
+    Renewal,
+    RestartReadersParams,
+    UpdateKubeconfigParams,
+)
 
 SERVERS = {"cp-2": "b:6443", "cp-1": "a:6443"}
 OWN = UpdateKubeconfigParams(files=("config",), context="prod", fingerprint="f")
@@ -58,7 +63,7 @@ def test_a_renewal_of_workers_leaves_the_kubeconfig_alone_and_waits_for_those_th
     plan = renew(replace(ROLLOUT, unready=frozenset({"n1"})), {"n0": ALL["n0"], "n1": ALL["n1"], "n2": ()})
 
     [gate] = plan.steps_of(AwaitHeartbeatsParams)
-    assert actions(plan) == "write restart write restart gate"
+    assert actions(plan) == "write restart write restart gate host.tidy host.tidy"
     assert (gate.params.nodes, gate.params.leaders) == (("n0",), False)
     assert renew(ROLLOUT, {}).waves == ()
 
@@ -83,13 +88,13 @@ def test_the_operator_keeps_the_old_certificate_until_the_new_authority_is_trust
 
     assert [step.params.fingerprint for step in plan.steps_of(UpdateKubeconfigParams)] == ["", "f", "f"]
     assert "publish begin begin tokens pods begin" in actions(plan)
-    assert [step.node for step in plan.steps()][-2:] == ["cp-2", "cp-1"]
+    assert [step.node for step in plan.steps_of(FinishReplacementParams)] == ["cp-2", "cp-1"]
 
 
 def test_the_stage_stays_while_nodes_may_be_unknown():
     plan = replace_authorities(ROLLOUT, tuple(Authority), [Phase.DROP], restart_pods=True, create=True)
 
-    assert actions(plan).endswith("gate publish")
+    assert actions(plan).replace(" host.tidy", "").endswith("gate publish")
 
 
 def test_a_new_authority_of_etcd_concerns_neither_workers_nor_pods():
@@ -97,4 +102,4 @@ def test_a_new_authority_of_etcd_concerns_neither_workers_nor_pods():
 
     plan = replace_authorities(rollout, [Authority.ETCD], [Phase.SWITCH, Phase.PODS], restart_pods=True, create=False)
 
-    assert actions(plan) == "begin write restart gate publish begin"
+    assert actions(plan) == "begin write restart gate publish begin host.tidy"
