@@ -70,7 +70,7 @@ def parse_fingerprint(text: str) -> str:
     if not re.fullmatch("[0-9A-F]{40}", fingerprint):
         raise BadUsage(
             f'invalid --trust-key "{text}": must be a whole fingerprint, 40 hexadecimal digits',
-            remedy="orchestrator upgrade plan    # shows the fingerprint of a new key",
+            remedy="leave it out: a new key is then shown with its fingerprint",
         )
     return fingerprint
 
