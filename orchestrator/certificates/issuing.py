@@ -13,7 +13,7 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
-from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes, PublicKeyTypes
 
 from orchestrator.certificates.facts import Authority, PemCertificate
 from orchestrator.errors import Refused
@@ -42,7 +42,7 @@ class Issuer:
         ends = ends or now + max(YEAR_S, (old.ends - old.begins) // DAY_S * DAY_S)
         return self.certify(old.parsed, key.public_key(), now, ends), private_pem(key)
 
-    def certify(self, like: x509.Certificate, key: PublicKeyTypes, now: float, ends: float) -> bytes:
+    def certify(self, like: x509.Certificate, key: CertificatePublicKeyTypes, now: float, ends: float) -> bytes:
         """Return a certificate for a key, with the subject and the extensions of `like`."""
         own = self.certificate.parsed
         builder = _builder(like.subject, own.subject, key, now, min(ends, self.certificate.ends))
@@ -123,7 +123,15 @@ def next_token_key(old: str) -> dict[str, bytes]:
 
 
 def _builder(
-    subject: x509.Name, issuer: x509.Name, key: PublicKeyTypes, now: float, ends: float
+    subject: x509.Name, issuer: x509.Name, key: CertificatePublicKeyTypes, now: float, ends: float
 ) -> x509.CertificateBuilder:
     begins, end = (datetime.fromtimestamp(at, UTC) for at in (min(now, ends) - BACKDATE_S, ends))
-    return x509.CertificateBuilder(issuer, subject, key, x509.random_serial_number(), begins, end)  # type: ignore[arg-type]
+    return (
+        x509.CertificateBuilder()
+        .issuer_name(issuer)
+        .subject_name(subject)
+        .public_key(key)
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(begins)
+        .not_valid_after(end)
+    )
