@@ -7,7 +7,6 @@ import math
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime
 
 from orchestrator.cluster.facts.openpgp import PgpKey
 from orchestrator.cluster.facts.packages import TRUSTED, AvailablePackages, key_ends, parse_available
@@ -15,6 +14,7 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import PlanBuilder, Step
 from orchestrator.errors import BadUsage, Refused
+from orchestrator.output.text import day
 from orchestrator.programs.sources import APT
 from orchestrator.text import names
 from orchestrator.upgrade.offers import NodePackages
@@ -165,7 +165,7 @@ def _notes(
 def _ending(at: float, now: float) -> str:
     if at == math.inf:
         return "never ends"
-    return f"{'ends' if at > now else 'ended'} on {datetime.fromtimestamp(at, UTC):%Y-%m-%d}"
+    return f"{'ends' if at > now else 'ended'} on {day(at)}"
 
 
 def _described(key: PgpKey, now: float) -> str:
