@@ -15,16 +15,15 @@ from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.facts.kubeadm import cluster_name
 from orchestrator.cluster.facts.sections import sections
-from orchestrator.cluster.inventory import node_at, runs_on, saved_nodes
+from orchestrator.cluster.inventory import runs_on
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine import journal, runs
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import ApiError, BadUsage, HostError, HostUnreachable, OtherMachine, Refused, SnapshotInvalid
+from orchestrator.errors import ApiError, BadUsage, Refused, SnapshotInvalid
 from orchestrator.etcd import restore_tool
 from orchestrator.etcd import status as etcds
 from orchestrator.etcd.backup import records
-from orchestrator.etcd.backup.destinations.url import match_node_path
 from orchestrator.etcd.backup.records import Record
 from orchestrator.etcd.backup.repository import Repository, VerifiedSnapshot, default_directory, open_verified
 from orchestrator.etcd.backup.snapshot.contents import kubeadm_configuration
@@ -35,21 +34,21 @@ from orchestrator.etcd.hosts import (
     OLD_ADDRESS,
     EtcdHost,
     manifests_to_put_back,
-    parse_host,
     refuse_copies,
     refuse_services,
 )
 from orchestrator.etcd.members import is_corrupt, quorum, serves
-from orchestrator.etcd.offline import find_hosts, nodes_from_record
-from orchestrator.etcd.queries import ETCD_HOST
-from orchestrator.etcd.quorum import read_members
 from orchestrator.etcd.restore import plan as planner
+from orchestrator.etcd.restore.hosts import (
+    control_plane,
+    members_without_host,
+    read_hosts,
+    refuse_hosts_of_other_cluster,
+)
 from orchestrator.etcd.restore.steps import CompareParams, QuorumParams, StageParams
-from orchestrator.hosts.locate import network_address
-from orchestrator.kube.model import Node
 from orchestrator.kube.versions import parse
 from orchestrator.output.bodies import iso
-from orchestrator.steps.static_pod_steps import RESTORE, SERVERS, ControlPlane
+from orchestrator.steps.static_pod_steps import RESTORE, SERVERS
 
 #: Added to the live revision if it is known: for what clients have seen since it was read.
 MARGIN = 1_000_000
@@ -96,7 +95,7 @@ def prepare(
         file = f"{STAGING}/{name}{records.DATA}"
         verified = _stage_locally(library, options.name, default_directory() / file)
         snapshot, record = verified.snapshot, verified.record
-        everyone, api_answers = _read_hosts(app, verified, options, say)
+        everyone, api_answers = read_hosts(app, verified, options.dead, say)
         # Where all have a member or should have one, a host without one is an error.
         hosts = {name: host for name, host in everyone.items() if not host.external}
 
@@ -110,7 +109,7 @@ def prepare(
         if OTHER_CLUSTER not in options.accept:
             _refuse_other_cluster(everyone, snapshot, record, options)
             if not api_answers:
-                _refuse_hosts_of_other_cluster(app, everyone)
+                refuse_hosts_of_other_cluster(app, everyone)
         _refuse_needless(hosts, gone, options)
         for host in everyone.values():
             refuse_copies(host)
@@ -125,7 +124,7 @@ def prepare(
         serving = run_all(static, lambda node: parse_api(view.ask(node, queries.API, "0"))[1] is not None)
         places, apart = app.machines.places(), not any(host.stacked for host in hosts.values())
         planes = [
-            _control_plane(host, places[name], api_serves=serving.get(name, False), apart=apart)
+            control_plane(host, places[name], api_serves=serving.get(name, False), apart=apart)
             for name, host in everyone.items()
         ]
         bump = _revision_bump(hosts, snapshot, _highest_restored_revision(app))
@@ -237,94 +236,6 @@ def _diff_arguments(verified: VerifiedSnapshot, library: Repository) -> tuple[st
     return tuple(arguments)
 
 
-def _read_hosts(
-    app: Connection, verified: VerifiedSnapshot, options: RestoreOptions, say: Callable[[str], None]
-) -> tuple[Mapping[str, EtcdHost], bool]:
-    """Return the hosts of API servers and of etcd that are left, and whether the API answers."""
-    record = verified.record
-    try:
-        nodes, api_answers = app.view.nodes(), True
-    except ApiError as err:
-        nodes, source = _hosts_without_api(app, verified, err)
-        api_answers = False
-        say(f"the API does not answer ({err}): control planes are those of {source}")
-    etcds.refuse_embedded(nodes)
-    known = [node.name for node in nodes if node.control_plane]
-    if api_answers:
-        with contextlib.suppress(ApiError):  # no other run can go on without the API either
-            app.check_not_locked()
-    names = [name for name in known if name not in options.dead]
-    app.machines.add_nodes([node for node in nodes if node.name in names])
-    say(f"asking {', '.join(names) or 'the hosts of the API servers and of etcd'}")
-    hosts = run_all(names, lambda node: _read_host(app.reader, node))
-    if (names or not known) and not any(host.stacked for host in hosts.values()):
-        if not api_answers:  # a record need not name the hosts of API servers
-            nodes = tuple(
-                ({node.name: node for node in saved_nodes(app.session)} | {n.name: n for n in nodes}).values()
-            )
-        hosts, more = _add_service_hosts(app, nodes, hosts, options.dead, api=api_answers)
-        recorded = {member.name for member in (record.members if record else ())} - {h.name for h in hosts.values()}
-        known = list(dict.fromkeys((*known, *more, *sorted(recorded))))
-    if api_answers:
-        _refuse_unknown_dead(options, known)
-    if not hosts:
-        raise Refused("no control plane is left to restore on", remedy="rebuild one first, with its old name")
-    if not api_answers:
-        if record:
-            _refuse_later_members(hosts, known, record, options)
-        else:
-            _refuse_unknown_members(app.reader, hosts, known, verified.snapshot, options)
-    return hosts, api_answers
-
-
-def _hosts_without_api(app: Connection, verified: VerifiedSnapshot, err: ApiError) -> tuple[tuple[Node, ...], str]:
-    """Return the hosts that may be control plane nodes, and how they are known. Raise `err` if none is known."""
-    if verified.record:
-        return nodes_from_record(app, verified.record), "the snapshot's record"
-    # The members in the snapshot are not used as addresses: without a record, it may belong to a different cluster.
-    nodes, source = find_hosts(app, None)
-    if any(node.control_plane for node in nodes):
-        return nodes, source
-    if match := match_node_path(verified.location):
-        return (node_at(match["node"], match["node"], control_plane=True),), "the snapshot's location"
-    err.remedy += "\nif it is down, copy the file to a control plane node and restore from there: NODE:/PATH"
-    raise err
-
-
-def _add_service_hosts(
-    app: Connection, nodes: Sequence[Node], labelled: dict[str, EtcdHost], dead: Sequence[str], *, api: bool
-) -> tuple[dict[str, EtcdHost], Sequence[str]]:
-    """Add the hosts that no label names. Also return the names that --dead may have: of hosts, and of members."""
-    hosts, unreached = etcds.add_service_hosts(app, nodes, labelled, {}, api=api)
-    if not hosts:
-        raise etcds.no_control_plane(unreached)
-    for name in (n for n in unreached if n not in dead):
-        remedy = f"orchestrator hosts check {name}; if it is gone for good: --dead {name}"
-        raise HostUnreachable(f"{name} could not be asked: {unreached[name]}", remedy=remedy)
-    left = {name: host for name, host in hosts.items() if name not in dead}
-    return left, (*hosts, *unreached, *_members_without_host(app.reader, left))
-
-
-def _members_without_host(view: ClusterReader, hosts: Mapping[str, EtcdHost]) -> dict[str, str]:
-    """Return name -> peer URL of the members on none of these hosts. Without a quorum, their settings tell."""
-    serving = [name for name, host in hosts.items() if host.status and serves(host.health)]
-    members = {member.label: member.peer_urls for member in read_members(view, serving).members}
-    members = members or {name: (url,) for host in hosts.values() for name, url in host.listed}
-    urls = {url for host in hosts.values() for url in host.peer_urls}
-    names = {host.name for host in hosts.values()}
-    return {name: peers[0] for name, peers in members.items() if name not in names and not urls & set(peers)}
-
-
-def _read_host(view: ClusterReader, node: str) -> EtcdHost:
-    try:
-        return parse_host(node, view.ask(node, ETCD_HOST, "moved"))
-    except OtherMachine:
-        raise
-    except HostError as err:
-        err.remedy = f"{err.remedy}; if it is gone for good: --dead {node}"
-        raise
-
-
 def _cluster_name(view: ClusterReader, record: Record | None, snapshot: Path, *, api_answers: bool) -> str:
     """Return the name that the operator types to confirm: the cluster's own, or else the snapshot's."""
     if api_answers:
@@ -339,79 +250,7 @@ def _cluster_name(view: ClusterReader, record: Record | None, snapshot: Path, *,
     return "this cluster"
 
 
-def _control_plane(host: EtcdHost, place: tuple[str, str], *, api_serves: bool, apart: bool) -> ControlPlane:
-    """Return what the plan needs of a host. Unless etcd is `apart` from kubeadm's static pods, a host has all."""
-    servers: tuple[str, ...] = SERVERS
-    if SERVERS[0] in host.units or (apart and not host.servers):
-        servers = tuple(name for name in SERVERS if name in host.units)
-    address, provider = place
-    return ControlPlane(
-        host.node,
-        host.name,
-        next(iter(host.peer_urls), ""),
-        host.data,
-        address or provider.removeprefix("ssh://"),  # a resume takes the places of steps that have an address
-        provider,
-        api_serves,
-        components=("etcd", *servers) if host.how else servers,
-        units=host.unit_words,
-    )
-
-
 # ---- what forbids a restore -------------------------------------------------------------------------------------
-
-
-def _refuse_unknown_dead(options: RestoreOptions, known: Sequence[str]) -> None:
-    for name in options.dead:
-        if name not in known:
-            raise BadUsage(f'invalid --dead "{name}": no such control plane', remedy=f"one of: {', '.join(known)}")
-
-
-def _refuse_later_members(
-    hosts: Mapping[str, EtcdHost], known: Sequence[str], record: Record, options: RestoreOptions
-) -> None:
-    """Refuse if a member joined after the snapshot, and no API lists it: it would keep its old data."""
-    members = record.members
-    names = {m.name for m in members} | {host.name for host in hosts.values()}
-    urls = {url for m in members for url in m.peer_urls} | {url for host in hosts.values() for url in host.peer_urls}
-    later = {
-        name: (node, url)
-        for node, host in hosts.items()
-        for name, url in host.listed
-        if name not in names and url not in urls
-    }
-    _refuse_unknown_dead(options, [*known, *later])
-    for name, (node, url) in later.items():
-        if name not in options.dead:
-            raise Refused(
-                f"{node}: {hosts[node].settings} names the member {name} ({url}), which is not in the snapshot's "
-                "record: it would keep its old data",
-                remedy=f"use a snapshot that was taken after it joined; or, if it is gone for good: --dead {name}",
-            )
-
-
-def _refuse_unknown_members(
-    view: ClusterReader,
-    hosts: Mapping[str, EtcdHost],
-    known: Sequence[str],
-    snapshot: Snapshot,
-    options: RestoreOptions,
-) -> None:
-    """Without the API and a record, refuse if etcd or the snapshot lists a member that is on none of the hosts."""
-    names = {host.name for host in hosts.values()}
-    urls = {url for host in hosts.values() for url in host.peer_urls}
-    others = [m.name or m.id for m in snapshot.members if m.name not in names and not urls & set(m.peer_urls)]
-    if len(others) == len(snapshot.members):  # a snapshot of a different cluster has its own check
-        others = []
-    others += _members_without_host(view, hosts)
-    _refuse_unknown_dead(options, [*known, *others])
-    for name in others:
-        if name not in options.dead:
-            raise Refused(
-                f"the host of etcd member {name} is unknown while the API is down: it would keep its old data",
-                remedy=f"use a snapshot with a record: orchestrator etcd list; if {name} is permanently gone: "
-                f"--dead {name}",
-            )
 
 
 def _check_servers(hosts: Mapping[str, EtcdHost]) -> None:
@@ -434,7 +273,7 @@ def _gone_members(view: ClusterReader, hosts: Mapping[str, EtcdHost], options: R
     """Return the members that are gone for good. Refuse any other without a host: it would keep its old data."""
     if any(host.stacked for host in hosts.values()):
         return options.dead
-    gone = _members_without_host(view, hosts)
+    gone = members_without_host(view, hosts)
     # --dead may have the name of the member's host, which a host that is gone cannot tell.
     unnamed = [name for name in gone if name not in options.dead]
     if len(gone) > len(options.dead):
@@ -508,22 +347,6 @@ def _refuse_other_cluster(
         theirs = ", ".join(f"{m.name or m.id} ({', '.join(m.peer_urls)})" for m in snapshot.members)
         ours = ", ".join(f"{host.name} ({', '.join(host.peer_urls)})" for host in hosts.values())
         raise Refused(f"the snapshot is of another cluster: its members are {theirs}, those here {ours}", remedy=remedy)
-
-
-def _refuse_hosts_of_other_cluster(app: Connection, hosts: Mapping[str, EtcdHost]) -> None:
-    """Refuse hosts that do not belong to the kubeconfig's cluster. Without the API, the snapshot has chosen them."""
-    if not app.session.authority:
-        return
-    # Behind a proxy, the kubeconfig has the proxy's CA. Then the saved node list shows that a host is the right one.
-    saved = {(node.name, network_address(node)) for node in saved_nodes(app.session)}
-    places = app.machines.places()
-    for name, host in hosts.items():
-        is_saved = name in places and (name, places[name][0]) in saved
-        if host.authority not in ("", app.session.authority) and not is_saved:
-            raise Refused(
-                f"{name} would be restored, but its CA is not that of {app.session.server} in the kubeconfig",
-                remedy="check --context and the snapshot; if this is the right host, add --accept other-cluster",
-            )
 
 
 def _refuse_needless(hosts: Mapping[str, EtcdHost], gone: Sequence[str], options: RestoreOptions) -> None:

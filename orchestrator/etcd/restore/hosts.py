@@ -1,0 +1,204 @@
+"""Find the hosts of a restore, with or without the API, and refuse if a member's host is unknown."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Mapping, Sequence
+
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.inventory import node_at, saved_nodes
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.engine.parallel import run_all
+from orchestrator.errors import ApiError, BadUsage, HostError, HostUnreachable, OtherMachine, Refused
+from orchestrator.etcd import status as etcds
+from orchestrator.etcd.backup.destinations.url import match_node_path
+from orchestrator.etcd.backup.records import Record
+from orchestrator.etcd.backup.repository import VerifiedSnapshot
+from orchestrator.etcd.backup.snapshot.snapshot import Snapshot
+from orchestrator.etcd.hosts import (
+    EtcdHost,
+    parse_host,
+)
+from orchestrator.etcd.members import serves
+from orchestrator.etcd.offline import find_hosts, nodes_from_record
+from orchestrator.etcd.queries import ETCD_HOST
+from orchestrator.etcd.quorum import read_members
+from orchestrator.hosts.locate import network_address
+from orchestrator.kube.model import Node
+from orchestrator.steps.static_pod_steps import SERVERS, ControlPlane
+
+
+def read_hosts(
+    app: Connection, verified: VerifiedSnapshot, dead: Sequence[str], say: Callable[[str], None]
+) -> tuple[Mapping[str, EtcdHost], bool]:
+    """Return the hosts of API servers and of etcd that are left, and whether the API answers."""
+    record = verified.record
+    try:
+        nodes, api_answers = app.view.nodes(), True
+    except ApiError as err:
+        nodes, source = _hosts_without_api(app, verified, err)
+        api_answers = False
+        say(f"the API does not answer ({err}): control planes are those of {source}")
+    etcds.refuse_embedded(nodes)
+    known = [node.name for node in nodes if node.control_plane]
+    if api_answers:
+        with contextlib.suppress(ApiError):  # no other run can go on without the API either
+            app.check_not_locked()
+    names = [name for name in known if name not in dead]
+    app.machines.add_nodes([node for node in nodes if node.name in names])
+    say(f"asking {', '.join(names) or 'the hosts of the API servers and of etcd'}")
+    hosts = run_all(names, lambda node: _read_host(app.reader, node))
+    if (names or not known) and not any(host.stacked for host in hosts.values()):
+        if not api_answers:  # a record need not name the hosts of API servers
+            nodes = tuple(
+                ({node.name: node for node in saved_nodes(app.session)} | {n.name: n for n in nodes}).values()
+            )
+        hosts, more = _add_service_hosts(app, nodes, hosts, dead, api=api_answers)
+        recorded = {member.name for member in (record.members if record else ())} - {h.name for h in hosts.values()}
+        known = list(dict.fromkeys((*known, *more, *sorted(recorded))))
+    if api_answers:
+        _refuse_unknown_dead(dead, known)
+    if not hosts:
+        raise Refused("no control plane is left to restore on", remedy="rebuild one first, with its old name")
+    if not api_answers:
+        if record:
+            _refuse_later_members(hosts, known, record, dead)
+        else:
+            _refuse_unknown_members(app.reader, hosts, known, verified.snapshot, dead)
+    return hosts, api_answers
+
+
+def _hosts_without_api(app: Connection, verified: VerifiedSnapshot, err: ApiError) -> tuple[tuple[Node, ...], str]:
+    """Return the hosts that may be control plane nodes, and how they are known. Raise `err` if none is known."""
+    if verified.record:
+        return nodes_from_record(app, verified.record), "the snapshot's record"
+    # The members in the snapshot are not used as addresses: without a record, it may belong to a different cluster.
+    nodes, source = find_hosts(app, None)
+    if any(node.control_plane for node in nodes):
+        return nodes, source
+    if match := match_node_path(verified.location):
+        return (node_at(match["node"], match["node"], control_plane=True),), "the snapshot's location"
+    err.remedy += "\nif it is down, copy the file to a control plane node and restore from there: NODE:/PATH"
+    raise err
+
+
+def _add_service_hosts(
+    app: Connection, nodes: Sequence[Node], labelled: dict[str, EtcdHost], dead: Sequence[str], *, api: bool
+) -> tuple[dict[str, EtcdHost], Sequence[str]]:
+    """Add the hosts that no label names. Also return the names that --dead may have: of hosts, and of members."""
+    hosts, unreached = etcds.add_service_hosts(app, nodes, labelled, {}, api=api)
+    if not hosts:
+        raise etcds.no_control_plane(unreached)
+    for name in (n for n in unreached if n not in dead):
+        remedy = f"orchestrator hosts check {name}; if it is gone for good: --dead {name}"
+        raise HostUnreachable(f"{name} could not be asked: {unreached[name]}", remedy=remedy)
+    left = {name: host for name, host in hosts.items() if name not in dead}
+    return left, (*hosts, *unreached, *members_without_host(app.reader, left))
+
+
+def members_without_host(view: ClusterReader, hosts: Mapping[str, EtcdHost]) -> dict[str, str]:
+    """Return name -> peer URL of the members on none of these hosts. Without a quorum, their settings tell."""
+    serving = [name for name, host in hosts.items() if host.status and serves(host.health)]
+    members = {member.label: member.peer_urls for member in read_members(view, serving).members}
+    members = members or {name: (url,) for host in hosts.values() for name, url in host.listed}
+    urls = {url for host in hosts.values() for url in host.peer_urls}
+    names = {host.name for host in hosts.values()}
+    return {name: peers[0] for name, peers in members.items() if name not in names and not urls & set(peers)}
+
+
+def _read_host(view: ClusterReader, node: str) -> EtcdHost:
+    try:
+        return parse_host(node, view.ask(node, ETCD_HOST, "moved"))
+    except OtherMachine:
+        raise
+    except HostError as err:
+        err.remedy = f"{err.remedy}; if it is gone for good: --dead {node}"
+        raise
+
+
+def control_plane(host: EtcdHost, place: tuple[str, str], *, api_serves: bool, apart: bool) -> ControlPlane:
+    """Return what the plan needs of a host. Unless etcd is `apart` from kubeadm's static pods, a host has all."""
+    servers: tuple[str, ...] = SERVERS
+    if SERVERS[0] in host.units or (apart and not host.servers):
+        servers = tuple(name for name in SERVERS if name in host.units)
+    address, provider = place
+    return ControlPlane(
+        host.node,
+        host.name,
+        next(iter(host.peer_urls), ""),
+        host.data,
+        address or provider.removeprefix("ssh://"),  # a resume takes the places of steps that have an address
+        provider,
+        api_serves,
+        components=("etcd", *servers) if host.how else servers,
+        units=host.unit_words,
+    )
+
+
+def _refuse_unknown_dead(dead: Sequence[str], known: Sequence[str]) -> None:
+    for name in dead:
+        if name not in known:
+            raise BadUsage(f'invalid --dead "{name}": no such control plane', remedy=f"one of: {', '.join(known)}")
+
+
+def _refuse_later_members(
+    hosts: Mapping[str, EtcdHost], known: Sequence[str], record: Record, dead: Sequence[str]
+) -> None:
+    """Refuse if a member joined after the snapshot, and no API lists it: it would keep its old data."""
+    members = record.members
+    names = {m.name for m in members} | {host.name for host in hosts.values()}
+    urls = {url for m in members for url in m.peer_urls} | {url for host in hosts.values() for url in host.peer_urls}
+    later = {
+        name: (node, url)
+        for node, host in hosts.items()
+        for name, url in host.listed
+        if name not in names and url not in urls
+    }
+    _refuse_unknown_dead(dead, [*known, *later])
+    for name, (node, url) in later.items():
+        if name not in dead:
+            raise Refused(
+                f"{node}: {hosts[node].settings} names the member {name} ({url}), which is not in the snapshot's "
+                "record: it would keep its old data",
+                remedy=f"use a snapshot that was taken after it joined; or, if it is gone for good: --dead {name}",
+            )
+
+
+def _refuse_unknown_members(
+    view: ClusterReader,
+    hosts: Mapping[str, EtcdHost],
+    known: Sequence[str],
+    snapshot: Snapshot,
+    dead: Sequence[str],
+) -> None:
+    """Without the API and a record, refuse if etcd or the snapshot lists a member that is on none of the hosts."""
+    names = {host.name for host in hosts.values()}
+    urls = {url for host in hosts.values() for url in host.peer_urls}
+    others = [m.name or m.id for m in snapshot.members if m.name not in names and not urls & set(m.peer_urls)]
+    if len(others) == len(snapshot.members):  # a snapshot of a different cluster has its own check
+        others = []
+    others += members_without_host(view, hosts)
+    _refuse_unknown_dead(dead, [*known, *others])
+    for name in others:
+        if name not in dead:
+            raise Refused(
+                f"the host of etcd member {name} is unknown while the API is down: it would keep its old data",
+                remedy=f"use a snapshot with a record: orchestrator etcd list; if {name} is permanently gone: "
+                f"--dead {name}",
+            )
+
+
+def refuse_hosts_of_other_cluster(app: Connection, hosts: Mapping[str, EtcdHost]) -> None:
+    """Refuse hosts that do not belong to the kubeconfig's cluster. Without the API, the snapshot has chosen them."""
+    if not app.session.authority:
+        return
+    # Behind a proxy, the kubeconfig has the proxy's CA. Then the saved node list shows that a host is the right one.
+    saved = {(node.name, network_address(node)) for node in saved_nodes(app.session)}
+    places = app.machines.places()
+    for name, host in hosts.items():
+        is_saved = name in places and (name, places[name][0]) in saved
+        if host.authority not in ("", app.session.authority) and not is_saved:
+            raise Refused(
+                f"{name} would be restored, but its CA is not that of {app.session.server} in the kubeconfig",
+                remedy="check --context and the snapshot; if this is the right host, add --accept other-cluster",
+            )
