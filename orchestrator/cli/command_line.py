@@ -29,6 +29,19 @@ if TYPE_CHECKING:
 CONNECTION = ("--kubeconfig", "--context", "--ssh", "--config", "--inventory", "--owner", "--from")
 #: Options that select nodes. They are left out where a text names nodes.
 _SELECTING = frozenset({"--selector", "--allow-empty"})
+#: Options that make a command do something else, or only a part of its job. A text that suggests the command without
+#: one of them means just that: `replace-ca` finishes what `replace-ca --keep-old` began. So they are never added to a
+#: suggested command. To repeat the typed command as it is, an error uses `with_flags`, or says `add --FLAG`.
+MODE_OPTIONS = {
+    "certificates replace-ca": ("--keep-old",),
+    "cluster start": ("--without",),
+    "cluster stop": ("--stage",),
+    "etcd restore": ("--onto", "--recovery-set", "--confirm"),
+    "etcd replace-member": ("--confirm",),
+    "reboot": ("--if-required",),
+    "upgrade apply": ("--trial",),
+    "upgrade plan": ("--trial",),
+}
 #: Fields of documents that are for people, and may name commands.
 _FOR_PEOPLE = frozenset({"remedy", "remedies", "text", "why", "evidence"})
 
@@ -237,7 +250,7 @@ class CommandLine:
         """Return the typed options that also belong to `named`, if `named` repeats the typed command with more flags.
 
         `drain n1 --force` must not do more than the `drain n1 --pod-selector app=web` that failed. `--yes` is left out,
-        for the question is another one now.
+        because the question is a different one now, and so are the `MODE_OPTIONS`.
         """
         typed = self._origin() or self.typed
         if typed is None or typed.path != named.path:
@@ -247,6 +260,7 @@ class CommandLine:
         if not selected and not (set(theirs) <= set(ours) and bool(theirs) == bool(ours)):
             return []
         left_out = {"", "--yes", *(_SELECTING if theirs else ()), *(a.option for a in named.arguments)}
+        left_out.update(MODE_OPTIONS.get(" ".join(named.path), ()))
         return [a for a in typed.arguments if a.option not in left_out]
 
     def _origin(self) -> ParsedCommand | None:

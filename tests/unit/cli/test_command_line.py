@@ -172,6 +172,37 @@ def test_the_same_command_in_a_text_does_no_more_than_the_typed_one():
 
 
 @pytest.mark.parametrize(
+    ("words", "suggested", "added"),
+    [
+        ("certificates replace-ca --keep-old --only etcd", "certificates replace-ca", " --only etcd"),
+        ("cluster start --without n2 --timeout 5m", "cluster start", " --timeout 5m"),
+        ("cluster stop --stage shop=nothing", "cluster stop --dry-run", ""),
+        ("etcd restore --onto root@new --recovery-set set.age", "etcd restore", ""),
+        ("reboot n1 n2 --if-required", "reboot n1", ""),
+        ("upgrade apply --trial --files /srv/k8s", "upgrade apply --to 1.33", " --files /srv/k8s"),
+        ("upgrade plan --trial", "upgrade plan", ""),
+    ],
+)
+def test_suggested_command_does_not_get_a_typed_flag_that_changes_its_meaning(words, suggested, added):
+    line(words)
+
+    assert command_line.complete(f"orchestrator {suggested}") == f"orchestrator {suggested}{added} --context prod"
+
+
+def test_retry_with_more_flags_keeps_the_mode_of_the_typed_command():
+    line("certificates replace-ca --keep-old")
+
+    said = explain(Refused("no", remedy="add --no-restart-pods"))
+
+    assert said.endswith("orchestrator certificates replace-ca --keep-old --context prod --no-restart-pods\n")
+
+
+def test_mode_options_are_options_of_their_commands():
+    for name, options in command_line.MODE_OPTIONS.items():
+        assert set(options) <= option_names(find_command(ROOT, name.split())[0])
+
+
+@pytest.mark.parametrize(
     ("words", "shown"),
     [
         ("drain n1 n2 --timeout 5m --yes", "drain n2 --force --timeout 5m --context prod"),
