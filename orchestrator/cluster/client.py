@@ -7,13 +7,15 @@ import platform
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from orchestrator.cluster import created
+from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.sections import DEFINED, Query
 from orchestrator.cluster.inventory import save_nodes
+from orchestrator.cluster.layouts import Layouts
 from orchestrator.cluster.protocols import JobId, JobStatus
 from orchestrator.cluster.stores import OpenStore, ReadOnlyStore, ReadOnlyView, Store
 from orchestrator.engine.clock import Clock
@@ -38,7 +40,8 @@ FRESH_S = 1.0
 
 def this_machine(clock: Clock) -> Machine:
     """Return this machine as a host, on which commands run as the operator. This needs no cluster."""
-    return Machine(platform.node(), LocalTransport(), Secrets(), clock, patience_s=0.0, uses_sudo=False)
+    environment = Layouts().environment
+    return Machine(platform.node(), LocalTransport(), Secrets(), clock, 0.0, uses_sudo=False, environment=environment)
 
 
 def _no_external_host(place: str) -> Host:
@@ -53,6 +56,7 @@ class NodeHosts:
     clock: Clock
     kept: Path  # the directory for files that are downloaded from hosts
     external_host: Callable[[str], Host] = _no_external_host  # returns a host by `sftp://[USER@]HOST[:PORT]`
+    layouts: Layouts = field(default_factory=Layouts)
 
     def __post_init__(self) -> None:
         self._nodes: dict[str, tuple[Node, Machine]] = {}
@@ -136,6 +140,9 @@ class ReadClient(KubeMaintenance):
 
     def ask(self, node: str, query: Query, *words: str, stdin: Path | None = None) -> str:
         return self._machines.ask(self._host(node), node, query, words, stdin)
+
+    def layout(self, node: str) -> HostLayout:
+        return self._machines.layouts.of(self._machines.machine(self, node))
 
     def ask_whether_up(self, node: str) -> Answer:
         return self._machines.machine(self, node).ask_whether_up()

@@ -30,6 +30,7 @@ from orchestrator.output.console import notice
 
 if TYPE_CHECKING:
     from orchestrator.cluster.client import NodeHosts, WriteClient
+    from orchestrator.cluster.layouts import Layouts
     from orchestrator.cluster.protocols import ClusterReader
     from orchestrator.hosts.machine import Machine
     from orchestrator.hosts.pool import HostPool
@@ -153,7 +154,13 @@ class Connection:
         def connect(node: Node) -> Machine:
             return self.pool.host(self.location_of(node))
 
-        return NodeHosts(connect, self.clock, runs.snapshots(), self.external_host)
+        return NodeHosts(connect, self.clock, runs.snapshots(), self.external_host, self._layouts)
+
+    @cached_property
+    def _layouts(self) -> Layouts:
+        from orchestrator.cluster.layouts import Layouts  # noqa: PLC0415
+
+        return Layouts()
 
     @cached_property
     def pool(self) -> HostPool:
@@ -170,6 +177,7 @@ class Connection:
             self.clock,
             patience_s=HOST_PATIENCE_S,
             recognize=self.recognize,
+            environment=self._layouts.environment,
         )
 
     def recognize(self, host: Machine, boot_id: str) -> None:

@@ -10,4 +10,4 @@ case $1 in
   *) [ -n "$there" ] || exit 44; [ "$there" = "$2" ] || exit 41 ;;
 esac
 if [ "$1" = delete ]; then rm -f -- "$file"; exit; fi
-printf '%s\n' "$3" > "$file.new" && sync "$file.new" && mv -- "$file.new" "$file"
+printf '%s\n' "$3" > "$file.new" && sync -d "$file.new" && mv -- "$file.new" "$file"

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
+from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.sections import Query
 from orchestrator.cluster.stores import OpenStore, ReadOnlyStore, Store
 from orchestrator.engine.host import Completed, Host
@@ -43,6 +44,9 @@ class ClusterReader(KubeReader, Protocol):
 
     def ask(self, node: str, query: Query, *words: str, stdin: Path | None = None) -> str:
         """Run a query on the node's host, with a file of this machine as input. The answer may be two seconds old."""
+
+    def layout(self, node: str) -> HostLayout:
+        """Return where things are on the node's host. The host is asked once."""
 
     def job_status(self, node: str, job: JobId) -> JobStatus:
         """Return the status of a command that was started on the node's host earlier."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from enum import StrEnum
 
 from orchestrator.shell import script
@@ -53,6 +53,13 @@ _MARKED = (
 
 # The mark on stdout tells that neither the login shell nor a container runtime failed.
 _OTHER_BOOT = r"""echo "$0 boot $b" >&2; printf "\036%s[" "$0"; exit 1"""
+
+
+def with_environment(argv: Sequence[str], variables: Mapping[str, str]) -> Sequence[str]:
+    """Return a command that runs with these variables. They are arguments of `env`, so they must not be secret."""
+    if not variables:
+        return argv
+    return ("env", *(f"{name}={value}" for name, value in variables.items()), *argv)
 
 
 def with_timeout(argv: Sequence[str], *, timeout_s: float) -> tuple[str, ...]:
@@ -135,5 +142,6 @@ def hash_file(path: str) -> tuple[str, ...]:
 
 def write_file(path: str, *, mode: int, owner: str, sha256: str) -> tuple[str, ...]:
     """Return the command that writes its standard input to a file. It ends with DAMAGED if the SHA-256 is wrong."""
-    # Source: sync(1), coreutils 8.24 and later: syncs the named files. mktemp(1): creates the file with mode 0600.
+    # Source: sync(1), coreutils 8.24 and later: `-d` syncs the named files. Without it, uutils' sync flushes every file
+    # system, and waits for a network mount whose server is down. mktemp(1): creates the file with mode 0600.
     return ("sh", "-c", script(__file__, "write_file.sh"), "sh", path, f"{mode:04o}", owner, sha256)

@@ -7,7 +7,7 @@ echo "$$ $(cut -d' ' -f22 /proc/$$/stat) $(cat /proc/sys/kernel/random/boot_id)"
 ln "started.$$" started 2> /dev/null; claimed=$?
 rm -f "started.$$"
 [ "$claimed" = 0 ] || exit 0
-sync started .
+sync -d started .
 if [ -e environment ]; then . ./environment; rm -f environment; cd "$1" || exit 1; fi
 read -r begun _ < /proc/uptime
 (shift 2; exec "$@") > stdout 2> stderr < /dev/null
@@ -15,6 +15,6 @@ rc=$?
 read -r ended _ < /proc/uptime
 case $rc in 124 | 125 | 137 | 143) [ "$((${ended%.*} - ${begun%.*}))" -lt "$2" ] || : > timed_out ;; esac
 echo "$rc" > rc.new
-sync rc.new stdout stderr
+sync -d rc.new stdout stderr
 mv rc.new rc
-sync .
+sync -d .

@@ -6,7 +6,7 @@ import hashlib
 import os
 import threading
 import uuid
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from functools import partial
@@ -72,6 +72,8 @@ class Transport(Protocol):
 
 #: Is called with a host and its boot ID, if that is not the expected one. Raises OtherMachine for a wrong host.
 Recognize = Callable[["Machine", str], None]
+#: Returns the environment variables that a command needs on a host.
+Environment = Callable[["Machine", Sequence[str]], Mapping[str, str]]
 
 
 @dataclass(eq=False, repr=False)
@@ -86,6 +88,7 @@ class Machine:
     boot_id: str = ""  # by which the host is recognized at the first contact; "" for any host
     recognize: Recognize | None = None  # decides about a host in another boot
     uses_sudo: bool = True  # otherwise all commands run, and all files are written, as the user who logs in
+    environment: Environment | None = None
 
     def __post_init__(self) -> None:
         self._policy = replace(retry.HOST_CONNECT, give_up_s=self.patience_s)
@@ -111,11 +114,12 @@ class Machine:
         how = self.sudo() if sudo and self.uses_sudo else Sudo.NONE
         before = commands.password_lines(self._password()) if how is Sudo.PASSWORD else b""
         mark = uuid.uuid4().hex
+        command = commands.with_environment(argv, self.environment(self, argv) if self.environment else {})
 
         def attempt() -> Completed:
             began = self.clock.now()
             boot_id = "" if self._recognized else self.boot_id
-            words = commands.with_marks(argv, timeout_s=timeout_s, mark=mark, sudo=how, boot_id=boot_id)
+            words = commands.with_marks(command, timeout_s=timeout_s, mark=mark, sudo=how, boot_id=boot_id)
             with CommandOutput(stdout_to, on_line, marks=commands.marks(mark)) as output:
                 rc = self.transport.execute(
                     words,

@@ -11,7 +11,7 @@ from orchestrator.hosts.config import Route, SshConfig
 from orchestrator.hosts.keyring import Keyring
 from orchestrator.hosts.local import login_transport
 from orchestrator.hosts.locate import LocalLocation, Location, SshLocation
-from orchestrator.hosts.machine import Machine, Recognize, Transport
+from orchestrator.hosts.machine import Environment, Machine, Recognize, Transport
 from orchestrator.hosts.process import ContainerTransport
 from orchestrator.hosts.secrets import Secrets
 from orchestrator.hosts.ssh import ConnectionPool, SshTransport
@@ -26,6 +26,7 @@ class HostPool:
     clock: Clock
     patience_s: float
     recognize: Recognize | None = None  # decides about hosts in another boot than their nodes
+    environment: Environment | None = None
 
     def __post_init__(self) -> None:
         self.connections = ConnectionPool(Keyring(self.secrets))
@@ -48,7 +49,16 @@ class HostPool:
             if location in self._hosts:
                 return self._hosts[location]
         name, transport = self._transport(location)  # runs `ssh -G`, so not under the lock
-        host = Machine(name, transport, self.secrets, self.clock, self.patience_s, location.boot_id, self.recognize)
+        host = Machine(
+            name,
+            transport,
+            self.secrets,
+            self.clock,
+            self.patience_s,
+            location.boot_id,
+            self.recognize,
+            environment=self.environment,
+        )
         with self._mutex:
             return self._hosts.setdefault(location, host)
 

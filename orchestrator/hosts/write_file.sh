@@ -11,7 +11,7 @@ chmod -- "$mode" "$new"
 cat >&3
 exec 3>&-
 [ "$(sha256sum < "$new")" = "$digest  -" ] || exit 74
-sync -- "$new"
+sync -d -- "$new"
 mv -f -- "$new" "$path"
 trap - EXIT
-sync -- "$dir"
+sync -d -- "$dir"

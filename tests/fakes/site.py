@@ -293,6 +293,10 @@ class FakeSiteView(FakeView):
         self._life.check()
         return self.machines.ask(self.machines.machine(self, node), node, query, words, stdin)
 
+    def layout(self, node):
+        self._life.check()
+        return self.machines.layouts.of(self.machines.machine(self, node))
+
     def job_status(self, node, errand):
         self._life.check()
         machine = self._site.machines[node]

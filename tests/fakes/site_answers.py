@@ -5,6 +5,7 @@ import json
 
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.kubeadm import BACKUPS, STATIC
+from orchestrator.cluster.facts.layout import LAYOUT
 from orchestrator.cluster.facts.packages import KUBERNETES
 from orchestrator.cluster.facts.services import SERVICES
 from orchestrator.cluster.facts.units import UNITS
@@ -30,6 +31,7 @@ def answer(machine, query, words, since):
         queries.LOOK: lambda: _look(machine),
         queries.EXAMINE: lambda: _look(machine) + _section("disk", "/", text="overlay 100000000000 1 90000000000 1% /"),
         queries.CLOCK: lambda: _section("clock", text=f"{machine.site.wall() + machine.ahead_s:.3f}"),
+        LAYOUT: lambda: "".join(_section("on-path", name, text=f"/usr/bin/{name}") for name in ("kubectl", "kubeadm")),
         SERVICES: lambda: _services(machine),
         ETCD: lambda: _etcd(machine),
         ETCD_ELSEWHERE: lambda: _etcd_elsewhere(machine),

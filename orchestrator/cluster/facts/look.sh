@@ -1,4 +1,4 @@
-. ./cluster/facts/frame.sh; . ./cluster/facts/processes.sh
+. ./cluster/facts/frame.sh; . ./cluster/facts/processes.sh; . ./cluster/facts/layout.sh
 ask boot cat /proc/sys/kernel/random/boot_id
 ask left ls /var/lib/orchestrator
 ask os sh -c '. /etc/os-release; echo "$PRETTY_NAME"'

@@ -1,10 +1,11 @@
 # `own_api …` is kubectl for the host's own API server, whose URL is `api_url`. `cluster_api …` asks the server that the
 # kubeconfig `api_config` names. Source: kubeadm's admin.conf may have a load balancer.
 . ./cluster/facts/node_programs.sh; . ./cluster/facts/kubeconfig.sh; . ./cluster/facts/services_unit.sh
+. ./cluster/facts/layout.sh
 address=$(sed -n 's/.*--advertise-address=//p' /etc/kubernetes/manifests/kube-apiserver.yaml 2> /dev/null) || true
 port=$(sed -n 's/.*--secure-port=//p' /etc/kubernetes/manifests/kube-apiserver.yaml 2> /dev/null) || true
 api_config=/etc/kubernetes/admin.conf api_name='' api_url=''
-api_client() { kubectl "$@"; }
+api_client() { if command -v kubectl > /dev/null; then kubectl "$@"; else curl_api "$@"; fi; }
 # Hosts need no kubectl. This one takes `get --raw PATH`, and hands curl the key through a pipe.
 curl_api() (
   url=$(kubeconfig_value "$api_config" server) to=:::
@@ -38,7 +39,6 @@ elif [ -n "$(unit_of kube-apiserver)" ]; then
   done
   # The certificate need not have this address, but it has the name by which clients know the cluster.
   api_name=$(kubeconfig_value "$api_config" server | sed -E 's#^https://\[?##; s#\]?(:[0-9]+)?/?$##')
-  command -v kubectl > /dev/null || api_client() { curl_api "$@"; }
   [ -f "$api_config" ] || api_client() {
     echo "no kubeconfig to ask with: this host has no controller manager, and no /etc/kubernetes/admin.conf" >&2
     return 1
