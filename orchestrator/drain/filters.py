@@ -12,6 +12,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from orchestrator.drain.budgets import hopeless
+from orchestrator.kube.workloads import of_daemon_set
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Budget, Pod
@@ -129,8 +130,7 @@ def kept(pod: Pod, now: float) -> str:
 
 
 def _of_daemon_set(pod: Pod) -> bool:
-    owner = pod.controller
-    return owner is not None and owner.kind == "DaemonSet" and owner.api_version == "apps/v1" and not pod.finished
+    return of_daemon_set(pod) and not pod.finished
 
 
 def _left_long_ago(pod: Pod, rules: Rules, now: float) -> bool:

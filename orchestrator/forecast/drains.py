@@ -15,7 +15,7 @@ from orchestrator.forecast.handlings import handlings
 from orchestrator.forecast.lookup import Lookup, application
 from orchestrator.forecast.moves import MoveRules
 from orchestrator.forecast.trials import Departure, Way, play, with_new_nodes
-from orchestrator.kube.model import Pod, StorageKind
+from orchestrator.kube.model import Pod
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.output.text import ago
@@ -143,11 +143,10 @@ def _lose_volumes(lookup: Lookup, removed: set[str], found: _ByApplication) -> N
     }
     # Source: Kubernetes documentation, "Generic ephemeral volumes": the PVC is named POD-VOLUME.
     ephemeral = {
-        f"{pod.key}-{storage.name}"
+        f"{pod.key}-{name}"
         for node in removed
         for pod in lookup.pods_on.get(node, ())
-        for storage in pod.storage
-        if storage.kind is StorageKind.EPHEMERAL
+        for name in pod.ephemeral_volumes
     }
     for volume in lookup.facts.volumes if removed else ():
         if volume.claim in ephemeral:

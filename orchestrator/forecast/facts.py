@@ -42,7 +42,7 @@ class ClusterFacts:
     now: float = 0.0
     policies: tuple[PolicySelector, ...] = ()
     policy_engines: tuple[str, ...] = ()  # what else identifies pods by their labels
-    #: The Deployments whose dry run was refused: of the label change, and of a new pod.
+    #: The workloads whose dry run was refused: of the label change, and of a new pod.
     refused_moves: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
     refused_pods: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
 

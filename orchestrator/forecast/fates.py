@@ -19,7 +19,7 @@ from orchestrator.forecast.moves import SENTENCE, MoveRules
 from orchestrator.forecast.scheduler import Unfit
 from orchestrator.forecast.trials import Departure, Way
 from orchestrator.kube.admission import RefusedBy
-from orchestrator.kube.model import Budget, Pod, StorageKind, Webhook
+from orchestrator.kube.model import Budget, Pod, Webhook
 from orchestrator.kube.scheduling import DEFAULT_SCHEDULER
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.workloads import ApplicationKey, replicated
@@ -148,8 +148,7 @@ class Fates:
     def _with_data(self, fate: Fate, departure: Departure) -> Fate:
         """Add the data that the new pod will not have."""
         pod = departure.pod
-        ephemeral = (each.name for each in pod.storage if each.kind is StorageKind.EPHEMERAL)
-        notes = [f"the data in its ephemeral volume {name} is deleted" for name in ephemeral]
+        notes = [f"the data in its ephemeral volume {name} is deleted" for name in pod.ephemeral_volumes]
         returns = fate.pending and departure.node not in self._removed
         paths = [] if returns else self._lookup.host_paths(pod)
         notes += [f"the data in {path} stays on {departure.node}" for path in paths]

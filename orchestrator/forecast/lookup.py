@@ -167,7 +167,8 @@ class Lookup:
             volume = self.volumes.get(f"{pod.namespace}/{storage.name}") if storage.kind is StorageKind.CLAIM else None
             if storage.kind is StorageKind.HOST_PATH:
                 found.append(f"hostPath {storage.name}")
-            elif volume and volume.directory and volume.node_terms is None and not volume.shared:
+            # Source: "Persistent Volumes", "Access Modes": ReadWriteMany does not make a hostPath volume shared.
+            elif volume and volume.directory and volume.node_terms is None:
                 found.append(f"the hostPath volume {volume.name}")
         return found
 

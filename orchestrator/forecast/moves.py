@@ -157,7 +157,7 @@ class MoveRules:
     def refusal_of_new_pod(self, pod: Pod) -> Refusal | None:
         """Return why the API server would not admit the pod's replacement, even after the eviction."""
         refusal = self._facts.refused_pods.get(application(pod))
-        return refusal if refusal and refusal.by not in (RefusedBy.RBAC, RefusedBy.QUOTA) else None
+        return refusal if refusal and refusal.outlasts_old_pod else None
 
     def accepts_refusal(self, pod: Pod) -> bool:
         """Return whether the pod's replacement is certain to be refused, and `--despite` accepts that."""

@@ -163,7 +163,7 @@ class ClusterFiles:
     def check_relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord) -> Refusal | None:
         return None
 
-    def check_new_pod(self, namespace: str, replica_set: str) -> Refusal | None:
+    def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> Refusal | None:
         return None
 
     def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None:

@@ -5,22 +5,24 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Protocol
 
 import msgspec
 
 from orchestrator.drain.handling import Handling
-from orchestrator.drain.moves.pods import HASH_LABEL, deployment_of, record_of_move, replica_set_of, serves
+from orchestrator.drain.moves.pods import HASH_LABEL, record_of_move, replica_set_of, serves
 from orchestrator.drain.params import DrainParams, MoveFirst
 from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiForbidden
-from orchestrator.forecast import drains
+from orchestrator.forecast import drains, replacements
 from orchestrator.forecast.facts import ClusterFacts, NodeForecast, NodeStage
 from orchestrator.forecast.lookup import Lookup, application
 from orchestrator.forecast.moves import MoveRules
 from orchestrator.forecast.plan import drained as stages_of_drain
 from orchestrator.forecast.plan import stages_of
+from orchestrator.forecast.replacements import ReplacementForecast
 from orchestrator.kube.admission import Refusal
 from orchestrator.kube.model import (
     Budget,
@@ -36,31 +38,36 @@ from orchestrator.kube.model import (
     Workload,
 )
 from orchestrator.kube.recent import NODES, RecentReads
-from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.kube.workloads import ApplicationKey, of_daemon_set, replicated
 
-#: So many Deployments get dry runs at a time, the smallest first. The others get theirs when their node is drained.
+#: So many workloads get dry runs at a time, the smallest first. The others get theirs when their node is drained.
 MOST_CHECKED = 200
 #: Reads that run at the same time. Each needs a connection of its own.
 _AT_ONCE = 4
 
 
-class FactSource(Protocol):
-    """A cluster, or files that were saved from one. `kube.protocols.KubeReader` describes the methods."""
+class ReplacementSource(Protocol):
+    """The reads of `survey_replacements`. `kube.protocols.KubeReader` describes them."""
 
     def nodes(self) -> tuple[Node, ...]: ...
-    def pods(self) -> tuple[Pod, ...]: ...
-    def budgets(self) -> tuple[Budget, ...]: ...
     def workloads(self) -> tuple[Workload, ...]: ...
     def deployments(self, namespace: str) -> tuple[Deployment, ...]: ...
-    def services(self, namespace: str) -> tuple[Service, ...]: ...
     def volumes(self) -> tuple[PersistentVolume, ...]: ...
+    def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> Refusal | None: ...
+
+
+class FactSource(ReplacementSource, Protocol):
+    """A cluster, or files that were saved from one. `kube.protocols.KubeReader` describes the methods."""
+
+    def pods(self) -> tuple[Pod, ...]: ...
+    def budgets(self) -> tuple[Budget, ...]: ...
+    def services(self, namespace: str) -> tuple[Service, ...]: ...
     def webhooks(self) -> tuple[Webhook, ...]: ...
     def namespaces(self) -> Mapping[str, Mapping[str, str]]: ...
     def autoscaled(self) -> bool: ...
     def policies(self) -> tuple[PolicySelector, ...]: ...
     def policy_engines(self) -> tuple[str, ...]: ...
     def check_relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord) -> Refusal | None: ...
-    def check_new_pod(self, namespace: str, replica_set: str) -> Refusal | None: ...
     def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None: ...
     def recent_reads(self) -> RecentReads: ...
 
@@ -124,6 +131,26 @@ def survey_plan(source: FactSource, plan: Plan, now: float) -> DrainSurvey:
     return source.recent_reads().get(("plan", id(plan)), lambda: (plan, make()))[1]
 
 
+def survey_replacements(
+    source: ReplacementSource, pods: Iterable[Pod], now: float, *, rollout: bool
+) -> ReplacementForecast:
+    """Find which of these pods may not come back with their data if a command replaces them, and why.
+
+    The command either restarts their workloads with a `rollout`, or deletes all of the pods together. Each workload
+    costs one dry run of a new pod. Nothing is changed.
+    """
+    recent = RecentReads()  # workloads that were read before the pods could lack a new controller
+    facts = ClusterFacts((), tuple(pod for pod in pods if not pod.mirror), now=now)
+    facts = _with(
+        facts, recent, nodes=source.nodes, workloads=source.workloads, deployments=lambda: source.deployments("")
+    )
+    if any(pod.claims for pod in facts.pods):
+        facts = _with(facts, recent, volumes=source.volumes)
+    checked = [pod for pod in Lookup(facts).pods if pod.node and (replicated(pod) or of_daemon_set(pod))]
+    refused = _refusals(checked, partial(_check_new_pod, source), most=None)
+    return replacements.forecast(replace(facts, refused_pods=refused), rollout=rollout)
+
+
 def read_nodes(source: FactSource) -> tuple[Node, ...]:
     """List the nodes, and keep them for a survey that follows."""
     return source.recent_reads().get(NODES, source.nodes)
@@ -180,8 +207,8 @@ def _with(facts: ClusterFacts, recent: RecentReads, **readers: Callable[[], Any]
 def _with_move_checks(
     source: FactSource, recent: RecentReads, facts: ClusterFacts, drained: Collection[str], flags: DrainParams
 ) -> ClusterFacts:
-    """Add the network policies and the results of dry runs, as far as the pods of Deployments need them."""
-    pods = [pod for pod in facts.pods if pod.node in drained and serves(pod) and deployment_of(pod)]
+    """Add the network policies and the results of dry runs, as far as the pods on the drained nodes need them."""
+    pods = [pod for pod in facts.pods if pod.node in drained and serves(pod) and (pod.move or replicated(pod))]
     rules = MoveRules(Lookup(facts), flags)
     movable = [pod for pod in pods if rules.wish(pod) is not MoveFirst.NEVER and not rules.obstacle(pod)]
     if movable:
@@ -192,17 +219,24 @@ def _with_move_checks(
     def check_relabel(pod: Pod) -> Refusal | None:
         return source.check_relabel(pod, {HASH_LABEL: None}, record_of_move(pod, 0, "", facts.now))
 
-    def check_new_pod(pod: Pod) -> Refusal | None:
+    refused_pods = _refusals(pods, partial(_check_new_pod, source))
+    return replace(facts, refused_moves=_refusals(movable, check_relabel), refused_pods=refused_pods)
+
+
+def _check_new_pod(source: ReplacementSource, pod: Pod) -> Refusal | None:
+    """Send the pod that would replace this one as a dry run."""
+    if pod.move or pod.controller is None:  # it has left its ReplicaSet
         return source.check_new_pod(pod.namespace, replica_set_of(pod))
+    return source.check_new_pod(pod.namespace, pod.controller.name, pod.controller.kind)
 
-    return replace(facts, refused_moves=_refusals(movable, check_relabel), refused_pods=_refusals(pods, check_new_pod))
 
-
-def _refusals(pods: Iterable[Pod], check: Callable[[Pod], Refusal | None]) -> dict[ApplicationKey, Refusal]:
-    """Check one pod of each workload."""
+def _refusals(
+    pods: Iterable[Pod], check: Callable[[Pod], Refusal | None], most: int | None = MOST_CHECKED
+) -> dict[ApplicationKey, Refusal]:
+    """Check one pod of each workload, for the `most` smallest ones; None for all."""
     members: dict[ApplicationKey, list[Pod]] = defaultdict(list)
     for pod in pods:
         members[application(pod)].append(pod)
-    checked = sorted(members, key=lambda key: len(members[key]))[:MOST_CHECKED]
+    checked = sorted(members, key=lambda key: len(members[key]))[:most]
     answers = run_all(checked, lambda key: check(members[key][0]), at_once=_AT_ONCE)
     return {key: refusal for key, refusal in answers.items() if refusal}

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from orchestrator.errors import ApiError
+from orchestrator.kube.wire import quantity
 from orchestrator.text import without_preamble
 
 
@@ -39,6 +40,23 @@ class Refusal:
 
     by: RefusedBy
     message: str
+
+    @property
+    def outlasts_old_pod(self) -> bool:
+        """Whether a controller's new pod may still be refused once the pod that it replaces is gone."""
+        if self.by is RefusedBy.QUOTA:
+            return _is_over_quota(self.message)
+        return self.by is not RefusedBy.RBAC
+
+
+def _is_over_quota(message: str) -> bool:
+    """Return whether a ResourceQuota is exceeded even without the new pod, as after its limits were lowered."""
+    # Source: apiserver, `admission/plugin/resourcequota/controller.go`: "used: cpu=2,pods=3, limited: cpu=1,pods=3".
+    found = re.search(r"used: (\S+), limited: (\S+)", message)
+    if found is None:
+        return False
+    used, limits = (dict(re.findall(r"([^,=]+)=([^,]+)", amounts)) for amounts in found.groups())
+    return any(quantity(amount) > quantity(limits.get(resource, amount)) for resource, amount in used.items())
 
 
 def read_refusal(message: str) -> Refusal:

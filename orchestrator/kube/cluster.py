@@ -75,14 +75,15 @@ CHECK_TIMEOUT_S = 3.0
 _NODE = decoder(wire.NodeObject)
 _POD = decoder(PodObject)
 
-_WORKLOADS = (
-    ("Deployment", "/apis/apps/v1/deployments"),
-    ("StatefulSet", "/apis/apps/v1/statefulsets"),
-    ("DaemonSet", "/apis/apps/v1/daemonsets"),
-    ("ReplicaSet", "/apis/apps/v1/replicasets"),
-    ("Job", "/apis/batch/v1/jobs"),
-    ("ReplicationController", "/api/v1/replicationcontrollers"),
-)
+#: The API version of each kind of workload.
+_WORKLOADS = {
+    "Deployment": "apps/v1",
+    "StatefulSet": "apps/v1",
+    "DaemonSet": "apps/v1",
+    "ReplicaSet": "apps/v1",
+    "Job": "batch/v1",
+    "ReplicationController": "v1",
+}
 
 
 class ApiReader:
@@ -151,8 +152,8 @@ class ApiReader:
     def workloads(self) -> tuple[Workload, ...]:
         return tuple(
             item.fact(kind)
-            for kind, path in _WORKLOADS
-            for item in self._list(path, wire.WorkloadObject, {}, f"list {kind.lower()}s")[0]
+            for kind in _WORKLOADS
+            for item in self._list(_workloads_path(kind), wire.WorkloadObject, {}, f"list {kind.lower()}s")[0]
         )
 
     def deployments(self, namespace: str) -> tuple[Deployment, ...]:
@@ -204,9 +205,15 @@ class ApiReader:
         return tuple(v.fact() for v in self._in("", "/api/v1", "persistentvolumes", wirescheduling.VolumeObject))
 
     def webhooks(self) -> tuple[Webhook, ...]:
-        api, kind = "/apis/admissionregistration.k8s.io/v1", wirescheduling.WebhooksObject
-        lists = (self._in("", api, f"{which}webhookconfigurations", kind) for which in ("mutating", "validating"))
-        return tuple(hook for found in lists for configuration in found for hook in configuration.facts())
+        return tuple(hook for configuration in self._webhook_configurations() for hook in configuration.facts())
+
+    def webhook_services(self) -> frozenset[tuple[str, str]]:
+        return frozenset(service for each in self._webhook_configurations() for service in each.services())
+
+    def _webhook_configurations(self) -> Iterator[wirescheduling.WebhooksObject]:
+        api = "/apis/admissionregistration.k8s.io/v1"
+        for which in ("mutating", "validating"):
+            yield from self._in("", api, f"{which}webhookconfigurations", wirescheduling.WebhooksObject)
 
     def namespaces(self) -> Mapping[str, Mapping[str, str]]:
         found = self._in("", "/api/v1", "namespaces", wirescheduling.NamedObject)
@@ -220,21 +227,21 @@ class ApiReader:
         body = {"metadata": _relabeled(pod, labels, record)}
         return self._check("PATCH", evictions.pod_path(pod), body, STRATEGIC_MERGE_PATCH)
 
-    def check_new_pod(self, namespace: str, replica_set: str) -> Refusal | None:
-        if (found := self._replica_set(namespace, replica_set)) is None:
+    def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> Refusal | None:
+        if (found := self._controller(namespace, controller, kind)) is None:
             return None
-        return self._check("POST", f"/api/v1/namespaces/{quote(namespace)}/pods", found.new_pod(), "application/json")
+        pod = found.new_pod(kind, _WORKLOADS[kind])
+        return self._check("POST", f"/api/v1/namespaces/{quote(namespace)}/pods", pod, "application/json")
 
     def creation_failure(self, namespace: str, replica_set: str) -> Refusal | None:
-        found = self._replica_set(namespace, replica_set)
+        found = self._controller(namespace, replica_set, "ReplicaSet")
         return read_refusal(found.status.failure) if found and found.status.failure else None
 
-    def _replica_set(self, namespace: str, name: str) -> wire.ReplicaSetObject | None:
-        """Read a ReplicaSet with the verb `list`, which the roles of this program have."""
-        path = f"/apis/apps/v1/namespaces/{quote(namespace)}/replicasets"
-        query, what = {"fieldSelector": f"metadata.name={name}"}, f"read replicaset {namespace}/{name}"
+    def _controller(self, namespace: str, name: str, kind: str) -> wire.ControllerObject | None:
+        """Read a controller with the verb `list`, which the roles of this program have."""
+        query, what = {"fieldSelector": f"metadata.name={name}"}, f"read {kind.lower()} {namespace}/{name}"
         try:
-            found, _ = self._list(path, wire.ReplicaSetObject, query, what)
+            found, _ = self._list(_workloads_path(kind, namespace), wire.ControllerObject, query, what)
         except ApiForbidden:
             return None
         return found[0] if found else None
@@ -598,6 +605,14 @@ def _relabeled(pod: Pod, labels: Mapping[str, str | None], record: MoveRecord | 
         names = {"apiVersion": owner.api_version, "kind": owner.kind, "name": owner.name, "uid": owner.uid}
         metadata["ownerReferences"] = [{**names, "controller": False}]
     return metadata
+
+
+def _workloads_path(kind: str, namespace: str = "") -> str:
+    """Return where the workloads of a kind are listed: those of a namespace, or all."""
+    version = _WORKLOADS[kind]
+    root = f"/apis/{version}" if "/" in version else f"/api/{version}"
+    scope = f"/namespaces/{quote(namespace)}" if namespace else ""
+    return f"{root}{scope}/{kind.lower()}s"
 
 
 def _selecting(selector: str) -> dict[str, str]:

@@ -124,6 +124,7 @@ class Pod:
     pre_stop: bool = False  # a container has a preStop hook
     completes: bool = False  # its restartPolicy is Never or OnFailure, so it runs to completion
     restarts: int = 0  # the highest restart count of its containers
+    readiness_probe: bool = False  # a container has a readiness probe
 
     @property
     def key(self) -> str:
@@ -134,6 +135,11 @@ class Pod:
     def waiting_why(self) -> str:
         """The reason why the pod is not ready, with its sentence, or ""."""
         return ": ".join(filter(None, (self.waiting_reason, self.waiting_message)))
+
+    @property
+    def ephemeral_volumes(self) -> tuple[str, ...]:
+        """The names of its generic ephemeral volumes, which are deleted with it."""
+        return tuple(each.name for each in self.storage if each.kind is StorageKind.EPHEMERAL)
 
     @property
     def finished(self) -> bool:
@@ -378,6 +384,7 @@ class Workload:
     node: str = ""  # the node that its template names. Its pods go there without the scheduler
     job: JobRules | None = None  # None for other kinds
     selector: Selector | None = None  # None if unknown
+    ordered: bool = False  # a StatefulSet with the podManagementPolicy OrderedReady
 
 
 @dataclass(frozen=True, slots=True)
@@ -426,6 +433,7 @@ class PersistentVolume:
     ] = ()  # its zone and region by its labels. They bind only nodes that have such labels
     shared: bool = False  # several nodes can mount it at once
     directory: bool = False  # it is a directory or a disk of a node: `local` or `hostPath`
+    attached_as: str = ""  # its name in `Node.attached_volumes`; "" unless it is a CSI volume
 
 
 @dataclass(frozen=True, slots=True)

@@ -122,6 +122,9 @@ class KubeReader(Protocol):
     def webhooks(self) -> tuple[Webhook, ...]:
         """List the admission webhooks that run in the cluster, and without which no pod is created."""
 
+    def webhook_services(self) -> frozenset[tuple[str, str]]:
+        """Return the namespace and the name of each Service behind an admission webhook, whatever it admits."""
+
     def namespaces(self) -> Mapping[str, Mapping[str, str]]:
         """Return the labels of each namespace."""
 
@@ -131,8 +134,8 @@ class KubeReader(Protocol):
     def check_relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord) -> Refusal | None:
         """Send `KubeWriter.relabel` as a server-side dry run. Return None if it is allowed, or nobody answers."""
 
-    def check_new_pod(self, namespace: str, replica_set: str) -> Refusal | None:
-        """Send the next pod of a ReplicaSet as a server-side dry run. Return None as `check_relabel` does."""
+    def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> Refusal | None:
+        """Send the next pod of a controller as a server-side dry run. Return None as `check_relabel` does."""
 
     def creation_failure(self, namespace: str, replica_set: str) -> Refusal | None:
         """Return why a ReplicaSet cannot create pods at the moment; None if it can, or does not exist."""

@@ -278,6 +278,7 @@ class WorkloadSpec(Wire):
     backoff_limit_per_index: int | None = None
     pod_failure_policy: FailurePolicy | None = None
     pod_replacement_policy: str = ""
+    pod_management_policy: str = "OrderedReady"
     selector: dict[str, Any] | None = None
 
     def pod_selector(self, kind: str) -> Selector | None:
@@ -345,6 +346,7 @@ class WorkloadObject(Wire):
             kind, meta.namespace, meta.name, meta.uid, meta.controller(), wanted, ready, lock, status.failure, created,
             pods, spec.template.spec.node_name if spec.template else "",
             spec.job_rules(status.failed) if kind == "Job" else None, spec.pod_selector(kind),
+            ordered=kind == "StatefulSet" and spec.pod_management_policy == "OrderedReady",
         )  # fmt: skip
 
 
@@ -458,23 +460,43 @@ class PolicyObject(Wire):
                     yield PolicySelector(name, where, peer.pod_selector.fact())
 
 
-class ReplicaSetSpec(Wire):
-    template: dict[str, Any] = msgspec.field(default_factory=dict)
-
-
-class ReplicaSetObject(Wire):
+class ClaimTemplate(Wire):
     metadata: ObjectMeta
-    spec: ReplicaSetSpec = msgspec.field(default_factory=ReplicaSetSpec)
+
+
+class ControllerSpec(Wire):
+    template: dict[str, Any] = msgspec.field(default_factory=dict)
+    volume_claim_templates: list[ClaimTemplate] | None = None
+
+
+class ControllerObject(Wire):
+    """A ReplicaSet, StatefulSet, DaemonSet or ReplicationController, with its whole pod template."""
+
+    metadata: ObjectMeta
+    spec: ControllerSpec = msgspec.field(default_factory=ControllerSpec)
     status: WorkloadStatus = msgspec.field(default_factory=WorkloadStatus)
 
-    def new_pod(self) -> dict[str, Any]:
+    def new_pod(self, kind: str, api_version: str) -> dict[str, Any]:
         """Return the pod that it would create. Source: `pkg/controller/controller_utils.go`, GetPodFromTemplate."""
-        meta, template = self.metadata, self.spec.template
-        owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": meta.name, "uid": meta.uid, "controller": True}
-        given = template.get("metadata", {})
+        meta = self.metadata
+        owner = {"apiVersion": api_version, "kind": kind, "name": meta.name, "uid": meta.uid, "controller": True}
+        given = self.spec.template.get("metadata", {})
         copied = {field: given[field] for field in ("labels", "annotations", "finalizers") if field in given}
         metadata = {**copied, "generateName": f"{meta.name}-", "ownerReferences": [owner]}
-        return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": template.get("spec", {})}
+        return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": self._pod_spec()}
+
+    def _pod_spec(self) -> dict[str, Any]:
+        # Source: `pkg/controller/statefulset/stateful_set_utils.go`, updateStorage: each claim template becomes a
+        # volume, which replaces a volume of the same name.
+        spec: dict[str, Any] = self.spec.template.get("spec", {})
+        claims = [template.metadata.name for template in self.spec.volume_claim_templates or ()]
+        if not claims:
+            return spec
+        claimed = [
+            {"name": name, "persistentVolumeClaim": {"claimName": f"{name}-{self.metadata.name}-0"}} for name in claims
+        ]
+        others = [volume for volume in spec.get("volumes") or () if volume.get("name") not in claims]
+        return {**spec, "volumes": [*claimed, *others]}
 
 
 class EndpointConditions(Wire):

@@ -254,6 +254,7 @@ class PodObject(Wire):
             pre_stop=any(c.lifecycle and c.lifecycle.pre_stop for c in self.spec.all_containers),
             completes=self.spec.restart_policy in ("Never", "OnFailure"),
             restarts=max((c.restart_count for c in status.all_containers), default=0),
+            readiness_probe=any(c.readiness_probe is not None for c in self.spec.all_containers),
         )
 
     def _move(self) -> MoveRecord | None:

@@ -155,12 +155,18 @@ class VolumePath(Wire):
     path: str = ""
 
 
+class CsiSource(Wire):
+    driver: str = ""
+    volume_handle: str = ""
+
+
 class VolumeSpec(Wire):
     access_modes: list[str] | None = None
     claim_ref: Reference | None = None
     node_affinity: VolumeAffinity | None = None
     local: VolumePath | None = None
     host_path: VolumePath | None = None
+    csi: CsiSource | None = None
 
 
 class VolumeStatus(Wire):
@@ -185,6 +191,8 @@ class VolumeObject(Wire):
             tuple(places),
             shared=is_shared(spec.access_modes),
             directory=bool(spec.local or spec.host_path),
+            # Source: `pkg/volume/csi`, GetVolumeName, and GetUniqueVolumeName in `pkg/volume/util`.
+            attached_as=f"kubernetes.io/csi/{spec.csi.driver}^{spec.csi.volume_handle}" if spec.csi else "",
         )
 
 
@@ -224,6 +232,11 @@ class WebhooksObject(Wire):
     """A MutatingWebhookConfiguration or ValidatingWebhookConfiguration."""
 
     webhooks: list[WebhookObject] | None = None
+
+    def services(self) -> list[tuple[str, str]]:
+        """Return the namespace and the name of each Service that answers one of the webhooks."""
+        services = (hook.client_config.service for hook in self.webhooks or ())
+        return [(service.namespace, service.name) for service in services if service]
 
     def facts(self) -> list[Webhook]:
         """Return those webhooks in the cluster without which no pod is created."""

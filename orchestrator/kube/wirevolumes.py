@@ -7,8 +7,12 @@ from typing import Any
 from orchestrator.kube.model import PodStorage, StorageKind
 from orchestrator.kube.wire import Wire
 
-#: Directories of a host that hold sockets, devices and kernel state instead of data.
-_SYSTEM_DIRECTORIES = ("/dev/", "/proc/", "/run/", "/sys/", "/var/run/")
+#: Paths of a host that a pod does not need again on another node. Many pods mount them without `readOnly`.
+_SYSTEM_DIRECTORIES = (
+    *("/dev/", "/proc/", "/run/", "/sys/", "/var/run/"),  # sockets, devices and kernel state
+    "/var/log/",
+    *("/etc/localtime/", "/etc/timezone/", "/usr/share/zoneinfo/", "/etc/machine-id/", "/lib/modules/"),
+)
 #: Source: core/v1 HostPathType.
 _SPECIAL_FILES = frozenset({"Socket", "CharDevice", "BlockDevice"})
 

@@ -55,6 +55,12 @@ def replicated(pod: Pod) -> ApplicationKey | None:
     return ApplicationKey(pod.namespace, owner.kind, owner.name)
 
 
+def of_daemon_set(pod: Pod) -> bool:
+    """Return whether a DaemonSet controls the pod."""
+    owner = pod.controller
+    return owner is not None and (owner.kind, owner.api_version) == ("DaemonSet", "apps/v1")
+
+
 @dataclass(frozen=True, slots=True)
 class Application:
     """An application: a controller without an owner, or a pod without a controller."""

@@ -110,6 +110,7 @@ class FakeCluster:
         self.fixed_labels = set()  # namespaces in which a policy refuses changes of labels
         self.volumes = []
         self.webhooks = []
+        self.webhook_services = set()
         self.namespaces = {}
         self.autoscaled = False
         self.lifecycle = FakeRequests(self)
@@ -618,7 +619,9 @@ class FakeView:
         ready = sum(p.ready for p in self._cluster.controlled(controller))
         selector = Selector(controller.pod["labels"])
         names = (owner.kind, controller.namespace, owner.name, owner.uid)
-        return Workload(*names, None, controller.replicas, ready, selector=selector)
+        return Workload(
+            *names, None, controller.replicas, ready, selector=selector, ordered=owner.kind == "StatefulSet"
+        )
 
     def deployments(self, namespace):
         with self._asked("deployments", namespace):
@@ -652,6 +655,10 @@ class FakeView:
         with self._asked("webhooks"):
             return tuple(self._cluster.webhooks)
 
+    def webhook_services(self):
+        with self._asked("webhook_services"):
+            return frozenset({*self._cluster.webhook_services, *((w.namespace, w.service) for w in self.webhooks())})
+
     def namespaces(self):
         with self._asked("namespaces"):
             return dict(self._cluster.namespaces)
@@ -666,8 +673,8 @@ class FakeView:
                 return Refusal(RefusedBy.RBAC, "no permission for relabel")
             return Refusal(RefusedBy.POLICY, FIXED_LABELS) if pod.namespace in self._cluster.fixed_labels else None
 
-    def check_new_pod(self, namespace, replica_set):
-        with self._asked("check_new_pod", f"{namespace}/{replica_set}"):
+    def check_new_pod(self, namespace, controller, kind="ReplicaSet"):
+        with self._asked("check_new_pod", f"{namespace}/{controller}"):
             if "create_pod" in self._cluster.forbidden:
                 return Refusal(RefusedBy.RBAC, "no permission for create_pod")
             return self._cluster.refusal(namespace)
