@@ -190,6 +190,13 @@ def format_command(argv: Sequence[str], most: int = 120) -> str:
     return text if len(text) <= most else text[: most - 1] + "…"
 
 
+def describe_command(argv: Sequence[str]) -> str:
+    """Name a command in an error. The beginning of a shell script is a comment, which would only confuse."""
+    if any("\n" in word.strip() for word in argv):
+        return "a script"
+    return f"`{format_command(argv)}`"
+
+
 def check_result(host: Host, done: Completed, *, remedy: str = "") -> Completed:
     """Return `done`, or raise CommandFailed if its exit status is not 0."""
     if done.rc == 0:
@@ -197,7 +204,7 @@ def check_result(host: Host, done: Completed, *, remedy: str = "") -> Completed:
     # A URL that is cut off in its password would no longer be recognised as one.
     output = without_passwords((done.stderr.strip() or done.stdout.strip())[-4096:].decode(errors="replace"))
     raise CommandFailed(
-        f"{host.name}: `{format_command(done.argv)}` ended with {done.rc}: {output[-256:] or 'no output'}",
+        f"{host.name}: {describe_command(done.argv)} ended with {done.rc}: {output[-256:] or 'no output'}",
         remedy=remedy or f"run the command on {host.name}, fix the problem, and repeat",
         rc=done.rc,
     )

@@ -105,3 +105,13 @@ def test_the_tree_at_the_top_of_the_module_is_the_tree_in_it():
         (kind.__name__, kind.exit_code, None if kind is OrchestratorError else kind.__base__.__name__)
         for kind in below(OrchestratorError)
     }
+
+
+def test_failed_script_is_not_quoted():
+    done = Completed(("sh", "-c", "# Restart the kubelet.\nexit 6\n"), 6, b"", b"the kubelet does not run", 0.1)
+
+    with pytest.raises(errors.CommandFailed) as failed:
+        check_result(SimpleNamespace(name="node-1"), done)
+
+    assert "Restart" not in str(failed.value)
+    assert "the kubelet does not run" in str(failed.value)
