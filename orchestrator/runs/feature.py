@@ -10,7 +10,10 @@ FEATURE = Feature(
         Command("resume", "Continue a run where it stopped", "runs.cli:resume"),
         Command("release", "Undo what a stopped run changed", "runs.cli:release"),
     ),
-    pages={"runs": "Stop, continue and undo runs; reports; the run lock"},
+    pages={
+        "runs": "Stop, continue and undo runs; reports; the run lock",
+        "states": "Which command runs while other work is unfinished",
+    },
     permissions={
         "resume": need.with_forecast(*need.DRAIN, *need.MOVES),
         "release": (*need.SCHEDULING, *need.CONDITIONS, *need.WITHDRAWAL),

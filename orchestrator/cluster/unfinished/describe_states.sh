@@ -1,0 +1,10 @@
+# What unfinished work has left on this host.
+. ./cluster/facts/frame.sh; . ./cluster/facts/stray_manifests.sh
+for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
+  file=/etc/kubernetes/manifests/$name.yaml
+  if [ -f "$file" ]; then head manifest "$file"; body < "$file"; fi
+  ask "stray $name" stray_manifests "$name"
+done
+ask moved sh -c 'ls -d /etc/kubernetes/orchestrator-*/*.yaml'
+ask holds sh -c 'ls -d /etc/systemd/system/*.d/orchestrator-hold-*.conf'
+[ ! -d /etc/kubernetes/next-authorities ] || head next-authorities

@@ -1,0 +1,142 @@
+"""The unfinished states, how hosts and the API show them, and the commands that end them. Pure."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from enum import StrEnum
+
+from orchestrator.cluster.facts.emulation import Trial, running_trial
+from orchestrator.cluster.facts.kubeadm import parse_manifest
+from orchestrator.cluster.facts.sections import Sections, define, sections
+from orchestrator.kube.model import Node
+from orchestrator.kube.versions import minor
+from orchestrator.shell import script
+from orchestrator.text import names
+
+STATES = define("unfinished-states", script(__file__, "describe_states.sh"), 30.0)
+
+#: The taint that `cluster stop` puts on all nodes.
+STOPPED_TAINT = "kube-orchestrator.io/stopped"
+END_TRIAL = (
+    "orchestrator upgrade finish      # keep the new version",
+    "orchestrator upgrade rollback    # go back, and keep all data",
+)
+_START = ("orchestrator cluster start",)
+_MANIFESTS = "/etc/kubernetes/manifests"
+#: All stops share this plan name in the drop-ins that keep units down.
+_STOP_PLAN = "cluster-stop"
+_HOLD = re.compile(r"/orchestrator-hold-([^/\s]+)\.conf$", re.MULTILINE)
+_MOVED = re.compile(r"/orchestrator-([^/\s]+)/([^/\s]+)\.yaml$", re.MULTILINE)
+
+
+class State(StrEnum):
+    """An unfinished state. If a cluster is in several, they have to be ended in this order.
+
+    The values are in JSON documents, and never change.
+    """
+
+    STOPPED = "stopped"
+    RESTORING = "restoring"
+    STRAY_MANIFEST = "stray-manifest"
+    REPLACING_CA = "replacing-ca"
+    PARTLY_STOPPED = "partly-stopped"
+    TRIAL = "trial"
+
+
+@dataclass(frozen=True, slots=True)
+class Unfinished:
+    """A state that the cluster is in."""
+
+    state: State
+    text: str  # what is unfinished, without the nodes
+    remedies: tuple[str, ...]  # each of these commands ends the state
+    nodes: tuple[str, ...] = ()  # where it was seen; () if that is not known
+    run: str = ""  # the run that has to be resumed, if any
+
+    def __str__(self) -> str:
+        return f"{self.text} ({names(self.nodes, 3)})" if self.nodes else self.text
+
+
+def stopped() -> Unfinished:
+    """Return the state in which `cluster stop` keeps kubelets and services down."""
+    return Unfinished(State.STOPPED, "the cluster is stopped", _START)
+
+
+def restoring(run: str) -> Unfinished:
+    """Return the state in which a restore, a rebuild or a member replacement has stopped components."""
+    text = f"run {run} stopped control plane components and has not finished"
+    return Unfinished(State.RESTORING, text, (f"orchestrator resume {run}",), run=run)
+
+
+def stray_manifest(node: str, component: str, path: str, *, only_manifest: bool) -> Unfinished:
+    """Return the state in which the kubelet may run a component from a file that kubeadm does not know."""
+    if only_manifest:  # moving it away would stop the component
+        text, target = f"{path} is the manifest of {component}, under the wrong name", f"{_MANIFESTS}/{component}.yaml"
+    else:
+        text, target = f"{path} is a second manifest of {component}, which the kubelet may run", "/etc/kubernetes/"
+    move = f"mv {shlex.quote(path)} {target}    # on {node}; {component} may restart"
+    return Unfinished(State.STRAY_MANIFEST, text, (move,), (node,))
+
+
+def replacing_ca() -> Unfinished:
+    """Return the state in which the old and the new CAs are both trusted."""
+    text = "a CA replacement has not finished, and the old CAs may still be trusted"
+    return Unfinished(State.REPLACING_CA, text, ("orchestrator certificates replace-ca",))
+
+
+def on_trial(trial: Trial) -> Unfinished:
+    """Return the state in which the control plane emulates the previous minor version."""
+    text = f"an upgrade is on trial, and the control plane emulates {minor(trial.emulated)}"
+    return Unfinished(State.TRIAL, text, END_TRIAL)
+
+
+def states_of_host(node: str, answer: str) -> tuple[Unfinished, ...]:
+    """Parse a host's answer to `STATES`."""
+    parts = sections(answer)
+    manifests = [manifest for section in parts.get("manifest", ()) if (manifest := parse_manifest(section))]
+    in_place = {manifest.name for manifest in manifests}
+    plans = set(_HOLD.findall(parts.text("holds")))
+    # Somebody may have copied a manifest back by hand. The run's copy then stops nothing.
+    plans |= {plan for plan, component in _MOVED.findall(parts.text("moved")) if component not in in_place}
+    found = [stopped() if plan == _STOP_PLAN else restoring(plan) for plan in sorted(plans)]
+    found += _stray_manifests(node, parts, in_place)
+    if "next-authorities" in parts:
+        found.append(replacing_ca())
+    if trial := running_trial(manifests):
+        found.append(on_trial(trial))
+    return tuple(replace(each, nodes=(node,)) for each in found)
+
+
+def _stray_manifests(node: str, parts: Sections, in_place: set[str]) -> Iterator[Unfinished]:
+    for section in parts.get("stray", ()):
+        component = section.words[0]
+        for index, path in enumerate(section.text.splitlines()):
+            yield stray_manifest(node, component, path, only_manifest=index == 0 and component not in in_place)
+
+
+def states_of_nodes(nodes: Iterable[Node]) -> tuple[Unfinished, ...]:
+    """Return what Node objects show: a stop or a start that ended halfway.
+
+    Nodes that are not Ready do not count. `cluster start --without` leaves their taint, and they may never return.
+    """
+    tainted = tuple(n.name for n in nodes if n.ready and any(taint.key == STOPPED_TAINT for taint in n.taints))
+    text = "a cluster stop or start has not finished, and nodes accept no pods"
+    return (Unfinished(State.PARTLY_STOPPED, text, _START, tainted),) if tainted else ()
+
+
+def states_of_controller_managers(flags: Iterable[Mapping[str, str]]) -> tuple[Unfinished, ...]:
+    """Return what the mirror pods of controller managers show: they sign with a file of their own between two CAs."""
+    signers = (each.get("--cluster-signing-cert-file", "") for each in flags)
+    return (replacing_ca(),) if any(signer.endswith("/ca-signer.crt") for signer in signers) else ()
+
+
+def merge(found: Iterable[Unfinished]) -> tuple[Unfinished, ...]:
+    """Join what was seen on several nodes, and sort it in the order in which the states have to be ended."""
+    nodes: dict[Unfinished, set[str]] = {}
+    for each in found:
+        nodes.setdefault(replace(each, nodes=()), set()).update(each.nodes)
+    merged = (replace(each, nodes=tuple(sorted(seen_on))) for each, seen_on in nodes.items())
+    return tuple(sorted(merged, key=lambda each: list(State).index(each.state)))

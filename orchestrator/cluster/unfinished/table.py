@@ -1,0 +1,59 @@
+"""Which command may run in which unfinished state. Pure. `docs/states.md` has the same table, with the reasons."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from orchestrator.cluster.unfinished.facts import State, Unfinished
+
+_COMPONENTS_DOWN = frozenset({State.STOPPED, State.RESTORING})
+_ANY = frozenset(State)
+
+#: Command -> the states in which it is refused. All other commands run in every state.
+REFUSED_IN: Mapping[str, frozenset[State]] = {
+    "upgrade apply": _ANY,
+    "upgrade apply --trial": _ANY - {State.TRIAL},
+    "upgrade finish": _ANY - {State.TRIAL},
+    # A start cannot finish if the new version is what is broken.
+    "upgrade rollback": _ANY - {State.TRIAL, State.PARTLY_STOPPED},
+    "node add": _ANY - {State.STRAY_MANIFEST},
+    "os-upgrade": _COMPONENTS_DOWN | {State.PARTLY_STOPPED},
+    "reboot": _COMPONENTS_DOWN | {State.PARTLY_STOPPED},
+    "certificates replace-ca": _ANY - {State.REPLACING_CA},
+    # Neither a start nor a restore can finish with expired certificates.
+    "certificates renew": frozenset({State.STOPPED}),
+    "etcd restore": _COMPONENTS_DOWN | {State.STRAY_MANIFEST},
+    "etcd replace-member": _COMPONENTS_DOWN | {State.STRAY_MANIFEST},
+    "cluster start": frozenset({State.RESTORING}),
+}
+
+#: Command -> the states that it ends.
+ENDS: Mapping[str, frozenset[State]] = {
+    "cluster start": frozenset({State.STOPPED, State.PARTLY_STOPPED}),
+    "certificates replace-ca": frozenset({State.REPLACING_CA}),
+    "upgrade finish": frozenset({State.TRIAL}),
+    "upgrade rollback": frozenset({State.TRIAL}),
+}
+
+
+def blocking(command: str, found: Sequence[Unfinished]) -> tuple[Unfinished, ...]:
+    """Return the states that keep a command from running. `found` is sorted as by `facts.merge`.
+
+    A command that ends one of the states is only blocked by earlier ones. So the first state can always be ended, and
+    no two commands refuse each other.
+    """
+    blockers = []
+    for each in found:
+        if each.state in ENDS.get(command, ()):
+            break
+        if each.state in REFUSED_IN[command]:
+            blockers.append(each)
+    return tuple(blockers)
+
+
+def to_end_first(blocker: Unfinished, found: Sequence[Unfinished]) -> Unfinished:
+    """Return `blocker`, or the earlier state that keeps it from being ended."""
+    for command, states in ENDS.items():
+        if blocker.state in states and (earlier := blocking(command, found)):
+            return to_end_first(earlier[0], found)
+    return blocker
