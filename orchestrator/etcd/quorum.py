@@ -89,7 +89,7 @@ def wait_for_quorum_without(hands: ClusterWriter, step: Step[Any], now: Facts, r
     planes = step.params.control_planes
     if step.node not in planes or len(planes) < 3 or now["trace"] == "running":
         return
-    if why := poll_until_clear(run, lambda: _why_not_restart(hands, step.node, planes), QUORUM_WAIT_S):
+    if why := poll_until_clear(run, lambda: why_not_restart(hands, step.node, planes), QUORUM_WAIT_S):
         raise Refused(
             f"{step.node}: its etcd has to restart, but {why}",
             remedy="orchestrator etcd status; repair that member, or replace it: orchestrator etcd replace-member NODE"
@@ -97,7 +97,7 @@ def wait_for_quorum_without(hands: ClusterWriter, step: Step[Any], now: Facts, r
         )
 
 
-def _why_not_restart(site: ClusterReader, node: str, control_planes: Sequence[str]) -> str:
+def why_not_restart(site: ClusterReader, node: str, control_planes: Sequence[str]) -> str:
     """Return why the node's member must not restart. The other hosts are asked first: its own may not answer."""
     manifest = host_facts(site, node).manifests.get("etcd")
     if manifest:
