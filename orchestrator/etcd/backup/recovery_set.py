@@ -50,7 +50,8 @@ KUBELET = (
     "/etc/default/kubelet", "/etc/sysconfig/kubelet",
 )  # fmt: skip
 
-_FILE = re.compile(r"^\s*- \"?--([a-z-]+)=(/[^\s\"]+)", re.MULTILINE)
+#: A flag with a path, in a list of YAML or JSON: as `--flag=/path`, or as two items.
+_FILE = re.compile(r"""^\s*(?:- )?["']?--([a-z-]+)(?:=|["',]*\n\s*(?:- )?["']?)(/[^\s"']+)""", re.MULTILINE)
 #: Flags whose file the API server needs to start, or to read what is stored.
 _REQUIRED = re.compile(r"(-config|-config-file|-policy-file|-auth-file|-provider-config)$")
 #: Characters that sed(1) needs escaped, and what may follow a path in YAML or JSON.

@@ -1,3 +1,3 @@
-for file in /etc/kubernetes/manifests/kube-apiserver.yaml /etc/kubernetes/orchestrator-*/kube-apiserver.yaml; do
-  if [ -r "$file" ]; then exec cat "$file"; fi
-done
+. ./etcd/manifests.sh
+manifest=$(manifest_of kube-apiserver)
+[ ! -r "$manifest" ] || cat "$manifest"

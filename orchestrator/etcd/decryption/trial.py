@@ -1,0 +1,44 @@
+"""Let a temporary API server decrypt objects of a snapshot, with the keys of its host.
+
+This finds what names do not show: another secret under the same name, and a KMS plugin that is down or lost its key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.engine.host import Host
+from orchestrator.etcd.backup.repository import VerifiedSnapshot
+from orchestrator.etcd.decryption.facts import DecryptionProblem, StoredObjects, wrong_secret
+from orchestrator.etcd.drill.temporary_server import ServerLocation, run_on_temporary_server
+from orchestrator.shell import script
+from orchestrator.text import shorten
+
+_READ_SAMPLES = script(__file__, "read_samples.sh")
+_ERROR_CHARACTERS = 160
+
+
+@dataclass(frozen=True, slots=True)
+class TrialResult:
+    """With neither field, the server decrypted every sample."""
+
+    problem: DecryptionProblem | None = None
+    not_tried: str = ""  # why the trial says nothing about the keys
+
+
+def try_keys(
+    host: Host, snapshot: VerifiedSnapshot, location: ServerLocation, stored: Sequence[StoredObjects], path: str
+) -> TrialResult:
+    """Read one object for each resource and key. `path` is that of the EncryptionConfiguration on the host."""
+    encrypted = {(objects.resource, objects.sample.name): objects for objects in stored if objects.cipher}
+    lines = [f"{resource} {name} {objects.sample.namespace}" for (resource, name), objects in encrypted.items()]
+    parts = sections(run_on_temporary_server(host, snapshot, location, _READ_SAMPLES, [path], lines))
+    for section in parts.get("unreadable", ()):
+        objects = encrypted[section.words[0], section.words[1]]
+        error = shorten(section.text.rpartition("Internal error occurred: ")[2].strip(), _ERROR_CHARACTERS)
+        return TrialResult(wrong_secret(objects, path, error))
+    if "missing" in parts:
+        return TrialResult(not_tried=f"there is no {parts['missing'][0].words[0]}")
+    return TrialResult() if "end" in parts else TrialResult(not_tried="a temporary API server did not answer")

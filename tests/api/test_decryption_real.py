@@ -1,0 +1,98 @@
+"""The decryption check, compared with what real API servers store and can read."""
+
+import subprocess
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from lab import gobuild, kms, programs, versions
+from lab.api import tier
+from lab.api.client import Client
+from orchestrator.cluster.client import this_machine
+from orchestrator.engine.clock import SystemClock
+from orchestrator.etcd.backup.repository import VerifiedSnapshot
+from orchestrator.etcd.backup.snapshot.snapshot import examine
+from orchestrator.etcd.decryption import check, facts
+from orchestrator.etcd.decryption.samples import find_wrong_secrets
+from orchestrator.etcd.decryption.trial import TrialResult, try_keys
+from orchestrator.etcd.drill.temporary_server import ServerLocation
+from tests.api.test_served_real import SECRETS, Encrypting, definition, saved, served
+from tests.fakes import scripts
+from tests.fakes.encryption import NEW, OLD, configuration, provider
+
+pytestmark = [pytest.mark.api, pytest.mark.compiled, pytest.mark.lab_full]
+
+VERSION = "1.34.3"
+
+
+@pytest.fixture(autouse=True)
+def _state(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+
+
+def trial(snapshot, file):
+    directories = (gobuild.etcd(versions.KUBERNETES[VERSION].etcd), programs.control_plane(VERSION))
+    verified = VerifiedSnapshot(snapshot, str(snapshot), examine(snapshot), None)
+    location = ServerLocation(here=True, programs=directories)
+    return try_keys(this_machine(SystemClock()), verified, location, check.stored_in_snapshot(snapshot), str(file))
+
+
+class Member:
+    """A view that asks the control plane's etcd with the real script."""
+
+    def __init__(self, plane):
+        self.client = f"{plane.etcd_binaries}/etcdctl --endpoints=http://{tier.ADDRESS}:{plane.ports.etcd} -w json"
+
+    def ask(self, node, query, *words):
+        script = f'{scripts.whole("cluster/facts/frame.sh")}etcdctl() {{ {self.client} "$@"; }}\n'
+        script += scripts.alone("etcd/decryption/list_stored.sh").replace("--limit=500", "--limit=50")
+        return subprocess.run(["sh", "-c", script, "sh", *words], capture_output=True, text=True, check=True).stdout
+
+
+@pytest.mark.parametrize(("kind", "resource"), [("aescbc", "*.*"), ("aesgcm", "secrets"), ("secretbox", "secrets")])
+def test_right_key_passes_and_another_secret_under_its_name_is_found(tmp_path, kind, resource):
+    made = tier.create(tmp_path / "plane", version=VERSION, tied=True)
+    plane = Encrypting(made.directory, made.ports, made.version, made.tied)
+    right, wrong = made.directory / "encryption.yaml", tmp_path / "wrong.yaml"
+    right.write_text(configuration(provider(kind, k1=OLD), resources=[resource]))
+    wrong.write_text(configuration(provider(kind, k1=NEW), resources=[resource]))
+    try:
+        plane.start("etcd", "kube-apiserver")
+        with Client(plane) as client:
+            client.ask("POST", SECRETS, {"metadata": {"name": "db"}, "stringData": {"password": "hunter2"}})
+            crd = definition("widgets", "Widget", {"strategy": "None"})
+            client.ask("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd)
+            widget = {"apiVersion": "stable.example.com/v1", "kind": "Widget", "metadata": {"name": "one"}}
+            widgets = "/apis/stable.example.com/v1/namespaces/default/widgets"
+            client.wait("a widget", lambda: client.attempt("POST", widgets, widget)[0] in (201, 409))
+        plane.daemon("kube-apiserver").stop()
+        snapshot = saved(plane, tmp_path / "s.db")
+        live = check.stored_in_etcd(Member(plane), "cp-1")
+    finally:
+        plane.stop()
+    stored = check.stored_in_snapshot(snapshot)
+    with_right, with_wrong = (facts.parse_configuration(file.read_text()) for file in (right, wrong))
+
+    assert {"secrets", "widgets.stable.example.com"} <= {objects.resource for objects in stored}
+    assert [(o.resource, o.cipher, o.count) for o in live] == [(o.resource, o.cipher, o.count) for o in stored]
+    assert with_right.unreadable(stored) == ()
+    assert find_wrong_secrets(with_right, "", stored) == []
+    assert len(find_wrong_secrets(with_wrong, "", stored)) == 1
+    assert trial(snapshot, right) == TrialResult()
+    assert '"k1"' in trial(snapshot, wrong).problem.text
+
+
+def test_kms_plugin_that_is_down_is_found(tmp_path):
+    with tempfile.TemporaryDirectory() as short, kms.running(Path(short) / "k") as plugin:
+        with served(tmp_path / "plane", plugin.provider) as (plane, client):
+            client.ask("POST", SECRETS, {"metadata": {"name": "db"}})
+            snapshot = saved(plane, tmp_path / "s.db")
+        file = tmp_path / "plane/encryption.yaml"
+        with_plugin = trial(snapshot, file)
+
+    without_plugin = trial(snapshot, file)
+
+    assert facts.parse_configuration(file.read_text()).unreadable(check.stored_in_snapshot(snapshot)) == ()
+    assert with_plugin == TrialResult()
+    assert '"lab"' in without_plugin.problem.text

@@ -1,0 +1,112 @@
+"""Reading an API server's keys: the real scripts, on a host in a temporary directory."""
+
+import json
+import re
+
+import pytest
+import yaml
+
+from orchestrator.errors import Refused
+from orchestrator.etcd.decryption import check, facts
+from tests.fakes.encryption import NEW, OLD, SECRET, configuration, encrypted, provider, read_on_host
+from tests.fakes.processes import told_by_pidof
+from tests.fakes.rootedhost import RootedHost
+
+STORED = facts.group_stored([(SECRET, encrypted("aescbc", "k1"))])
+FILE = configuration(provider("aescbc", k1=OLD))
+FLAG = "--encryption-provider-config"
+
+
+class View:
+    def __init__(self, host):
+        self.host = host
+
+    def ask(self, node, query, *words):
+        return self.host.run(told_by_pidof(query.script), *words).stdout.decode()
+
+
+@pytest.fixture
+def host(tmp_path):
+    return RootedHost(tmp_path / "host")
+
+
+def manifest(host, *flags):
+    """Of an API server whose container has the host's /srv/keys at /keys."""
+    server = {"command": ["kube-apiserver", *flags], "volumeMounts": [{"name": "keys", "mountPath": "/keys"}]}
+    volume = {"name": "keys", "hostPath": {"path": str(host.path("/srv/keys"))}}
+    return yaml.safe_dump({"spec": {"containers": [server], "volumes": [volume]}})
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        FILE,
+        json.dumps(yaml.safe_load(FILE)),
+        json.dumps(yaml.safe_load(FILE), indent="\t").replace(OLD, OLD.replace("/", "\\/").replace("+", "\\u002b")),
+        yaml.safe_dump(yaml.safe_load(FILE), default_flow_style=True),
+        "\ufeff---\n" + FILE.replace("\n", "\r\n"),
+        f"# it's {NEW}\n" + FILE.replace(OLD, f"{OLD}  # was {NEW}"),
+        FILE.replace(OLD, f"|\n          {OLD[:20]}\n          {OLD[20:]}"),
+        FILE.replace(OLD, f"&key '{OLD}'\n      - name: k0\n        secret: *key"),
+    ],
+    ids=["block", "json", "escapes", "flow", "windows", "comments", "two-lines", "anchor"],
+)
+def test_no_part_of_a_secret_leaves_the_host(tmp_path, text):
+    file = tmp_path / "enc.yaml"
+    file.write_bytes(text.encode())
+    words = facts.visible_words(STORED)
+
+    answer = read_on_host(file, "salt", *words)
+
+    shown = answer.partition("@@configuration\n")[2]
+    assert set(re.findall(r"[\w+/=]+", re.sub(r"hidden\d+", "", shown))) <= set(words)
+    assert facts.parse_configuration(re.sub("(?m)^ ", "", shown)).unreadable(STORED) == ()
+
+
+@pytest.mark.parametrize("flags", [[f"{FLAG}=/keys/enc.yaml"], [FLAG, "/keys/enc.yaml"]])
+@pytest.mark.parametrize("directory", ["manifests", "orchestrator-restore-1"])
+def test_static_pod_has_the_file_that_its_manifest_mounts(host, flags, directory):
+    file = host.write("/srv/keys/enc.yaml", FILE)
+    host.write(f"/etc/kubernetes/{directory}/kube-apiserver.yaml", manifest(host, *flags))
+
+    servers = check.require_keys(View(host), STORED, ["cp-1"], what="the snapshot")
+
+    assert servers["cp-1"].path == str(file)
+
+
+def test_stopped_service_has_the_file_of_its_unit(host):
+    file = host.write("/srv/keys/enc.yaml", configuration(provider("aescbc", k2=NEW)))
+    start = f"{{ path=/bin/kube-apiserver ; argv[]=/bin/kube-apiserver {FLAG}=enc.yaml ; ignore_errors=no }}"
+    host.program(
+        "systemctl",
+        f"""case "$*" in
+          list-units*) echo kube-apiserver.service ;;
+          *=ExecStart*) echo '{start}' ;;
+          *,ExecStart*) echo 'ExecStart={start}' ;;
+          *WorkingDirectory*) echo ROOT/srv/keys ;;
+        esac""",
+    )
+
+    with pytest.raises(Refused) as caught:
+        check.require_keys(View(host), STORED, ["cp-1"], what="the snapshot")
+
+    assert all(word in caught.value.remedy for word in ("cp-1", '"k1"', str(file)))
+
+
+def test_missing_file_is_refused(host):
+    host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", manifest(host, f"{FLAG}=/keys/enc.yaml"))
+
+    with pytest.raises(Refused, match=r"srv/keys/enc\.yaml"):
+        check.require_keys(View(host), (), ["cp-1"], what="the snapshot")
+
+
+def test_given_manifest_counts_instead_of_the_present_one(host):
+    host.write("/srv/keys/enc.yaml", FILE)
+    host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", manifest(host, f"{FLAG}=/keys/enc.yaml"))
+
+    with pytest.raises(Refused, match=FLAG):
+        check.require_keys(View(host), STORED, ["cp-1"], what="the data", manifests={"cp-1": manifest(host)})
+
+
+def test_host_without_an_api_server_is_left_out(host):
+    assert check.read_server_keys(View(host), STORED, ["etcd-1"]) == {}
