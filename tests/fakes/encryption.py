@@ -7,7 +7,7 @@ import yaml
 from cryptography.hazmat.primitives.ciphers import Cipher, aead, algorithms, modes
 from nacl.secret import SecretBox
 
-from orchestrator.etcd.decryption.facts import FIND_CONFIGURATION, READ_CONFIGURATION
+from orchestrator.etcd.decryption.facts import FIND_CONFIGURATION, LIST_STORED, READ_CONFIGURATION
 from tests.fakes.services import section
 
 OLD, NEW = (base64.b64encode(bytes(range(start, start + 32))).decode() for start in (200, 100))
@@ -51,4 +51,8 @@ def encryption_answers(machine, words):
         manifest = f"spec:\n  containers:\n  - command:\n    - kube-apiserver\n{flags}"
         return section("manifest", text=manifest) if machine.plane else ""
 
-    return {FIND_CONFIGURATION: find, READ_CONFIGURATION: lambda: read_on_host(*words)}
+    return {
+        FIND_CONFIGURATION: find,
+        READ_CONFIGURATION: lambda: read_on_host(*words),
+        LIST_STORED: lambda: section("keys") + (section("end") if machine.up("etcd") else ""),
+    }
