@@ -118,7 +118,7 @@ def rehearse(
     )
     with interrupted_by_sigterm(), rehearsal.copy() as copy:
         run = rehearsal.run(copy, steps, f"rehearsal of {what}")
-    result = output.result(known, rehearsal.plan, what, run, left_out)
+    result = output.result(known, rehearsal.plan, what, run, [*left_out, *rehearsal.left_out])
     _report(run, report, [f"rehearsal of {what}: {problem}" for problem in result.wrong])
     show(common.output, result, output.text(result))
     if not result.ok:

@@ -74,6 +74,7 @@ class Rehearsal:
         self.directory = user_directory("XDG_STATE_HOME", ".local", "state") / NAME
         self.backups = self.directory / "backups"
         self.plan: CopyPlan = copy_plan.plan(known, NAME, settings.most_nodes)
+        self.left_out: list[str] = []  # how the copy differs from the plan
         self._known = known
         self._settings = settings
         self._clock = clock
@@ -127,12 +128,25 @@ class Rehearsal:
         if self._settings.repository:
             self._say(f"installing the packages of Kubernetes {version}")
             copy.install(self._settings.repository)
+        self._match_versions(copy)
         copy.set_flags()
         self._say(f"starting {count(len(self.plan.applications), 'application')}, for up to {READY_S:.0f} s")
         copy.fill()
         for name in copy.wait():
             self._say(f"warning: {name} is not ready on the copy after {READY_S:.0f} s")
         return connected
+
+    def _match_versions(self, copy: ClusterCopy) -> None:
+        """Give the control plane production's patch version, because kind publishes node images for only a few."""
+        others = copy.other_versions()
+        if not others:
+            return
+        version, of_image = self.plan.version, next(iter(others.values()))
+        if self._settings.repository:
+            self._say(f"upgrading the copy's control plane from {of_image} to {version}")
+            copy.match_versions(others)
+        else:
+            self.left_out.append(f"version {version}: with --files, the copy starts at the node image's {of_image}")
 
     def run(self, api: Session, steps: Sequence[dict[str, Any]], title: str) -> RunDetails:
         """Run the steps on the copy, as `play` does. Return how that went."""

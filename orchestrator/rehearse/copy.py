@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any
 
@@ -11,7 +11,7 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.errors import GoalNotReached
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.rehearse import production
-from orchestrator.rehearse.copy_plan import CopyPlan
+from orchestrator.rehearse.copy_plan import CopyPlan, version_key
 from orchestrator.rehearse.kind import KindCluster
 from orchestrator.rehearse.production import APPLICATIONS, BUDGETS, KUBEADM_CONFIG, Production
 
@@ -57,6 +57,25 @@ class ClusterCopy:
             self._cluster.install(name, repository.replace("{minor}", version.rpartition(".")[0]), version)
 
         run_all(self._plan.nodes, install)
+
+    def other_versions(self) -> dict[str, str]:
+        """Return the control plane nodes whose API server does not have production's version, with the version."""
+        found = {}
+        for name, node in self._plan.nodes.items():
+            if node.control_plane:
+                version = production.manifest_version(self._cluster.read(name, f"{_MANIFESTS}/kube-apiserver.yaml"))
+                if version and version != node.version:
+                    found[name] = version
+        return found
+
+    def match_versions(self, nodes: Iterable[str]) -> None:
+        """Upgrade these control plane nodes from the version of the node image to that of their packages."""
+        # An upgrade compares manifests and addons with kubeadm's only if kubeadm has the API server's version.
+        cluster_version = ""
+        for name in sorted(nodes, key=lambda name: version_key(self._plan.nodes[name].version)):
+            version = self._plan.nodes[name].version
+            self._cluster.upgrade(name, version, first=version != cluster_version)
+            cluster_version = version
 
     def set_flags(self) -> None:
         """Give control planes the same flags: in kubeadm's settings, and in manifests that were edited by hand."""

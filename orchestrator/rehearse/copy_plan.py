@@ -27,7 +27,7 @@ class CopyPlan:
     def version(self) -> str:
         """The oldest version of a control plane."""
         versions = (node.version for node in self.nodes.values() if node.control_plane)
-        return min(versions, key=lambda version: [int(part) for part in version.split(".")])
+        return min(versions, key=version_key)
 
     def renamed(self, value: Any) -> Any:
         """Return a value of an object with the names of the copy's nodes."""
@@ -36,6 +36,11 @@ class CopyPlan:
         if isinstance(value, (list, tuple)):
             return [self.renamed(each) for each in value]
         return self.names.get(value, value) if isinstance(value, str) else value
+
+
+def version_key(version: str) -> list[int]:
+    """Return the key that sorts versions such as `1.36.10`."""
+    return [int(part) for part in version.split(".")]
 
 
 def plan(production: Production, name: str, most: int) -> CopyPlan:

@@ -18,6 +18,7 @@ from orchestrator.programs.files.node_image import container_engine
 from orchestrator.shell import script
 
 _INSTALL = script(__file__, "install_kubernetes.sh")
+_MATCH_VERSION = script(__file__, "match_version.sh")
 #: What registries answer for a tag that does not exist. Source: distribution's `manifest unknown`; docker's own texts.
 _NO_IMAGE = re.compile(r"manifest (for .* )?(unknown|not found)|: not found|No such (image|manifest)", re.IGNORECASE)
 _LAST_LINES = 12
@@ -110,6 +111,11 @@ class KindCluster:
     def install(self, node: str, repository: str, version: str) -> None:
         """Install the packages of Kubernetes on a node, over kind's plain programs."""
         self._execute(node, _INSTALL, repository, version, what=f"install Kubernetes {version}")
+
+    def upgrade(self, node: str, version: str, *, first: bool) -> None:
+        """Run `kubeadm upgrade` on a control plane node. The `first` one of a version also sets the cluster's."""
+        mode = "apply" if first else "node"
+        self._execute(node, _MATCH_VERSION, mode, f"v{version}", what=f"upgrade the control plane to {version}")
 
     def read(self, node: str, path: str) -> str:
         """Return a text file of a node."""

@@ -191,6 +191,12 @@ def with_flags(manifest: str, wanted: Mapping[str, str]) -> str:
     return yaml.safe_dump(pod, sort_keys=False)
 
 
+def manifest_version(manifest: str) -> str:
+    """Return the version in the image of a static pod, without the `v`; "" if there is none."""
+    match = re.search(r"^ *(?:- )?image: \S+:v(\d+\.\d+\.\d+)", manifest, re.MULTILINE)
+    return match[1] if match else ""
+
+
 def application(kind: str, item: Mapping[str, Any]) -> dict[str, Any]:
     """Reduce an application to what decides where its pods run, how many they are, and how they end."""
     spec = item["spec"]

@@ -118,3 +118,8 @@ def test_a_saved_cluster_opens_also_with_another_encoding():
 def test_an_object_without_its_fields_is_no_part_of_a_saved_cluster(key):
     with pytest.raises(ValueError, match="apiVersion"):
         production.load(json.dumps({"name": "prod", "nodes": [], key: [{}]}).encode())
+
+
+def test_version_of_a_manifest_is_its_image_tag():
+    assert production.manifest_version("    image: mirror:5000/kube-apiserver:v1.36.1\n") == "1.36.1"
+    assert production.manifest_version("    image: kube-apiserver\n") == ""
