@@ -8,6 +8,6 @@ move_sources() {
     real=$(readlink -f -- "$file") || return
     new=${real%/*}/.${real##*/}.new
     cp -p -- "$real" "$file.v$old.bak" && cp -p -- "$real" "$new" && in_sources all "$1" "$file" > "$new" &&
-      sync -- "$new" && mv -- "$new" "$real" || return
+      sync -d -- "$new" && mv -- "$new" "$real" || return
   done
 }

@@ -1,7 +1,9 @@
 # Follows an `unpack.sh`, with its arguments: runs the preflight checks of the new kubeadm.
+# $5 the checks whose errors are only warnings, if any
 . ./cluster/facts/frame.sh; . ./programs/images.sh
 unpack "$@" > "$dir/said" 2>&1 || { head failed; body < "$dir/said"; exit 0; }
 export KUBEADM_UPGRADE_DRYRUN_DIR="$dir/dry"
+ignore=${5:+--ignore-preflight-errors=$5}
 # Source: kubeadm 1.32 is the first whose `upgrade apply` has phases (kubernetes#126032).
 check() {
   case $1 in
@@ -10,16 +12,16 @@ check() {
     *) early= ;;
   esac
   if [ ! -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
-    "$dir/new/usr/bin/kubeadm" upgrade node phase preflight
+    "$dir/new/usr/bin/kubeadm" upgrade node phase preflight $ignore
   elif "$dir/new/usr/bin/kubeadm" upgrade apply --help | grep -q preflight; then
-    "$dir/new/usr/bin/kubeadm" upgrade apply phase preflight --dry-run --yes $early "$1"
+    "$dir/new/usr/bin/kubeadm" upgrade apply phase preflight --dry-run --yes $ignore $early "$1"
   else
-    "$dir/new/usr/bin/kubeadm" upgrade apply --dry-run --yes $early "$1"
+    "$dir/new/usr/bin/kubeadm" upgrade apply --dry-run --yes $ignore $early "$1"
   fi
 }
 if [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
   wanted "$dir/new/usr/bin/kubeadm" "$3" > "$dir/images" 2> "$dir/why"; rc=$?
-  head wanted "$rc"; body < "$dir/images"
+  head wanted "$rc"; without_unused_pause < "$dir/images" | body
   head unlisted; tail -n 3 "$dir/why" | body
 fi
 check "$3" > "$dir/said" 2>&1; rc=$?

@@ -289,6 +289,7 @@ def _plan(
             at=host.installed_version if host else None,
             host=task_of.get(node.name),
             packages=host is None or host.source != "files",
+            container=host is not None and host.layout.container,
             files=offers.files_to_send(host, files, path, upgraded=node.name in state.selected) if host else {},
         )
         for node in concerned

@@ -86,10 +86,10 @@ def run_kubeadm_checks(
     if offer is None or to not in offer.versions:
         return ((), ""), (), ""  # the finding PackageVersion covers that
     source, words = SOURCES[host.source], (minor(to), offer.versions[to], str(to))
-    key = [offer.with_key] if offer.with_key else []
+    ignored = kubeadm.SYSTEM_VERIFICATION if host.layout.container else ""
     program = {"stdin": Path(files.program("kubeadm", to, host.architecture).path)} if source is FILES else {}
     try:
-        answer = view.ask(host.node, source.preflight, *words, *key, **program)
+        answer = view.ask(host.node, source.preflight, *words, offer.with_key, ignored, **program)
     except OrchestratorError as err:
         return ((), str(err)), (), ""
     return kubeadm.parse_preflight(answer), kubeadm.parse_wanted(answer), kubeadm.parse_unlisted(answer)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from orchestrator.cluster.facts.kubeadm import with_version
+from orchestrator.cluster.facts.kubeadm import SYSTEM_VERIFICATION, with_version
 from orchestrator.drain.maintenance_plan import PATCH_S, MaintenanceSteps
 from orchestrator.drain.strategy import check_strategy
 from orchestrator.engine.plan import PlanBuilder
@@ -62,6 +62,7 @@ class UpgradeNode:
     at: Version | None = None  # the version of all components on the node; None if they differ
     host: HostTask | None = None  # updates and a reboot of the host, in the same drain
     packages: bool = True  # its programs come from packages
+    container: bool = False  # its host is a container
     #: Version -> the programs and images that a host without packages gets from this machine.
     files: Mapping[Version, StageFilesParams] = field(default_factory=dict)
 
@@ -231,10 +232,13 @@ class UpgradeBuilder:
     def kubeadm_params(self, node: UpgradeNode) -> KubeadmParams:
         """Return how kubeadm upgrades the node."""
         options = self.options
+        accept = options.accept
+        if node.container and SYSTEM_VERIFICATION not in accept:
+            accept = (*accept, SYSTEM_VERIFICATION)
         return KubeadmParams(
             version=str(self.to),
             mode="apply" if node.control_plane and not self.after and not self.applied() else "node",
-            accept=options.accept,
+            accept=accept,
             options=options.options,
             control_planes=self.steps.control_planes,
             after=dict(self.after),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from orchestrator.cluster.connection import Connection
@@ -40,7 +40,8 @@ def survey_hosts(app: Connection, nodes: tuple[Node, ...]) -> HostSurvey:
     """Ask the hosts of all nodes."""
 
     def read(node: Node) -> tuple[HostFacts, float]:
-        return parse_look(node.name, app.reader.ask(node.name, queries.EXAMINE)), read_clock(app, node.name)
+        host = parse_look(node.name, app.reader.ask(node.name, queries.EXAMINE))
+        return replace(host, layout=app.reader.layout(node.name)), read_clock(app, node.name)
 
     outcomes = attempt_all(nodes, read)
     hosts = {o.item.name: o.value[0] for o in outcomes if o.value}

@@ -115,6 +115,8 @@ class UpgradeWithKubeadm:
         if control_plane:
             argv = ["sh", "-c", RUN_KUBEADM, "sh", "yes" if step.params.close_connections else "no", *argv]
             argv = [*(WITH_DETOUR if step.params.detour else ()), *argv]
+        elif hands.layout(step.node).extra_path:  # the script puts kubeadm on the PATH
+            argv = ["sh", "-c", RUN_KUBEADM, "sh", "no", *argv]
         lines: list[str] = []
 
         def report(line: str) -> None:

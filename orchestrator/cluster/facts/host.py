@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 
 from orchestrator.cluster.facts import kubeadm, packages
 from orchestrator.cluster.facts.kubeadm import Certificate, Manifest
+from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.packages import Package, RepositoryFile
 from orchestrator.cluster.facts.sections import Section, sections
 from orchestrator.errors import FactUnreadable
@@ -67,6 +68,7 @@ class HostFacts:
     proxy: Version | None = None  # the version of the running kube-proxy
     api_server: str = ""  # the URL of the API server that the kubelet uses
     job_plans: frozenset[str] = frozenset()  # the plans with files of commands in `/var/lib/orchestrator`
+    layout: HostLayout = field(default_factory=HostLayout)  # only an upgrade's survey fills this in
 
     @property
     def control_plane(self) -> bool:

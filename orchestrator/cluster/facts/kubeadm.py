@@ -31,6 +31,9 @@ CLUSTER = "kubernetes"
 DATA = "/var/lib/etcd"
 #: kubeadm copies the manifests, etcd data and kubelet configuration that it replaces here. The copies accumulate.
 BACKUPS = "/etc/kubernetes/tmp"
+#: kubeadm's check of the kernel. It is ignored in containers, which cannot read the kernel's configuration
+#: unless the kernel has /proc/config.gz. Source: system-validators, `kernel_validator.go`; kind#61.
+SYSTEM_VERIFICATION = "SystemVerification"
 NO_MESSAGE = "kubeadm failed without a message"
 
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")

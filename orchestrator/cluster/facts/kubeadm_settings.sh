@@ -1,6 +1,6 @@
 # `settings VERSION PATCHES` writes what `kubeadm init` needs to make this control plane's objects anew, in the
 # temporary directory `$dir`.
-. ./at_exit.sh; . ./cluster/facts/places.sh
+. ./at_exit.sh; . ./cluster/facts/places.sh; . ./cluster/facts/layout.sh
 dir=$(mktemp -d /var/tmp/orchestrator.XXXXXX) || exit 1
 at_exit 'rm -rf -- "$dir"'
 api() { kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=20s -n kube-system "$@"; }

@@ -16,7 +16,7 @@ relock() {
         /^key *=/ { key = $0 }
         /^comparator *=/ { equal = $0 ~ /"="/ }
         ours && equal && key ~ /"evr"/ && /^value *=/ { $0 = "value = \"" evr "\"" }
-        { print }' "$file" > "$file.new" && sync -- "$file.new" && mv -f -- "$file.new" "$file"
+        { print }' "$file" > "$file.new" && sync -d -- "$file.new" && mv -f -- "$file.new" "$file"
     done
   done
 }

@@ -1,6 +1,7 @@
 # `place_of NAME` prints the path by which a program is started: that of the kubelet's unit, or the first on PATH. A
 # program that the host lacks belongs beside the kubelet.
 # `kept_at PATH VERSION` prints where that version of the program waits: on the same file system, for an atomic rename.
+. ./cluster/facts/layout.sh
 place_of() (
   started=$(systemctl show kubelet --property=ExecStart --value 2> /dev/null | sed -n 's#^{ path=\(/[^ ]*/kubelet\) .*#\1#p')
   kubelet=${started:-$(command -v kubelet || echo /usr/local/bin/kubelet)}

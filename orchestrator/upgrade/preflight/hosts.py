@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from statistics import median_low
 
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.cluster.facts.kubeadm import BACKUPS, Certificate
+from orchestrator.cluster.facts.kubeadm import BACKUPS, SYSTEM_VERIFICATION, Certificate
 from orchestrator.cluster.facts.packages import CHANGE_REPOSITORY, KUBERNETES, SWITCHED_OFF, TRUSTED, AvailablePackages
 from orchestrator.kube.versions import minor
 from orchestrator.text import names as named
@@ -240,6 +240,9 @@ def kubeadm(situation: Situation) -> Iterator[Finding]:
     for name in [host.node for host in situation.touched] if situation.hops else ():
         errors, problem = situation.kubeadm_checks.get(name, ((), "it was not asked"))
         for error in errors:
+            if error.check == SYSTEM_VERIFICATION and situation.hosts[name].layout.container:
+                yield Finding(error.check, Severity.NOTE, name, error.text, "nothing to do: the node is a container")
+                continue
             severity = Severity.ERROR if error.fatal else Severity.WARNING
             remedy = f"fix that, or accept it: --accept {error.check}" if error.fatal else "look into that"
             yield Finding(error.check, severity, name, error.text, remedy)

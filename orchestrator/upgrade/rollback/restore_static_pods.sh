@@ -54,7 +54,7 @@ if [ -n "$data" ] && [ ! -e "$keep/data-replaced" ]; then
   [ -n "$live" ] || { echo "$backup/etcd.yaml does not say where etcd's data are" >&2; exit 6; }
   inside=; beside=$live.; if mountpoint -q "$live"; then inside=yes; beside=$live/.; fi
   new=${beside}new-$mark before=${beside}before-$mark
-  [ -e "$keep/data-restored" ] || { restored "$new"; sync; : > "$keep/data-restored"; }
+  [ -e "$keep/data-restored" ] || { restored "$new"; sync -f -- "$new"; : > "$keep/data-restored"; }
   systemctl stop kubelet
   aside kube-apiserver; aside etcd
   gone kube-apiserver etcd
@@ -82,6 +82,6 @@ systemctl stop kubelet
 for name in $differ; do [ -e "$keep/$name.yaml" ] || aside "$name"; done
 gone $differ
 for name in $differ; do
-  cp -- "$backup/$name.yaml" "$pods/.$name.new"; chmod 600 "$pods/.$name.new"; sync
+  cp -- "$backup/$name.yaml" "$pods/.$name.new"; chmod 600 "$pods/.$name.new"; sync -d -- "$pods/.$name.new"
   mv -- "$pods/.$name.new" "$pods/$name.yaml"
 done

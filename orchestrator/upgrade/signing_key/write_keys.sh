@@ -15,5 +15,5 @@ case $1 in
       /-----END PGP PUBLIC KEY/ { print (index(ENVIRON["OLD"], block) ? front ENVIRON["NEW"] : block); block = "" }
     ' "$real" ;;
   *) cat ;;
-esac > "$new" && sync -- "$new" && cp -p -- "$real" "$1.bak" && mv -- "$new" "$real" && exit
+esac > "$new" && sync -d -- "$new" && cp -p -- "$real" "$1.bak" && mv -- "$new" "$real" && exit
 rm -f -- "$new"; exit 1

@@ -7,6 +7,7 @@ import pytest
 from orchestrator.cluster.connection import ConnectionSettings, DryRun
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.layout import LAYOUT
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Lane, Plan, Wave
@@ -427,6 +428,23 @@ def test_what_is_accepted_is_handed_to_kubeadm_and_kept_in_the_plan(site):
 
     assert {tuple(s.params.accept) for s in found.plan.steps() if s.action == "kubeadm.upgrade"} == {
         ("SystemVerification",)
+    }
+
+
+def test_system_verification_is_ignored_only_on_nodes_that_are_containers(site):
+    failed = "@@preflight 1\n [ERROR SystemVerification]: failed to parse kernel config\n"
+    for machine in site.machines.values():
+        machine.answers[apt_scripts.PREFLIGHT] = lambda: failed
+    for name in ("cp-1", "node-1"):
+        site.machines[name].answers[LAYOUT] = lambda: "@@container\n docker\n"
+
+    found = prepared(site)
+
+    assert [(f.check, f.where) for f in found.unaccepted] == [("SystemVerification", "node-2")]
+    assert {s.node: s.params.accept for s in found.plan.steps() if s.action == "kubeadm.upgrade"} == {
+        "cp-1": ("SystemVerification",),
+        "node-1": ("SystemVerification",),
+        "node-2": (),
     }
 
 

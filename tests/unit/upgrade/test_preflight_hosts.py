@@ -6,6 +6,7 @@ import pytest
 
 from orchestrator.cluster.facts.host import Disk
 from orchestrator.cluster.facts.kubeadm import Certificate, PreflightError
+from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.packages import SWITCHED_OFF, AvailablePackages, Package
 from orchestrator.etcd.members import EtcdFacts
 from orchestrator.kube.versions import Stage, parse
@@ -277,6 +278,13 @@ def test_kubeadms_complaints_keep_its_own_names():
     assert "--accept SystemVerification" in reported[0].remedy
     assert "E: no package" in reported[1].text
     assert only(situation(kubeadm_checks={"cp1": ((), "")}), "KubeadmPreflight").text.endswith("it was not asked")
+
+
+def test_system_verification_is_a_note_in_a_container():
+    failed = PreflightError("SystemVerification", fatal=True, text="failed to parse kernel config")
+    made = situation(plane(layout=HostLayout(container=True)), kubeadm_checks={"cp1": ((failed,), "")})
+
+    assert only(made, "SystemVerification").severity is Severity.NOTE
 
 
 def test_manifests_that_were_edited_come_with_their_diff():

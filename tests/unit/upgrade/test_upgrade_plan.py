@@ -464,3 +464,10 @@ def test_upgrades_wait_longer_for_lasting_health_than_reboots():
     )
 
     assert upgrade > 2 * reboot
+
+
+@pytest.mark.parametrize("accept", [(), ("SystemVerification",)])
+def test_kubeadm_ignores_system_verification_in_a_container(accept):
+    made = plan(planes("cp", container=True), V137, accept=accept)
+
+    assert [s.params.accept for s in made.steps() if s.action == "kubeadm.upgrade"] == [("SystemVerification",)]

@@ -1,0 +1,7 @@
+# `containerd_setting PATTERN` prints the first text setting of containerd with such a name that is not empty.
+# Source: containerd-config(8): `dump` includes defaults and imports. 1.x quotes with ", and 2.x with '.
+. ./cluster/facts/layout.sh
+containerd_setting() {
+  if [ -f "$containerd_config" ]; then containerd --config "$containerd_config" config dump; else containerd config dump; fi \
+    2> /dev/null | grep -E "^ *$1 = ['\"][^'\"]" | sed -E "s/^[^'\"]*.([^'\"]*).*/\1/; 1q"
+}

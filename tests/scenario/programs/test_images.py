@@ -1,0 +1,91 @@
+"""Pulling and importing images: the real scripts, with stand-ins for kubeadm, ctr, crictl and containerd."""
+
+import pytest
+
+from orchestrator.steps.stage_files import IMPORT_IMAGE
+from orchestrator.upgrade.steps import RUN_KUBEADM
+from tests.fakes import scripts
+from tests.fakes.rootedhost import RootedHost
+
+SERVER, PAUSE, ETCD = (f"registry.k8s.io/{name}" for name in ("kube-apiserver:v1.34.3", "pause:3.10.1", "etcd:3.6.5-0"))
+#: Source: `containerd config dump` of 1.6 and 2.1.
+CONTAINERD_1 = '    sandbox_image = "{pause}"\n      snapshotter = "native"\n      snapshotter = ""\n'
+CONTAINERD_2 = "    snapshotter = 'native'\n      sandbox = '{pause}'\n      sandboxer = 'podsandbox'\n"
+KIND_PAUSE = "registry.k8s.io/pause:3.10"
+PULL = scripts.whole("upgrade/try_data/pull_images.sh")
+
+
+def make_host(directory, *, has=(), registry=(), dump=CONTAINERD_2, pause=KIND_PAUSE, crictl=True):
+    host = RootedHost(directory / "host")
+    host.write("/images", "".join(f"{image}\n" for image in has))
+    host.write("/registry", "".join(f"{image}\n" for image in registry))
+    host.write("/dump", dump.format(pause=pause))
+    host.write("/log")
+    host.write("/etc/kubernetes/manifests/kube-apiserver.yaml")
+    host.program("containerd", "cat ROOT/dump")
+    host.program("kubectl", "echo 'kubernetesVersion: v1.33.4'")
+    host.program("ctr", "cat ROOT/images")
+    host.program("pull", 'echo "$1" >> ROOT/log; grep -xF "$1" ROOT/registry >> ROOT/images')
+    if crictl:
+        host.program("crictl", 'pull "$6"')
+    host.program(
+        "kubeadm",
+        f"""case $* in
+          "config images list"*) printf '%s\\n' {SERVER} {PAUSE} {ETCD} ;;
+          "config images pull"*) pull {SERVER} && pull {PAUSE} && pull {ETCD} ;;
+          upgrade*) echo "$*" >> ROOT/log ;;
+        esac""",
+    )
+    return host
+
+
+def test_only_missing_images_are_pulled(tmp_path):
+    host = make_host(tmp_path, has=[SERVER, PAUSE], registry=[ETCD])
+
+    host.run(PULL, "v1.34.3")
+
+    assert host.read("/log").split() == [ETCD]
+
+
+@pytest.mark.parametrize(("dump", "crictl"), [(CONTAINERD_1, False), (CONTAINERD_2, True)])
+def test_pause_image_that_containerd_does_not_use_needs_no_registry(tmp_path, dump, crictl):
+    host = make_host(tmp_path, has=[SERVER, ETCD], dump=dump, crictl=crictl)
+
+    host.run(PULL, "v1.34.3")
+
+    assert host.read("/log") == ""
+
+
+@pytest.mark.parametrize("crictl", [True, False])
+@pytest.mark.parametrize(("pause", "succeeds"), [(KIND_PAUSE, True), (PAUSE, False)])
+def test_failed_pull_of_pause_counts_only_if_containerd_uses_it(tmp_path, crictl, pause, succeeds):
+    host = make_host(tmp_path, has=[ETCD], registry=[SERVER], pause=pause, crictl=crictl)
+
+    done = host.run(PULL, "v1.34.3", check=False)
+
+    assert (done.returncode == 0) is succeeds
+    assert SERVER in host.read("/images")
+
+
+@pytest.mark.parametrize(
+    ("has", "ignored"),
+    [([SERVER, ETCD], ["--ignore-preflight-errors=ImagePull,CreateJob"]), ([SERVER, ETCD, PAUSE], []), ([SERVER], [])],
+)
+def test_kubeadm_ignores_its_pause_checks_only_if_nothing_else_is_missing(tmp_path, has, ignored):
+    host = make_host(tmp_path, has=has)
+
+    host.run(RUN_KUBEADM, "no", "kubeadm", "upgrade", "node")
+
+    assert host.read("/log").split() == ["upgrade", "node", *ignored]
+
+
+@pytest.mark.parametrize(
+    ("dump", "usage", "flags"), [(CONTAINERD_1, "--no-unpack", ""), (CONTAINERD_2, "--local  Run locally", "--local ")]
+)
+def test_import_bypasses_the_transfer_service_where_ctr_has_one(tmp_path, dump, usage, flags):
+    host = make_host(tmp_path, dump=dump)
+    host.program("ctr", f'case $* in *--help) echo "   {usage}" ;; *) echo "$*" >> ROOT/log ;; esac')
+
+    host.run(IMPORT_IMAGE, SERVER)
+
+    assert host.read("/log") == f"--namespace k8s.io images import {flags}--snapshotter=native -\n"
