@@ -14,12 +14,12 @@ from orchestrator.certificates.facts import Authority, HostCertificates, PemCert
 from orchestrator.certificates.steps import read_host
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import sections
-from orchestrator.cluster.inventory import known_nodes, node_at, saved_nodes, saved_other_hosts
-from orchestrator.cluster.services import find_services
+from orchestrator.cluster.inventory import node_at
+from orchestrator.cluster.topology import Topology, discover
 from orchestrator.decoding import decoder
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiError, BadUsage, OrchestratorError, OtherMachine, Refused
-from orchestrator.hosts.locate import parse_destination
+from orchestrator.hosts.locate import destination_of
 from orchestrator.kube import wire
 from orchestrator.kube.model import Node
 
@@ -55,7 +55,7 @@ class Survey:
 def _read(app: Connection, node: Node) -> HostCertificates:
     app.machines.add_nodes([node])
     host = read_host(app.reader, node.name)
-    if not node.boot_id and not node.provider_id.startswith("ssh://") and host.kubelet_name not in ("", node.name):
+    if not node.boot_id and not destination_of(node) and host.kubelet_name not in ("", node.name):
         raise OtherMachine(
             f"the address of {node.name} leads to {host.kubelet_name}",
             remedy=f"see `Host {node.name}` in ~/.ssh/config",
@@ -70,21 +70,15 @@ def _in_any_boot(nodes: Iterable[Node]) -> tuple[Node, ...]:
 
 def survey(app: Connection, named: Sequence[str], skip: Collection[str], say: Callable[[str], None]) -> Survey:
     """Read all hosts but those to `skip`. `named` has control planes for SSH, which matter if the API does not tell."""
-    for text in named:
-        if parse_destination(text) is None or len(text.split()) != 1 or text.startswith("-"):
-            raise BadUsage(f'invalid --node "{text}": must be [USER@]HOST[:PORT]', remedy="name a control plane")
-    found = Survey()
-    try:
-        nodes = app.reader.nodes()
-    except ApiError as err:
-        app.use_offline_session(err)
-        _read_without_api(app, found, named, skip, err, say)
+    cluster, found = discover(app, named), Survey()
+    if cluster.api_error:
+        _read_without_api(cluster, found, skip, cluster.api_error, say)
     else:
         found.listed = True
-        found.read(app, nodes, skip)
+        found.read(app, cluster.nodes, skip)
         if not _has_only_static_pods(found):
             with contextlib.suppress(ApiError):
-                found.read(app, find_services(app, nodes, all_nodes=False).places.values(), skip)
+                found.read(app, cluster.services(all_nodes=False).places.values(), skip)
     if unknown := sorted(set(skip) - found.skipped):
         raise BadUsage(f"--skip: there is no node {unknown[0]}", remedy=f"known nodes: {', '.join(found.nodes)}")
     return found
@@ -96,21 +90,15 @@ def _has_only_static_pods(found: Survey) -> bool:
 
 
 def _read_without_api(
-    app: Connection,
-    found: Survey,
-    named: Sequence[str],
-    skip: Collection[str],
-    why: ApiError,
-    say: Callable[[str], None],
+    cluster: Topology, found: Survey, skip: Collection[str], why: ApiError, say: Callable[[str], None]
 ) -> None:
     """Begin with the named and the saved control planes. They know the nodes, or at least the members of etcd."""
-    saved = _in_any_boot(saved_nodes(app.session) or known_nodes(app).values())
-    others = saved_other_hosts(app.session)
-    if not named and not saved:
+    app, saved = cluster.app, _in_any_boot(cluster.nodes)
+    if not cluster.hosts:
         why.remedy = "name a control plane, which is asked over SSH: --node [USER@]HOST"
         raise why
-    say(f"the API is of no help ({why}): going on over SSH alone")
-    found.read(app, [_identify(app, text) for text in named], skip)
+    say(f"the API is unavailable ({why}); continuing over SSH")
+    found.read(app, [_identify(app, host) for host in _in_any_boot(cluster.named)], skip)
     found.read(app, (node for node in saved if node.control_plane), skip)
     _refuse_other_cluster(app, found)
     if nodes := next(filter(None, (list_nodes(app, host.node) for host in found.control_planes)), ()):
@@ -123,14 +111,13 @@ def _read_without_api(
         found.read(app, saved, skip)
         if not saved:
             found.read(app, _members(app, found), skip)
-    found.read(app, others, skip)
+    found.read(app, cluster.other_hosts, skip)
     _refuse_other_cluster(app, found)
 
 
-def _identify(app: Connection, text: str) -> Node:
-    """Return the node at an SSH destination. Its kubelet's certificate has its name."""
-    place = node_at(text, "", f"ssh://{text.removeprefix('ssh://')}", control_plane=True)
-    return replace(place, name=_read(app, place).kubelet_name or text)
+def _identify(app: Connection, host: Node) -> Node:
+    """Return a host of `--node` under its node's name, which its kubelet's certificate has."""
+    return replace(host, name=_read(app, host).kubelet_name or host.name)
 
 
 def list_nodes(app: Connection, control_plane: str) -> tuple[Node, ...]:

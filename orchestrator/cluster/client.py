@@ -25,7 +25,7 @@ from orchestrator.engine.journal import Journal
 from orchestrator.errors import ApiNotFound, BadUsage
 from orchestrator.hosts import detached
 from orchestrator.hosts.local import LocalTransport
-from orchestrator.hosts.locate import network_address
+from orchestrator.hosts.locate import network_address, provider_of
 from orchestrator.hosts.machine import Machine
 from orchestrator.hosts.recorded import RecordingHost
 from orchestrator.hosts.secrets import Secrets
@@ -94,7 +94,7 @@ class NodeHosts:
     def places(self) -> dict[str, tuple[str, str]]:
         with self._mutex:
             nodes = [node for node, _ in self._nodes.values()]
-        return {n.name: (network_address(n), n.provider_id) for n in nodes}
+        return {n.name: (network_address(n), provider_of(n)) for n in nodes}
 
     def ask(self, host: Host, node: str, query: Query, words: tuple[str, ...], stdin: Path | None = None) -> str:
         """Run a query, or reuse a fresh answer. Threads with the same query wait for one answer."""

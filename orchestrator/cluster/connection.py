@@ -19,7 +19,7 @@ from orchestrator.engine.lease import locked
 from orchestrator.engine.plan import Params, Plan
 from orchestrator.errors import ApiError, ApiUnreachable, BadUsage
 from orchestrator.features import run_kind
-from orchestrator.hosts import locate
+from orchestrator.hosts import locate, minikube
 from orchestrator.hosts.local import is_this_machine, may_work_here
 from orchestrator.hosts.secrets import Secrets
 from orchestrator.hosts.settings import local_user
@@ -93,7 +93,6 @@ class Connection:
         self._say = say
         self._ask_secret = ask_secret
         self._command = list(command)
-        self.connected = False  # whether there is a `session`
 
     # ---- the API server ----------------------------------------------------------------------------------------------
 
@@ -102,16 +101,18 @@ class Connection:
         """The session with the API server."""
         from orchestrator.kube.session import connect  # noqa: PLC0415  slow to import
 
-        session = connect(self.settings.kubeconfig, self.settings.context)
-        self.connected = True
-        return session
+        return connect(self.settings.kubeconfig, self.settings.context)
+
+    @property
+    def connected(self) -> bool:
+        """Whether there is a `session` already."""
+        return "session" in vars(self)
 
     def use_offline_session(self, why: ApiError) -> None:
         """Continue without the API if there is no session. Every request raises `why` then."""
         if not self.connected:
             from orchestrator.kube.session import unconnected  # noqa: PLC0415
 
-            self.connected = True
             self.session = unconnected(self.settings.kubeconfig, self.settings.context, why)
 
     @cached_property
@@ -197,7 +198,10 @@ class Connection:
             root=os.geteuid() == 0, ssh=ssh, attended=attended, has_sudo=lambda: self.local_host().has_sudo()
         ):
             return locate.LocalLocation(node.name, node.boot_id)
-        return locate.locate_by_ssh(node) if ssh else locate.locate(node)
+        if ssh:
+            return locate.locate_by_ssh(node)
+        profile = locate.minikube_profile(node)
+        return locate.locate(node, minikube.read_driver(profile) if profile else "")
 
     def local_host(self) -> Machine:
         """Return this machine. This needs no cluster."""

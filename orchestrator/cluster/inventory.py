@@ -1,7 +1,7 @@
-"""Find the hosts of a cluster when its API server is down.
+"""What this machine remembers of a cluster's hosts, for when the API server is down. `topology` puts it together.
 
-Each command that reads the node list saves it in `clusters/ID.json` of the state directory. Without such a file, the
-hosts are those that earlier runs noted in their journals; `etcd.offline` also knows those of snapshots.
+Each command that reads the node list saves it in `clusters/ID.json` of the state directory. Runs record their hosts
+in their journals.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from orchestrator.engine.journal import Contents
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiUnreachable, Locked
 from orchestrator.features import run_kind
-from orchestrator.hosts.locate import network_address
+from orchestrator.hosts.locate import network_address, provider_of
 from orchestrator.kube.kubeconfig import reaching
 from orchestrator.kube.model import Node
 from orchestrator.paths import replace_file
@@ -64,7 +64,7 @@ def path_of(session: Session) -> Path:
 def save_nodes(session: Session, nodes: Sequence[Node], suffix: str = ".json") -> None:
     """Save the node list if it has changed. A file that cannot be written does not fail the command."""
     saved = [
-        SavedNode(n.name, network_address(n), CONTROL_PLANE if n.control_plane else WORKER, n.provider_id, n.boot_id)
+        SavedNode(n.name, network_address(n), CONTROL_PLANE if n.control_plane else WORKER, provider_of(n), n.boot_id)
         for n in nodes
     ]
     content = msgspec.json.format(msgspec.json.encode(SavedCluster(session.server, tuple(saved))))
@@ -125,12 +125,12 @@ def nodes_of_run(run: Contents) -> tuple[Node, ...]:
     return tuple(node_at(name, *at, control_plane=name in planes) for name, at in run.meta[runs.HOSTS].items())
 
 
-def known_nodes(app: Connection) -> dict[str, Node]:
-    """Return the nodes with an address, from the saved node list, or else from the newest run that noted the node."""
+def nodes_of_runs(session: Session) -> dict[str, Node]:
+    """Return each node that a run on this cluster recorded, from the newest such run."""
     nodes: dict[str, Node] = {}
-    for run in runs_on(app.session):
+    for run in runs_on(session):
         nodes = {node.name: node for node in nodes_of_run(run)} | nodes
-    return nodes | {node.name: node for node in saved_nodes(app.session) if node.addresses}
+    return nodes
 
 
 def use_ssh_like(app: Connection, run: Contents) -> None:

@@ -27,7 +27,7 @@ from orchestrator.cluster.facts.services import (
 from orchestrator.cluster.inventory import save_other_hosts, saved_other_hosts
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiForbidden, BadUsage
-from orchestrator.hosts.locate import format_destination, parse_destination
+from orchestrator.hosts.locate import destination_of, format_destination, node_at_destination, parse_destination
 from orchestrator.kube.model import Node
 
 if TYPE_CHECKING:
@@ -67,7 +67,7 @@ def find_services(
     search.ask_others(listed)
     # An API server that is stopped does not tell its address. A host that is gone for good is no obstacle.
     saved = saved_other_hosts(app.session)
-    before = [host.provider_id.removeprefix("ssh://") for host in saved if host.name not in search.hosts]
+    before = [destination_of(host) for host in saved if host.name not in search.hosts]
     search.ask_others(before, optional=api)
     search.ask_addresses(addresses)
     servers = ClusterServices(search.hosts).etcd_servers
@@ -146,7 +146,7 @@ class _Search:
         """Ask hosts by `[USER@]HOST[:PORT]`. Each gets its own name, unless another host has that name."""
 
         def ask(destination: str) -> HostServices:
-            self.app.machines.add_nodes([Node.at(destination, "", f"ssh://{destination}")])
+            self.app.machines.add_nodes([node_at_destination(destination, destination)])
             host = self._ask(destination)
             units = self.app.settings.service_units
             same = known_units(units, destination) == known_units(units, destination, host.hostname)
@@ -165,6 +165,6 @@ class _Search:
                 continue
             if name in ("", "localhost", *self.hosts, *(node.name for node in self.nodes)):
                 name = destination
-            self.places[name] = Node.at(name, "", f"ssh://{destination}")
+            self.places[name] = node_at_destination(name, destination)
             self.app.machines.add_nodes([self.places[name]])
             self.hosts[name] = replace(host, name=name, node=False)

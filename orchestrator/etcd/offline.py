@@ -1,6 +1,6 @@
 """Read etcd's status over SSH when the API server is down.
 
-Addresses come from the saved node list (`cluster.inventory`), or else from the newest snapshot or from earlier runs.
+`cluster.topology` finds the hosts. This module adds what the records of snapshots know.
 """
 
 from __future__ import annotations
@@ -8,27 +8,19 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import cache
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from orchestrator.cluster import topology
 from orchestrator.cluster.connection import Connection
-from orchestrator.cluster.inventory import (
-    CONTROL_PLANE,
-    SAVED,
-    known_nodes,
-    node_at,
-    nodes_of_run,
-    runs_on,
-    saved_nodes,
-    saved_other_hosts,
-    use_ssh_like,
-)
-from orchestrator.cluster.services import find_services
-from orchestrator.engine.host import Host
+from orchestrator.cluster.inventory import CONTROL_PLANE, node_at, runs_on
+from orchestrator.cluster.topology import RecordedHosts, Topology
 from orchestrator.errors import ApiError, ApiNotFound, ApiUnauthorized, ApiUnreachable, Refused
 from orchestrator.etcd import status as etcds
 from orchestrator.etcd.backup.records import Record
 from orchestrator.etcd.hosts import Etcd
+from orchestrator.hosts.locate import destination_of
 from orchestrator.kube.model import Node
 
 if TYPE_CHECKING:
@@ -41,8 +33,8 @@ _LOOPBACK = re.compile(r"127\.|localhost$|::1$|0\.0\.0\.0$|::$")
 def read_status(app: Connection, library: Repository, named: Sequence[str], say: Callable[[str], None]) -> Etcd:
     """Read etcd's status, from the hosts alone if the API server does not answer, or if control planes are named."""
     if named:
-        app.use_offline_session(ApiError("the API is not asked", remedy="leave --node out"))
-        return _ask(app, (), "--node", named, None, "the API is not asked", say)
+        why = ApiError("the API is not asked", remedy="leave --node out")
+        return _ask(topology.only_named(app, why, named), None, str(why), say)
     try:
         return etcds.survey(app)
     except ApiError as err:
@@ -62,32 +54,17 @@ def read_status_offline(
     `err` is the error of the API request. `command` is the command of `orchestrator etcd`, and `named` the hosts of its
     `--node`, which are asked, too.
     """
-    app.use_offline_session(err)
-    record = _newest_record(app, library, say)
-    nodes, source = find_hosts(app, record)
-    if not nodes and not named and app.settings.service_hosts:
-        found = find_services(app, (), api=False).places.values()
-        nodes, source = tuple(replace(host, roles=(CONTROL_PLANE,)) for host in found), "the settings"
-    if not nodes and not named:
+    newest = cache(lambda: _newest_record(app, library, say))
+
+    def recorded() -> RecordedHosts | None:
+        record = newest()
+        return hosts_of_record(app, record) if record else None
+
+    cluster = topology.discover_offline(app, err, named, recorded)
+    if not cluster.hosts:
         err.remedy += f"\nor name control planes, which are asked over SSH: orchestrator etcd {command} --node NAME"
         raise err
-    return _ask(app, nodes, source, named, record, _silence(err), say)
-
-
-def find_hosts(app: Connection, record: Record | None) -> tuple[tuple[Node, ...], str]:
-    """Return the hosts that may run etcd, and where they are known from."""
-    saved = tuple(node for node in saved_nodes(app.session) if node.addresses)
-    saved += tuple(replace(host, roles=(CONTROL_PLANE,)) for host in saved_other_hosts(app.session))
-    if any(node.control_plane for node in saved):
-        return saved, SAVED
-    if record:
-        return nodes_from_record(app, record), f"snapshot {record.name}"
-    known = list(runs_on(app.session))
-    run = next((r for r in known if any(node.control_plane for node in nodes_of_run(r))), known[0] if known else None)
-    if run is None:
-        return (), "--node"
-    use_ssh_like(app, run)
-    return nodes_of_run(run), f"run {run.run}"
+    return _ask(cluster, newest(), _silence(err), say)
 
 
 def _silence(err: ApiError) -> str:
@@ -95,34 +72,26 @@ def _silence(err: ApiError) -> str:
     return f"the API {what} ({err})"
 
 
-def _ask(
-    app: Connection,
-    hosts: Sequence[Node],
-    source: str,
-    named: Sequence[str],
-    record: Record | None,
-    why: str,
-    say: Callable[[str], None],
-) -> Etcd:
+def _ask(cluster: Topology, record: Record | None, why: str, say: Callable[[str], None]) -> Etcd:
     """Ask the control planes, or all hosts if it is not known which of them are, or if no control plane has etcd."""
-    known = _known_hosts(app)
-    nodes = {name: known.get(name) or node_at(name, name, control_plane=True) for name in named}
-    nodes |= {node.name: node for node in hosts}
-    planes = [name for name, node in nodes.items() if node.control_plane or name in named]
-    names = planes if any(node.control_plane for node in hosts) or not hosts else list(nodes)
-    say(f"{why}: control planes are those of {source}: {', '.join(names)}")
-    app.machines.add_nodes([*known.values(), *nodes.values()])  # a backup destination may be on any of them
+    app, nodes = cluster.app, cluster.hosts
+    named = {host.name for host in cluster.named}
+    planes = [host.name for host in cluster.control_planes]
+    names = planes if set(planes) - named or any(node.control_plane for node in cluster.nodes) else list(nodes)
+    say(f"{why}: control planes are those of {cluster.source}: {', '.join(names)}")
+    app.machines.add_nodes(list(topology.known_hosts(app).values()))  # a backup destination may be on any of them
+    cluster.connect()
     authorities = {authority for authority in (record and record.authority, app.session.authority) if authority}
 
     def read(names: Sequence[str]) -> Etcd:
         hosts, unreached = etcds.read_hosts(app.reader, names, all_may_be_off=True)
-        if source != "--node":
-            hosts, unreached = etcds.add_service_hosts(app, list(nodes.values()), hosts, unreached, api=False)
+        if cluster.source != topology.NAMED:
+            hosts, unreached = etcds.add_service_hosts(cluster, hosts, unreached)
         # Without any host that has a known authority, the cluster's may have been renewed.
         if any(host.authority in authorities for host in hosts.values()):
             for name in [n for n, host in hosts.items() if n not in named and host.foreign(authorities)]:
                 del hosts[name]
-                unreached[name] = f"{name}: it is in another cluster now: its certificate authority is another"
+                unreached[name] = f"{name}: it belongs to a different cluster now: its CA has changed"
         return etcds.with_members(app.reader, record.cluster if record else "", app.clock.wall(), hosts, unreached)
 
     etcd = read(names)
@@ -130,14 +99,9 @@ def _ask(
         etcd = read(list(nodes))
     for name, host in etcd.hosts.items():
         if host.foreign(authorities):
-            say(f"{name}: its authority is another than was known: is it of another cluster, or was it renewed?")
+            say(f"{name}: its CA has changed: is this a different cluster, or was the CA replaced?")
     relevant = {name: host for name, host in etcd.hosts.items() if host.how or host.servers or name in planes}
     return replace(etcd, hosts=relevant or etcd.hosts)
-
-
-def _known_hosts(app: Connection) -> dict[str, Node]:
-    """Return the nodes whose address is known, and the saved hosts that are no nodes."""
-    return known_nodes(app) | {host.name: host for host in saved_other_hosts(app.session)}
 
 
 # ---- one host --------------------------------------------------------------------------------------------------------
@@ -154,21 +118,21 @@ def ensure_address_known(
     try:
         app.host(node)
     except ApiNotFound:  # control planes and hosts of etcd need not be nodes
-        hosts = find_services(app, app.reader.nodes(), all_nodes=False).hosts
-        if node not in hosts:
+        if node not in Topology(app, app.reader.nodes()).services(all_nodes=False).hosts:
             raise
     except (ApiUnreachable, ApiUnauthorized) as err:
-        app.use_offline_session(err)
+        cluster = topology.only_named(app, err, [node])
         sure = bool(record and records_of_this_cluster(app, [record]))
         if record and not sure and app.session.authority and record.authority:
             record = None  # it belongs to another cluster
-        if (known := _find_node(app, node, record, sure=sure, chosen=chosen)) is None:
+        found = topology.find_host(app, node, replace(hosts_of_record(app, record), certain=sure) if record else None)
+        if not found and not chosen:
             err.remedy += "\nor name a control plane of this cluster: --node NAME; or use this machine: --here"
             raise
-        host, source = known
-        say(f"{_silence(err)}: where {node} is, {source}")
+        host, source = found or (cluster.named[0], "its name")
+        say(f"{_silence(err)}: the address of {node} comes from {source}")
         app.machines.add_nodes([host])
-        _refuse_foreign(app.host(node), {app.session.authority, record.authority if record else ""} - {""}, say)
+        _refuse_foreign(cluster, node, {app.session.authority, record.authority if record else ""} - {""}, say)
 
 
 def ensure_destination_known(app: Connection, node: str) -> None:
@@ -176,39 +140,22 @@ def ensure_destination_known(app: Connection, node: str) -> None:
     try:
         app.host(node)
     except ApiError as err:
-        app.use_offline_session(err)
-        host = _known_hosts(app).get(node)
-        if host is None and isinstance(err, ApiNotFound):
+        cluster = topology.only_named(app, err, [node])
+        if isinstance(err, ApiNotFound) and node not in topology.known_hosts(app):
             raise
-        app.machines.add_nodes([host or node_at(node, node, control_plane=True)])
+        cluster.connect()
 
 
-def _find_node(
-    app: Connection, name: str, record: Record | None, *, sure: bool, chosen: bool
-) -> tuple[Node, str] | None:
-    """Find a node in the saved list, a record that is `sure` to be of this cluster, a run, or any other record."""
-    listed = (*(n for n in saved_nodes(app.session) if n.addresses), *saved_other_hosts(app.session))
-    if saved := next((n for n in listed if n.name == name), None):
-        return saved, f"{SAVED} tells"
-    noted = known_nodes(app).get(name)
-    member = next((m for m in nodes_from_record(app, record) if m.name == name), None) if record else None
-    if member and (sure or not noted):
-        return member, "the snapshot's record tells"
-    if noted:
-        return noted, "a run from here noted"
-    return (node_at(name, name, control_plane=True), "nothing tells: it is asked by its name") if chosen else None
-
-
-def _refuse_foreign(host: Host, known: Collection[str], say: Callable[[str], None]) -> None:
-    """Raise if the host has none of these authorities. Say so if that cannot be compared."""
-    done = host.run(["sha256sum", "/etc/kubernetes/pki/ca.crt"], timeout_s=30.0, repeatable=True)
+def _refuse_foreign(cluster: Topology, node: str, known: Collection[str], say: Callable[[str], None]) -> None:
+    """Raise if the host has none of these CAs. Say so if they cannot be compared."""
+    ca_file = f"{cluster.layout(node).pki}/ca.crt"
+    done = cluster.app.host(node).run(["sha256sum", ca_file], timeout_s=30.0, repeatable=True)
     authority = done.text.partition(" ")[0] if done.rc == 0 else ""
     if not authority or not known:
-        say(f"{host.name}: of which cluster it is cannot be told")
+        say(f"{node}: cannot determine which cluster it belongs to")
     elif authority not in known:
         raise Refused(
-            f"{host.name}: its authority is another than was known: {authority[:16]}…; it is of another cluster, or "
-            "was renewed",
+            f"{node} has an unknown CA ({authority[:16]}…): it belongs to a different cluster, or the CA was replaced",
             remedy="name another host: --node NAME; or use this machine: --here",
         )
 
@@ -216,10 +163,10 @@ def _refuse_foreign(host: Host, known: Collection[str], say: Callable[[str], Non
 # ---- the records of snapshots ----------------------------------------------------------------------------------------
 
 
-def nodes_from_record(app: Connection, record: Record) -> tuple[Node, ...]:
+def hosts_of_record(app: Connection, record: Record) -> RecordedHosts:
     """Return the hosts of API servers and members at the time of a snapshot."""
     # More may be known of a host from elsewhere, such as its boot ID, or that it is a container of kind.
-    return _members(record, _known_hosts(app))
+    return RecordedHosts(f"snapshot {record.name}", _members(record, topology.known_hosts(app)))
 
 
 def _members(record: Record, known: Mapping[str, Node]) -> tuple[Node, ...]:
@@ -227,7 +174,7 @@ def _members(record: Record, known: Mapping[str, Node]) -> tuple[Node, ...]:
         recorded = (node_at(host.name, host.address, host.provider, control_plane=True) for host in record.hosts)
         return tuple(_same(node, known.get(node.name)) for node in recorded)
     nodes, names = [], {member.name for member in record.members}
-    at = {node.internal_ip or node.provider_id.removeprefix("ssh://"): node for node in known.values()}
+    at = {node.internal_ip or destination_of(node): node for node in known.values()}
     for member in (m for m in record.members if m.name):
         address = urlsplit(member.peer_urls[0]).hostname or ""
         if _LOOPBACK.match(address):  # not a control plane: the address would mean this machine

@@ -8,9 +8,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.kubeadm import cluster_name
 from orchestrator.cluster.facts.services import API_SERVER, ETCD
-from orchestrator.cluster.inventory import saved_other_hosts
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.cluster.services import find_services
+from orchestrator.cluster.topology import Topology, saved_hosts
 from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, HostError, Refused
@@ -20,6 +19,7 @@ from orchestrator.etcd.hosts import Etcd, EtcdHost, parse_hash, parse_host
 from orchestrator.etcd.members import NOSPACE, MemberHash
 from orchestrator.etcd.queries import ETCD_HASH, ETCD_HOST
 from orchestrator.etcd.quorum import read_external_members, read_members
+from orchestrator.hosts.locate import destination_of
 from orchestrator.kube import rancher
 from orchestrator.kube.managed import managed_cluster
 from orchestrator.kube.model import Node
@@ -37,7 +37,7 @@ def survey(app: Connection) -> Etcd:
     refuse_embedded(nodes)
     app.machines.add_nodes(nodes)
     planes = [n.name for n in nodes if n.control_plane]
-    hosts, unreached = add_service_hosts(app, nodes, *read_hosts(view, planes))
+    hosts, unreached = add_service_hosts(Topology(app, nodes), *read_hosts(view, planes))
     if not hosts:
         raise no_control_plane(unreached)
     if not any(host.how for host in hosts.values()):
@@ -66,22 +66,20 @@ def no_control_plane(unreached: Mapping[str, str]) -> Refused:
 
 
 def add_service_hosts(
-    app: Connection, nodes: Sequence[Node], hosts: dict[str, EtcdHost], unreached: dict[str, str], *, api: bool = True
+    cluster: Topology, hosts: dict[str, EtcdHost], unreached: dict[str, str]
 ) -> tuple[dict[str, EtcdHost], dict[str, str]]:
-    """Add the hosts of API servers and of etcd that no label names, unless `hosts` are kubeadm's with their own etcd.
-
-    `nodes` are all nodes. Without `api`, the API server is not asked.
-    """
+    """Add the hosts of API servers and etcd that have no role label, unless `hosts` have kubeadm's stacked etcd."""
     if any(host.stacked for host in hosts.values()) or (unreached and not hosts):
         return hosts, unreached
-    if not hosts and managed_cluster(nodes):  # the addresses of its API servers are the provider's
+    if not hosts and managed_cluster(cluster.nodes):  # the addresses of its API servers are the provider's
         return hosts, unreached
-    found = find_services(app, nodes, all_nodes=False, api=api)
+    found = cluster.services(all_nodes=False)
     names = dict.fromkeys((*found.hosts_of(API_SERVER), *found.hosts_of(ETCD)))
-    more, failed = read_hosts(app.reader, [n for n in names if n not in (*hosts, *unreached)], all_may_be_off=True)
+    unread = [name for name in names if name not in (*hosts, *unreached)]
+    more, failed = read_hosts(cluster.app.reader, unread, all_may_be_off=True)
     # While the API is down, a host may be known by the name of its member, too.
     known = {host.addresses for host in hosts.values() if host.addresses}
-    saved = {host.provider_id.removeprefix("ssh://"): host.name for host in saved_other_hosts(app.session)}
+    saved = {destination_of(host): host.name for host in cluster.other_hosts}
     silent = {saved.get(name, name): why for name, (why, _) in found.unreached.items()}
     hosts = hosts | {name: host for name, host in more.items() if host.addresses not in known}
     return hosts, {name: why for name, why in (silent | failed | unreached).items() if name not in hosts}
@@ -93,7 +91,8 @@ def recorded_hosts(
     """Return where the hosts are, for a snapshot's record. The members of kubeadm's etcd tell that themselves."""
     if any(host.stacked for host in hosts.values()):
         return ()
-    places = {host.name: ("", host.provider_id) for host in saved_other_hosts(app.session)} | app.machines.places()
+    others = (host for host in saved_hosts(app).values() if destination_of(host))
+    places = {host.name: ("", host.provider_id) for host in others} | app.machines.places()
     return tuple(RecordedHost(name, *places[name]) for name in (*hosts, *unreached) if name in places)
 
 

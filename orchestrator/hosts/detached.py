@@ -24,7 +24,7 @@ from functools import partial
 
 from orchestrator.engine import retry
 from orchestrator.engine.clock import Clock
-from orchestrator.engine.host import STATE, Completed, Host, check_result, format_command
+from orchestrator.engine.host import STATE, Completed, Host, check_result, describe_command
 from orchestrator.errors import (
     CommandTimedOut,
     CommandVanished,
@@ -103,7 +103,7 @@ def run_detached(
         try:
             return retry.call(retry.HOST_AWAY, work, clock=clock, deadline=deadline, scheduled=waiting)
         except HostUnreachable as err:
-            err.add_note(f"`{format_command(argv)}` may still run on {host.name}; its files are in {unit.directory}")
+            err.add_note(f"{describe_command(argv)} may still run on {host.name}; its files are in {unit.directory}")
             raise
 
     patiently(lambda: _start(host, argv, unit, timeout_s), began + timeout_s)
@@ -154,13 +154,13 @@ def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Com
     done = host.run(start, stdin=run, timeout_s=ASK_S, repeatable=True)
     if done.rc == _OTHER_COMMAND:
         raise Refused(
-            f"{host.name}: {unit.directory} belongs to another command than `{format_command(argv)}`",
+            f"{host.name}: {unit.directory} belongs to another command than {describe_command(argv)}",
             remedy=f"see {unit.directory}/argv on {host.name}, and remove the directory if it is not needed",
         )
     if done.rc:
         reason = done.stderr[-256:].decode(errors="replace").strip() or f"exit status {done.rc}"
         raise HostError(
-            f"{host.name}: `{format_command(argv)}` could not be started: {reason}",
+            f"{host.name}: {describe_command(argv)} could not be started: {reason}",
             remedy=f"on {host.name}: ls -la {unit.directory}; df -h",
         )
     return done

@@ -13,6 +13,8 @@ MINIKUBE = "minikube.k8s.io/name"
 #: Types of addresses, the preferred one first. Source: core/v1 NodeAddressType.
 ADDRESSES = ("InternalIP", "ExternalIP", "Hostname")
 
+#: Stored provider IDs of hosts that have none from Kubernetes.
+_SSH, _MINIKUBE = "ssh://", "minikube://"
 _DESTINATION = re.compile(r"(?:ssh://)?(?:(?P<user>.+)@)?(?P<host>\[[^\]]+\]|[^:/@]+)(?::(?P<port>\d+))?/?")
 
 
@@ -78,11 +80,33 @@ def format_destination(host: str, port: int) -> str:
     return f"{f'[{host}]' if ':' in host else host}:{port}" if port else host
 
 
-def locate(node: Node) -> Location:
-    """Return the location of a node."""
+def node_at_destination(name: str, destination: str, address: str = "") -> Node:
+    """Return a host that is reached at `[USER@]HOST[:PORT]`, whatever its name. It does not have to be a node."""
+    return Node.at(name, address, _SSH + destination.removeprefix(_SSH))
+
+
+def destination_of(node: Node) -> str:
+    """Return the destination of a host from `node_at_destination`; "" for any other."""
+    return node.provider_id.removeprefix(_SSH) if node.provider_id.startswith(_SSH) else ""
+
+
+def provider_of(node: Node) -> str:
+    """Return the provider ID to store next to a node's address, so that it is located the same way without the API."""
+    profile = minikube_profile(node)
+    return _MINIKUBE + profile if profile else node.provider_id
+
+
+def minikube_profile(node: Node) -> str:
+    """Return the profile of a minikube node that may be a container; "" for any other node."""
+    if node.provider_id.startswith(_MINIKUBE):
+        return node.provider_id.removeprefix(_MINIKUBE)
+    # Source: minikube labels nodes with the profile's name. Its containers run Ubuntu or Debian, its VMs Buildroot.
+    return "" if node.os_image.startswith("Buildroot") else node.labels.get(MINIKUBE, "")
+
+
+def locate(node: Node, minikube_driver: str = "") -> Location:
+    """Return the location of a node. A minikube whose driver is unknown is taken to use Docker, its default."""
     # Source: kind's provider ids are `kind://ENGINE/CLUSTER/NODE`, and its nodes are named as their containers.
-    # minikube labels nodes with the profile's name; its containers run Ubuntu or Debian, its virtual machines
-    # Buildroot.
     if node.provider_id.startswith("kind://"):
         parts = node.provider_id.removeprefix("kind://").split("/")
         if len(parts) != 3 or parts[0] not in ("docker", "podman", "nerdctl"):
@@ -91,14 +115,14 @@ def locate(node: Node) -> Location:
                 remedy="use SSH: name the host on the command line, and add it to ~/.ssh/config",
             )
         return ContainerLocation(parts[0], parts[2], node.boot_id)
-    if MINIKUBE in node.labels and not node.os_image.startswith("Buildroot"):
-        return ContainerLocation("docker", node.name, node.boot_id)
+    if minikube_profile(node) and minikube_driver in ("", "docker", "podman"):
+        return ContainerLocation(minikube_driver or "docker", node.name, node.boot_id)
     return locate_by_ssh(node)
 
 
 def locate_by_ssh(node: Node) -> SshLocation:
     """Return the location of a node for SSH. A host that is no node yet has its destination as provider id."""
-    if node.provider_id.startswith("ssh://") and (named := parse_destination(node.provider_id)):
+    if named := parse_destination(destination_of(node)):
         return named
     if addresses := _addresses(node):
         return SshLocation(node.name, addresses[0], others=addresses[1:], boot_id=node.boot_id)

@@ -15,7 +15,7 @@ from typing import Protocol
 
 from orchestrator.engine import retry
 from orchestrator.engine.clock import Clock
-from orchestrator.engine.host import Completed, Files, Stream, T, check_result, format_command
+from orchestrator.engine.host import Completed, Files, Stream, T, check_result, describe_command
 from orchestrator.errors import (
     CommandTimedOut,
     HostAuthFailed,
@@ -141,7 +141,7 @@ class Machine:
         done = retry.call(self._policy, attempt, clock=self.clock)
         if commands.timed_out(done.rc, done.took_s, timeout_s):
             raise CommandTimedOut(
-                f"{self.name}: `{format_command(argv)}` did not end within {timeout_s:g} s, and was killed",
+                f"{self.name}: {describe_command(argv)} did not end within {timeout_s:g} s, and was killed",
                 remedy=f"find out on {self.name} what the command waits for, then repeat",
             )
         return done

@@ -12,7 +12,7 @@ from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.facts.services import API_SERVER, ETCD, HostServices
 from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable
-from orchestrator.hosts.locate import network_address
+from orchestrator.hosts.locate import network_address, provider_of
 from orchestrator.kube.expiry import of_certificate
 from orchestrator.kube.model import Node
 from orchestrator.power.order import StagedApplication
@@ -46,7 +46,7 @@ class ClusterHost(msgspec.Struct, frozen=True, omit_defaults=True):
         """Describe a host. A unit is left alone if it does not run, is disabled, and was not stopped by a stop."""
         used = (s for s in services.services if s.runs or s.enabled or any(_HOLD in file for file in s.files))
         units = tuple((service.component, service.unit) for service in used)
-        where = (network_address(place), place.provider_id, place.boot_id)
+        where = (network_address(place), provider_of(place), place.boot_id)
         return cls(place.name, *where, services.node, tuple(sorted(services.static_pods)), units)
 
     @property

@@ -8,12 +8,11 @@ from dataclasses import dataclass
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.services import API_SERVER
-from orchestrator.cluster.inventory import saved_nodes, saved_other_hosts
-from orchestrator.cluster.services import find_services
+from orchestrator.cluster.topology import Topology, check_named, discover
 from orchestrator.engine.events import Event
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiError, ApiForbidden, BadUsage, HostUnreachable, Refused
-from orchestrator.hosts.locate import parse_destination
+from orchestrator.hosts.locate import destination_of
 from orchestrator.kube.managed import managed_cluster
 from orchestrator.kube.model import Node
 from orchestrator.output.bodies import utc
@@ -40,13 +39,11 @@ class PowerSurvey:
 
 def survey(app: Connection, named: str, without: Sequence[str], wait_s: float | None) -> PowerSurvey:
     """Ask all hosts but `without`, and wait up to `wait_s` for those that are off. `named` is `--node`."""
-    if named and (parse_destination(named) is None or len(named.split()) != 1):
-        raise BadUsage(f'invalid --node "{named}": must be [USER@]HOST[:PORT]', remedy="name a control plane")
-    nodes, silence = _read_nodes(app)
-    listed = nodes or saved_nodes(app.session)
-    known = {host.name: host for host in (*listed, *saved_other_hosts(app.session))}
-    if silence and named:
-        known = {named: known.get(named) or Node.at(named, "", f"ssh://{named}")}
+    cluster = _discover(app, named)
+    silence, known = cluster.api_error, cluster.hosts
+    nodes = cluster.nodes if cluster.api_answers else ()
+    if cluster.named:
+        known = {host.name: host for host in cluster.named}
     elif silence and not known:
         silence.remedy += "\nif the cluster is stopped, name one of its control planes: --node [USER@]HOST"
         raise silence
@@ -62,7 +59,7 @@ def survey(app: Connection, named: str, without: Sequence[str], wait_s: float | 
             remedy="name a control plane of this cluster; after a power cut, wait until the API answers",
         )
     else:
-        hosts = _find_hosts(app, listed, without, api=not silence)
+        hosts = _find_hosts(cluster, without)
         notes |= {host.name: read_notes(app.reader, host.name) for host in hosts if host.name not in notes}
     if not any(host.has(API_SERVER) for host in hosts):
         raise Refused(
@@ -96,23 +93,21 @@ def _wait_for_hosts(
         notes = {name: each for name, each in notes.items() if name not in problems}
 
 
-def _read_nodes(app: Connection) -> tuple[tuple[Node, ...], ApiError | None]:
-    """List the nodes, or return why the API does not answer."""
-    reader = app.reader  # without a kubeconfig, nothing tells which cluster is meant
-    try:
-        reader.ping_api()
-    except ApiForbidden:
-        raise
-    except ApiError as err:
+def _discover(app: Connection, named: str) -> Topology:
+    """Find the hosts. The API of a stopped cluster is not waited for."""
+    check_named([named] if named else [])
+    _ = app.reader  # without a kubeconfig, nothing says which cluster is meant
+    cluster = discover(app, [named] if named else [], retry=False)
+    if isinstance(cluster.api_error, ApiForbidden):
+        raise cluster.api_error
+    if cluster.api_error:
         app.session.answered = True  # so that an API server that comes back gets its time to start
-        return (), err
-    nodes = reader.nodes()
-    if (managed := managed_cluster(nodes)) is not None:
+    elif (managed := managed_cluster(cluster.nodes)) is not None:
         raise Refused(
             f"{managed.name} runs this cluster: {managed.evidence}",
             remedy="stop and start it with its own tools; `cluster` needs kubeadm, or components that are services",
         )
-    return nodes, None
+    return cluster
 
 
 def _ask(app: Connection, hosts: Sequence[Node], notes: dict[str, HostNotes]) -> dict[str, str]:
@@ -174,13 +169,10 @@ def _not_there(problems: Mapping[str, str], *, everyone: bool) -> HostUnreachabl
     return HostUnreachable("\n".join(problems[name] for name in sorted(problems)), remedy=remedy)
 
 
-def _find_hosts(
-    app: Connection, nodes: Sequence[Node], without: Sequence[str], *, api: bool
-) -> tuple[ClusterHost, ...]:
+def _find_hosts(cluster: Topology, without: Sequence[str]) -> tuple[ClusterHost, ...]:
     """Ask the hosts what they run. This also finds hosts of API servers and of etcd that are no nodes."""
-    services = find_services(app, nodes, api=api)  # a node that is not in the list would count as another host
-    others = [host for host in saved_other_hosts(app.session) if host.name in without]
-    left_out = {*without, *(host.provider_id.removeprefix("ssh://") for host in others)}
+    services = cluster.services()
+    left_out = {*without, *(destination_of(host) for host in cluster.other_hosts if host.name in without)}
     for name, (why, remedy) in services.unreached.items():
         if name not in left_out:
             raise HostUnreachable(why, remedy=f"{remedy}\nor leave that host as it is: --without {name}")

@@ -9,6 +9,7 @@ from orchestrator.cluster.facts.layout import LAYOUT
 from orchestrator.cluster.facts.packages import KUBERNETES
 from orchestrator.cluster.facts.services import SERVICES
 from orchestrator.cluster.facts.units import UNITS
+from orchestrator.cluster.unfinished.facts import STATES
 from orchestrator.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HASH, ETCD_HOST, ETCD_KEYS, RESTORE_TOOL
 from orchestrator.steps.package_holds import HOLDS
 from orchestrator.system.facts import INSTALLED, UPDATES
@@ -18,8 +19,10 @@ from orchestrator.upgrade.read_membership import MEMBERSHIP
 from orchestrator.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
 from tests.fakes import apt_scripts
 from tests.fakes.apt_scripts import OFFERS
+from tests.fakes.encryption import encryption_answers
 from tests.fakes.membership import membership_answer
 from tests.fakes.site_machines import MANIFESTS, minors_named, snapshot_of
+from tests.fakes.unfinished import states_of_machine
 
 #: Of the cluster.
 ID = 0x1BB1B1D9C4E2E6D0
@@ -32,6 +35,7 @@ def answer(machine, query, words, since):
         queries.EXAMINE: lambda: _look(machine) + _section("disk", "/", text="overlay 100000000000 1 90000000000 1% /"),
         queries.CLOCK: lambda: _section("clock", text=f"{machine.site.wall() + machine.ahead_s:.3f}"),
         LAYOUT: lambda: "".join(_section("on-path", name, text=f"/usr/bin/{name}") for name in ("kubectl", "kubeadm")),
+        STATES: lambda: states_of_machine(machine),
         SERVICES: lambda: _services(machine),
         ETCD: lambda: _etcd(machine),
         ETCD_ELSEWHERE: lambda: _etcd_elsewhere(machine),
@@ -64,7 +68,7 @@ def answer(machine, query, words, since):
         TRY_DATA: lambda: "@@objects 300 /registry/\n@@asked new\n@@asked present\n",
         queries.EDITED: lambda: _section("diff", "0", text="") + _section("why", text=""),
     }
-    return (answers | machine.answers)[query]()
+    return (answers | encryption_answers(machine, words) | machine.answers)[query]()
 
 
 def without_restore_tool(tag, *, ctr=True, missing=()):

@@ -135,15 +135,15 @@ def test_control_planes_are_those_of_the_saved_list_and_the_snapshot_tells_the_c
     assert desk.said[0].endswith("control planes are those of the saved node list: cp-1, cp-2, cp-3")
 
 
-def test_nodes_without_an_address_cannot_be_asked(desk):
+def test_nodes_without_an_address_are_asked_by_name(desk):
     nodes = [inventory.node_at("cp-1", desk.site.machines["cp-1"].address, control_plane=True)]
     nodes += [inventory.node_at("cp-2", "", control_plane=True), inventory.node_at("node-1", "", control_plane=False)]
     inventory.save_nodes(desk.app.session, nodes)
 
     etcd = offline.read_status(desk.app, desk.library(), (), desk.said.append)
 
-    assert list(etcd.hosts) == ["cp-1"]
-    assert list(desk.app.machines.places()) == ["cp-1"]
+    assert list(etcd.hosts) == ["cp-1", "cp-2"]
+    assert desk.app.machines.places()["cp-2"] == ("cp-2", "")
     with pytest.raises(ApiUnreachable) as caught:
         cached(desk, "cp-1")
     assert caught.value.__notes__ == ["there are other control planes: cp-2; see what keeps their API servers"]
@@ -167,10 +167,7 @@ def test_one_host_is_where_the_saved_list_has_it(desk):
     offline.ensure_address_known(desk.app, "cp-2", record, desk.said.append, chosen=False)
 
     assert desk.app.machines.places()["cp-1"] == (desk.site.machines["cp-1"].address, "")
-    assert [line.rpartition("where ")[2] for line in desk.said] == [
-        "cp-1 is, the saved node list tells",
-        "cp-2 is, the snapshot's record tells",
-    ]
+    assert [line.rpartition(" from ")[2] for line in desk.said] == [inventory.SAVED, f"snapshot {record.name}"]
 
 
 # ---- a cluster with one control plane --------------------------------------------------------------------------------

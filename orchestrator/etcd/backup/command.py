@@ -11,6 +11,7 @@ from typing import cast
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.cluster.topology import identifies_cluster
 from orchestrator.engine import journal, runs
 from orchestrator.engine.host import Host
 from orchestrator.engine.parallel import attempt_all
@@ -116,9 +117,8 @@ def _read_etcd(app: Connection, wanted: BackupRequest, log: Callable[[str], None
     except ApiError as err:
         if isinstance(err, ApiUnauthorized) and wanted.reason == "scheduled":
             raise  # or nobody would notice the expired credentials, and all later runs would ignore the cluster's lock
-        app.use_offline_session(err)
-        if not app.session.server:
-            raise  # the kubeconfig does not tell which cluster this is
+        if not identifies_cluster(app, err):
+            raise
         named = (wanted.node,) if wanted.node else ()
         urls = [u for u in wanted.destinations if not parse_destination(u).file and not match_node_path(u)]
         repository = Repository(app, [*urls, str(default_directory())])

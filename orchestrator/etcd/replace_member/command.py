@@ -12,6 +12,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.kubeadm import cluster_name
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.cluster.topology import Topology
 from orchestrator.engine import runs
 from orchestrator.errors import ApiError, BadUsage, Refused
 from orchestrator.etcd import membership
@@ -94,7 +95,7 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     app.machines.add_nodes(nodes)
     planes = [n.name for n in nodes if n.control_plane]
     say(f"asking {', '.join(planes) or 'the hosts of the API servers and of etcd'}")
-    hosts, failed = etcds.add_service_hosts(app, nodes, *read_hosts(view, planes, all_may_be_off=True))
+    hosts, failed = etcds.add_service_hosts(Topology(app, nodes), *read_hosts(view, planes, all_may_be_off=True))
     node = _find_host(node, hosts, failed)
     state = _read_state(view, node, hosts, failed)
     stacked = any(host.stacked for host in hosts.values())

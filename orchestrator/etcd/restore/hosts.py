@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 
+from orchestrator.cluster import topology
 from orchestrator.cluster.connection import Connection
-from orchestrator.cluster.inventory import node_at, saved_nodes
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.cluster.topology import Topology
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import ApiError, BadUsage, HostError, HostUnreachable, OtherMachine, Refused
 from orchestrator.etcd import status as etcds
@@ -20,10 +22,10 @@ from orchestrator.etcd.hosts import (
     parse_host,
 )
 from orchestrator.etcd.members import serves
-from orchestrator.etcd.offline import find_hosts, nodes_from_record
+from orchestrator.etcd.offline import hosts_of_record
 from orchestrator.etcd.queries import ETCD_HOST
 from orchestrator.etcd.quorum import read_members
-from orchestrator.hosts.locate import network_address
+from orchestrator.hosts.locate import destination_of, network_address
 from orchestrator.kube.model import Node
 from orchestrator.steps.static_pod_steps import SERVERS, ControlPlane
 
@@ -34,26 +36,24 @@ def read_hosts(
     """Return the hosts of API servers and of etcd that are left, and whether the API answers."""
     record = verified.record
     try:
-        nodes, api_answers = app.view.nodes(), True
+        cluster = Topology(app, app.view.nodes())
     except ApiError as err:
-        nodes, source = _hosts_without_api(app, verified, err)
-        api_answers = False
-        say(f"the API does not answer ({err}): control planes are those of {source}")
-    etcds.refuse_embedded(nodes)
-    known = [node.name for node in nodes if node.control_plane]
+        cluster = _discover_offline(app, verified, err)
+        say(f"the API does not answer ({err}): control planes are those of {cluster.source}")
+    api_answers = cluster.api_answers
+    etcds.refuse_embedded(cluster.nodes)
+    # With the API, the hosts that are not nodes are asked for again below.
+    planes = [node for node in cluster.nodes if node.control_plane] if api_answers else cluster.control_planes
+    known = [node.name for node in planes]
     if api_answers:
         with contextlib.suppress(ApiError):  # no other run can go on without the API either
             app.check_not_locked()
     names = [name for name in known if name not in dead]
-    app.machines.add_nodes([node for node in nodes if node.name in names])
+    app.machines.add_nodes([node for node in planes if node.name in names])
     say(f"asking {', '.join(names) or 'the hosts of the API servers and of etcd'}")
     hosts = run_all(names, lambda node: _read_host(app.reader, node))
     if (names or not known) and not any(host.stacked for host in hosts.values()):
-        if not api_answers:  # a record need not name the hosts of API servers
-            nodes = tuple(
-                ({node.name: node for node in saved_nodes(app.session)} | {n.name: n for n in nodes}).values()
-            )
-        hosts, more = _add_service_hosts(app, nodes, hosts, dead, api=api_answers)
+        hosts, more = _add_service_hosts(cluster, hosts, dead)
         recorded = {member.name for member in (record.members if record else ())} - {h.name for h in hosts.values()}
         known = list(dict.fromkeys((*known, *more, *sorted(recorded))))
     if api_answers:
@@ -68,32 +68,32 @@ def read_hosts(
     return hosts, api_answers
 
 
-def _hosts_without_api(app: Connection, verified: VerifiedSnapshot, err: ApiError) -> tuple[tuple[Node, ...], str]:
-    """Return the hosts that may be control plane nodes, and how they are known. Raise `err` if none is known."""
+def _discover_offline(app: Connection, verified: VerifiedSnapshot, err: ApiError) -> Topology:
+    """Find the hosts without the API. Raise `err` if no control plane node is known."""
     if verified.record:
-        return nodes_from_record(app, verified.record), "the snapshot's record"
+        return topology.only_recorded(app, err, hosts_of_record(app, verified.record))
     # The members in the snapshot are not used as addresses: without a record, it may belong to a different cluster.
-    nodes, source = find_hosts(app, None)
-    if any(node.control_plane for node in nodes):
-        return nodes, source
+    cluster = topology.discover_offline(app, err)
+    if cluster.control_planes:
+        return cluster
     if match := match_node_path(verified.location):
-        return (node_at(match["node"], match["node"], control_plane=True),), "the snapshot's location"
+        return replace(topology.only_named(app, err, [match["node"]]), source="the snapshot's location")
     err.remedy += "\nif it is down, copy the file to a control plane node and restore from there: NODE:/PATH"
     raise err
 
 
 def _add_service_hosts(
-    app: Connection, nodes: Sequence[Node], labelled: dict[str, EtcdHost], dead: Sequence[str], *, api: bool
+    cluster: Topology, labelled: dict[str, EtcdHost], dead: Sequence[str]
 ) -> tuple[dict[str, EtcdHost], Sequence[str]]:
     """Add the hosts that no label names. Also return the names that --dead may have: of hosts, and of members."""
-    hosts, unreached = etcds.add_service_hosts(app, nodes, labelled, {}, api=api)
+    hosts, unreached = etcds.add_service_hosts(cluster, labelled, {})
     if not hosts:
         raise etcds.no_control_plane(unreached)
     for name in (n for n in unreached if n not in dead):
         remedy = f"orchestrator hosts check {name}; if it is gone for good: --dead {name}"
         raise HostUnreachable(f"{name} could not be asked: {unreached[name]}", remedy=remedy)
     left = {name: host for name, host in hosts.items() if name not in dead}
-    return left, (*hosts, *unreached, *members_without_host(app.reader, left))
+    return left, (*hosts, *unreached, *members_without_host(cluster.app.reader, left))
 
 
 def members_without_host(view: ClusterReader, hosts: Mapping[str, EtcdHost]) -> dict[str, str]:
@@ -127,7 +127,10 @@ def control_plane(host: EtcdHost, place: tuple[str, str], *, api_serves: bool, a
         host.name,
         next(iter(host.peer_urls), ""),
         host.data,
-        address or provider.removeprefix("ssh://"),  # a resume takes the places of steps that have an address
+        address
+        or destination_of(
+            Node.at(host.node, address, provider)
+        ),  # a resume takes the places of steps that have an address
         provider,
         api_serves,
         components=("etcd", *servers) if host.how else servers,
@@ -193,7 +196,7 @@ def refuse_hosts_of_other_cluster(app: Connection, hosts: Mapping[str, EtcdHost]
     if not app.session.authority:
         return
     # Behind a proxy, the kubeconfig has the proxy's CA. Then the saved node list shows that a host is the right one.
-    saved = {(node.name, network_address(node)) for node in saved_nodes(app.session)}
+    saved = {(node.name, network_address(node)) for node in topology.saved_hosts(app).values()}
     places = app.machines.places()
     for name, host in hosts.items():
         is_saved = name in places and (name, places[name][0]) in saved

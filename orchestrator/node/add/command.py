@@ -21,7 +21,7 @@ from orchestrator.engine import runs
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage, FactUnreadable, Refused
-from orchestrator.hosts.locate import parse_destination
+from orchestrator.hosts.locate import node_at_destination, parse_destination
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version, minor, parse
 from orchestrator.node.add import plan as planner
@@ -238,7 +238,7 @@ def _machines(
     names_taken = [node.name for node in nodes]
     if known := [host for host in hosts if host in names_taken]:
         raise Refused(f"{', '.join(known)}: already a node of the cluster", remedy="kubectl get nodes")
-    app.machines.add_nodes([Node.at(host, "", f"ssh://{host}") for host in hosts])
+    app.machines.add_nodes([node_at_destination(host, host) for host in hosts])
     place = urlsplit(f"//{cluster.endpoint}")
     words = place.hostname or "", str(place.port or 443)
     states = run_all(hosts, lambda host: read_machine(view, host, plan))
@@ -267,7 +267,7 @@ def _machines(
         planner.NewMachine(state.name, reached[host][1], options.role, host, state.architecture)
         for host, state in states.items()
     ]
-    app.machines.add_nodes([Node.at(m.name, m.address, f"ssh://{m.host}") for m in machines])
+    app.machines.add_nodes([node_at_destination(m.name, m.host, m.address) for m in machines])
     warnings = () if options.files else _source_of_packages(view, plane, version, states, app.clock.wall())
     if not cluster.enforcing and (enforcing := [host for host, state in states.items() if state.enforcing]):
         warnings += (f"SELinux becomes permissive on {', '.join(enforcing)}: {plane} does not enforce it",)

@@ -10,6 +10,7 @@ from msgspec import structs
 
 from orchestrator.engine.plan import Past, Plan, PlanBuilder, Step
 from orchestrator.errors import Refused
+from orchestrator.hosts.locate import node_at_destination
 from orchestrator.node.add.steps import JoinParams, LabelParams, PrepareParams, UndoParams
 from orchestrator.steps.health_gate import GateParams
 from orchestrator.steps.hooks import TidyParams
@@ -105,7 +106,7 @@ def join_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> 
 
 def place_of(machine: NewMachine) -> dict[str, Any]:
     """Return how the host is reached while there is no Node object."""
-    return {"address": machine.address, "provider": f"ssh://{machine.host}"}
+    return {"address": machine.address, "provider": node_at_destination(machine.name, machine.host).provider_id}
 
 
 def _common(machine: NewMachine, request: AddRequest) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from orchestrator.cluster.facts.services import API_SERVER, COMPONENTS, ETCD, KUBELET, ClusterServices
-from orchestrator.cluster.services import find_services
+from orchestrator.cluster.topology import Topology
 from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.errors import BadUsage, FactUnreadable, HostError, OrchestratorError, Refused
 from orchestrator.etcd.backup.records import RecordedHost
@@ -69,10 +69,10 @@ def recognise(app: Connection, survey: HostSurvey, *, with_files: bool) -> Clust
         # A control plane of kubeadm that does not answer is no reason to ask it again.
         silent = any(node.control_plane and node.name in survey.unreachable for node in survey.nodes)
         by_kubeadm = silent and not any(API_SERVER in host.services for host in seen)
-        return ClusterServices() if by_kubeadm else find_services(app, survey.nodes)
+        return ClusterServices() if by_kubeadm else Topology(app, survey.nodes).services()
     if any(ETCD in host.manifests for host in seen) or not (with_files or any(ETCD in h.services for h in seen)):
         return ClusterServices()
-    found = find_services(app, survey.nodes, all_nodes=False)
+    found = Topology(app, survey.nodes).services(all_nodes=False)
     # Beside kubeadm's, an API server that is a service is an application's.
     etcds = {name: replace(h, services=tuple(filter(None, [h.of(ETCD)]))) for name, h in found.hosts.items()}
     return replace(found, hosts=etcds)

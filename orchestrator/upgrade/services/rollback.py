@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_at_work
 from orchestrator.cluster.facts.services import API_SERVER, COMPONENTS, ETCD, ClusterServices
-from orchestrator.cluster.inventory import runs_on, saved_nodes, use_ssh_like
-from orchestrator.cluster.services import find_services
+from orchestrator.cluster.inventory import runs_on, use_ssh_like
+from orchestrator.cluster.topology import Topology, discover_offline
 from orchestrator.engine import runs
-from orchestrator.errors import Locked, Refused
+from orchestrator.errors import ApiUnreachable, Locked, Refused
 from orchestrator.upgrade.services import facts
 from orchestrator.upgrade.services import plan as planner
 from orchestrator.upgrade.services.command import read_layout, with_leaders
@@ -69,11 +69,12 @@ def _find(app: Connection, host: str, nodes: Sequence[Node] | None) -> ClusterSe
     run = next((run for run in runs_on(app.session) if run.plan.kind == "upgrade"), None)
     switched = run is not None and any(step.node == host for step in run.plan.steps_of(SwitchParams))
     if nodes is not None:
-        return find_services(app, nodes) if switched or not app.reader.kubeadm_configuration() else ClusterServices()
+        has_services = switched or not app.reader.kubeadm_configuration()
+        return Topology(app, tuple(nodes)).services() if has_services else ClusterServices()
     if run is None or not switched:
         return ClusterServices()
     if busy := runs.active_run(app.session.server):
         raise Locked(f"{busy} is at work on that cluster", remedy="stop it with Ctrl-C, and try again")
     use_ssh_like(app, run)
     app.session.answered = True  # so that an API server that comes back gets its time to start
-    return find_services(app, saved_nodes(app.session), api=False)
+    return discover_offline(app, ApiUnreachable("no API server answers", remedy="")).services()

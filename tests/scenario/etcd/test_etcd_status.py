@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from orchestrator.cluster import topology
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Lane, Plan, Step, Wave
@@ -174,7 +175,10 @@ def test_named_ones_are_where_a_run_noted_them_else_they_have_their_names_for_ad
     survey(three, "cp-1", "cp-2")
 
     places = three.app.machines.places()
-    assert [places[name] for name in ("cp-1", "cp-2")] == [(three.site.machines["cp-1"].address, ""), ("cp-2", "")]
+    assert [places[name] for name in ("cp-1", "cp-2")] == [
+        (three.site.machines["cp-1"].address, ""),
+        ("", "ssh://cp-2"),
+    ]
 
 
 def test_without_a_kubeconfig_what_runs_of_no_cluster_noted_is_not_this_one_s(three):
@@ -183,7 +187,7 @@ def test_without_a_kubeconfig_what_runs_of_no_cluster_noted_is_not_this_one_s(th
 
     survey(three, "cp-1")
 
-    assert three.app.machines.places() == {"cp-1": ("cp-1", "")}
+    assert three.app.machines.places() == {"cp-1": ("", "ssh://cp-1")}
 
 
 # ---- one host, for what is done beside the cluster -----------------------------------------------------------------
@@ -201,14 +205,14 @@ def test_a_host_is_where_the_snapshot_of_the_cluster_has_its_member(three):
     record = hold(three, "cp-1", "cp-2")
 
     assert reached(three, "cp-2", record) == (three.site.machines["cp-2"].address, "")
-    assert three.said == ["the API does not answer (no answer): where cp-2 is, the snapshot's record tells"]
+    assert record.name in three.said[0]
 
 
 def test_a_host_without_a_member_is_where_a_run_from_here_noted_it(three):
     ran(three, "drain-1")
 
     assert reached(three, "node-1", hold(three, "cp-1")) == (three.site.machines["node-1"].address, "")
-    assert three.said[0].endswith("where node-1 is, a run from here noted")
+    assert three.said[0].endswith(topology.EARLIER_RUN)
 
 
 @pytest.mark.parametrize("theirs", ["", "1" * 64])
@@ -222,11 +226,11 @@ def test_a_snapshot_that_may_be_of_the_cluster_tells_where_nothing_else_does(thr
     reached(three, "cp-1", record)
     reached(three, "cp-2", record)
 
-    where, *_ = (each for each in three.said if "cp-1 is" in each)
-    assert where.endswith("where cp-1 is, a run from here noted")
-    where, *_ = (each for each in three.said if "cp-2 is" in each)
-    assert where.endswith("where cp-2 is, the snapshot's record tells")
-    assert ("cp-1: of which cluster it is cannot be told" in three.said) == (not theirs)
+    where, *_ = (each for each in three.said if "of cp-1" in each)
+    assert where.endswith(topology.EARLIER_RUN)
+    where, *_ = (each for each in three.said if "of cp-2" in each)
+    assert where.endswith(record.name)
+    assert ("cp-1: cannot determine which cluster it belongs to" in three.said) == (not theirs)
 
 
 def test_behind_a_load_balancer_with_a_certificate_of_its_own_what_runs_from_here_took_is_known(three):
@@ -235,7 +239,7 @@ def test_behind_a_load_balancer_with_a_certificate_of_its_own_what_runs_from_her
     record = hold(three, "cp-1", run="backup-1")
 
     assert reached(three, "cp-1", record) == (three.site.machines["cp-1"].address, "")
-    assert three.said[0].endswith("the snapshot's record tells")
+    assert three.said[0].endswith(record.name)
 
 
 def test_a_snapshot_of_another_cluster_tells_nothing_of_hosts(three):
@@ -251,8 +255,8 @@ def test_a_snapshot_of_another_cluster_tells_nothing_of_hosts(three):
 
 
 def test_a_host_that_nothing_tells_of_is_asked_by_its_name_when_a_person_named_it(three):
-    assert reached(three, "node-1", chosen=True) == ("node-1", "")
-    assert three.said[0].endswith("where node-1 is, nothing tells: it is asked by its name")
+    assert reached(three, "node-1", chosen=True) == ("", "ssh://node-1")
+    assert three.said[0].endswith("its name")
 
 
 @pytest.mark.parametrize("known", ["kubeconfig", "record"])
@@ -262,7 +266,7 @@ def test_a_host_that_is_of_another_cluster_by_now_is_not_worked_on(three, known)
         three.app.session.authority = ""
     three.site.machines["cp-1"].authority = "1" * 64
 
-    with pytest.raises(Refused, match="cp-1: its authority is another than was known: 1111111111111111…"):
+    with pytest.raises(Refused, match=r"cp-1 .*1111111111111111…"):
         reached(three, "cp-1", record)
 
 
@@ -290,7 +294,7 @@ def test_what_is_done_where_a_snapshot_was_taken_finds_that_host(three):
     place = resolve_location(three.app, ServerLocation(), copy, three.said.append)
 
     assert place == ServerLocation("cp-2")
-    assert three.said[0].endswith("where cp-2 is, the snapshot's record tells")
+    assert three.said[0].endswith(record.name)
 
 
 # ---- what it looks at ----------------------------------------------------------------------------------------------

@@ -60,7 +60,7 @@ class Desk:
         self.file = root / f"{NAME}.db"
         self.app = SimpleNamespace(
             settings=ConnectionSettings(dry_run=DryRun.CLIENT), view=self.view, reader=self.view,
-            machines=self.view.machines,
+            machines=self.view.machines, use_offline_session=lambda _: None,
             clock=self.site.clock, check_not_locked=self.check_not_locked,
             session=SimpleNamespace(server="", authority=""),
         )  # fmt: skip
