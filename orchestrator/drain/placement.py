@@ -5,15 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from orchestrator.kube.model import Node, Pod, Taint
+from orchestrator.kube.model import CLUSTER_STOPPED, Node, Pod, Taint
 from orchestrator.text import names
 
 #: Effects of taints that keep new pods away.
 REPELLING = frozenset({"NoSchedule", "NoExecute"})
 #: The taint of a node that somebody has given up.
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
-#: The taint of all nodes from `cluster stop` until `cluster start` has ended.
-CLUSTER_STOPPED = "kube-orchestrator.io/stopped"
 #: How long a new node may have taints of Kubernetes.
 SETTLING_S = 120.0
 _UNSCHEDULABLE_TAINT = "node.kubernetes.io/unschedulable"

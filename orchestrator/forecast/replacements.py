@@ -20,6 +20,9 @@ from orchestrator.text import names, shorten
 
 K = TypeVar("K")
 
+#: The summary of the only doubt that a flag accepts: `--delete-emptydir-data`.
+EMPTY_DIR_DATA = "emptyDir data"
+
 
 class DoubtKind(Enum):
     """What may go wrong if a pod is replaced."""
@@ -49,6 +52,7 @@ class ReplacementForecast:
 
     doubts: tuple[Doubt, ...] = ()
     notes: tuple[str, ...] = ()  # what could not be checked
+    bound: frozenset[str] = frozenset()  # the keys of the pods whose replacements can only start on the same node
 
     def accepting(self, *kinds: DoubtKind) -> ReplacementForecast:
         """Return the forecast without the doubts that the user has accepted."""
@@ -82,7 +86,8 @@ def forecast(facts: ClusterFacts, *, rollout: bool) -> ReplacementForecast:
         doubts += _of_placement(lookup, pod)
         if not rollout:
             doubts += _of_order(lookup, pod)
-    return ReplacementForecast(tuple(doubts), _notes(facts))
+    bound = frozenset(pod.key for pod in lookup.pods if pod.node and _returns_to_node(lookup, pod))
+    return ReplacementForecast(tuple(doubts), _notes(facts), bound)
 
 
 def _of_owner(facts: ClusterFacts, owners: Owners, pod: Pod) -> Iterator[Doubt]:
@@ -108,7 +113,7 @@ def _of_data(lookup: Lookup, pod: Pod) -> Iterator[Doubt]:
         why = f"the data in its ephemeral volume {name} would be deleted"
         yield Doubt(pod, DoubtKind.EPHEMERAL, "ephemeral volume", why)
     if pod.empty_dir:
-        yield Doubt(pod, DoubtKind.EMPTY_DIR, "emptyDir data", "the data in its emptyDir volumes would be deleted")
+        yield Doubt(pod, DoubtKind.EMPTY_DIR, EMPTY_DIR_DATA, "the data in its emptyDir volumes would be deleted")
 
 
 def _is_bound_to_node(lookup: Lookup, pod: Pod) -> bool:

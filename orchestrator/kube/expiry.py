@@ -5,21 +5,21 @@ from __future__ import annotations
 import base64
 import json
 
+from orchestrator.kube.pem import load_certificates
+
 #: The year 10000, the first that `datetime` cannot represent. An `exp` in milliseconds is later.
 _NO_YEAR = 253402300800.0
 
 
 def of_certificate(encoded: bytes) -> float | None:
     """Return when a certificate in DER or PEM expires; None if it is not a certificate."""
-    if not encoded:
-        return None
-    from cryptography import x509  # noqa: PLC0415  slow to import, and wanted by few commands
+    certificates = load_certificates(encoded)
+    return certificates[0].not_valid_after_utc.timestamp() if certificates else None
 
-    load = x509.load_pem_x509_certificate if b"-----BEGIN" in encoded else x509.load_der_x509_certificate
-    try:
-        return load(encoded).not_valid_after_utc.timestamp()
-    except ValueError:
-        return None
+
+def of_bundle(encoded: bytes) -> float | None:
+    """Return when the last certificate of a CA bundle expires; None if it contains none."""
+    return max((each.not_valid_after_utc.timestamp() for each in load_certificates(encoded)), default=None)
 
 
 def of_token(token: str) -> float | None:

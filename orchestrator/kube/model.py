@@ -19,6 +19,8 @@ CORDON_ANNOTATION = "kube-orchestrator.io/cordon"
 MOVE_ANNOTATION = "kube-orchestrator.io/move"
 #: The annotation of a pod that serves in the place of one that moved: the old pod's name.
 REPLACES_ANNOTATION = "kube-orchestrator.io/replaces"
+#: The key of the taint that all nodes have from `cluster stop` until `cluster start` has finished.
+CLUSTER_STOPPED = "kube-orchestrator.io/stopped"
 #: The annotation of kured's DaemonSet with the nodes that it drains and reboots. Source: kured, `cmd/kured/main.go`.
 KURED_LOCK = "weave.works/kured-node-lock"
 #: The ConfigMap in kube-system that the Cluster Autoscaler keeps. Source: its FAQ, `--status-config-map-name`.

@@ -2,7 +2,12 @@
 . ./cluster/facts/frame.sh; . ./power/units.sh; . ./power/runtime.sh
 shift
 for unit in $given; do
-  head unit "$unit"; property "$unit" ActiveState | body
+  state=$(property "$unit" ActiveState)
+  head unit "$unit"; echo "$state" | body
+  # Source: systemd.journal-fields(7): unlike `--unit`, this match leaves out systemd's own lines about the unit.
+  case $state in activating | failed)
+    head logged "$unit"; journalctl -q -b -n 1 -o cat "_SYSTEMD_UNIT=${unit%.service}.service" 2> /dev/null | body ;;
+  esac
   [ ! -e "$(hold_of "$unit")" ] || head held "$unit"
 done
 ask client echo "$client"

@@ -14,15 +14,15 @@ from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
 from orchestrator.engine.runner import StepContext
-from orchestrator.errors import ApiError, Refused
+from orchestrator.errors import ApiError, GoalNotReached, Refused
 from orchestrator.kube import permissions
-from orchestrator.kube.causes import find_causes
+from orchestrator.kube.causes import MOST, find_causes, why_short
 from orchestrator.kube.lease import RUN_ANNOTATION
 from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.protocols import Denied
 from orchestrator.power import order
-from orchestrator.power.host_steps import failing_unit, read_activity
-from orchestrator.power.order import STOPPED, Comeback, StagedApplication
+from orchestrator.power.host_steps import CAUSE, failing_unit, read_activity
+from orchestrator.power.order import LEFT_OUT, STOPPED, Comeback, StagedApplication
 from orchestrator.steps.health_gate import LeaseAge, node_problem
 from orchestrator.steps.nodes import find_node
 from orchestrator.steps.poll import poll_until_clear
@@ -31,8 +31,6 @@ from orchestrator.text import names, shorten
 #: The kinds of runs.
 STOP, START = "cluster-stop", "cluster-start"
 REQUEST_S = 30.0
-#: Characters of what Kubernetes says about a pod.
-CAUSE = 120
 #: An API server that did not answer is not asked again for this long: a preview would wait for it in each step.
 SILENT_S = 1.0
 _LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{permissions.NAMESPACE}/leases"
@@ -138,7 +136,7 @@ class DeletePods:
         def delete(pod: Pod) -> None:
             answer = hands.delete(pod, grace_s=None, timeout_s=REQUEST_S)
             if isinstance(answer, Denied):
-                keep = f"or let its pods stay: orchestrator cluster stop --stage {pod.namespace}={order.SYSTEM}"
+                keep = f"or leave its pods in place: stop again, also with --stage {pod.namespace}={order.SYSTEM}"
                 raise Refused(f"pod {pod.key} is not deleted: {answer.why}", remedy=f"{answer.remedy}\n{keep}")
 
         def delete_next() -> str:
@@ -222,9 +220,10 @@ class AwaitNodes:
 
     def probe(self, view: ClusterReader, step: Step[AwaitNodesParams]) -> Facts:
         if why := self._silence.why(view):
-            return {"problems": [why], "silent": True}
+            return {"problems": [why], "silent": True, "late": []}
         problems = run_all(step.params.nodes, partial(self._problem, view, step.params))
-        return {"problems": list(filter(None, problems.values())), "silent": False}
+        late = [name for name, problem in problems.items() if problem]
+        return {"problems": [problems[name] for name in late], "silent": False, "late": late}
 
     def decide(self, now: Facts, step: Step[AwaitNodesParams], past: Past) -> Decision:
         if not now["problems"]:
@@ -232,7 +231,19 @@ class AwaitNodes:
         return Needed(_NO_API if now["silent"] and not past else names(now["problems"], 2))
 
     def apply(self, hands: ClusterWriter, step: Step[AwaitNodesParams], now: Facts, run: StepContext) -> None:
-        poll_until_clear(run, lambda: names(self.probe(hands, step)["problems"], 2), step.timeout_s or math.inf)
+        def problems() -> str:
+            nonlocal now
+            now = self.probe(hands, step)
+            return names(now["problems"], 2)
+
+        problem = poll_until_clear(run, problems, step.timeout_s or math.inf)
+        if 0 < len(now["late"]) < len(step.params.nodes):  # all applications wait for these few
+            flags = " ".join(f"--without {name}" for name in now["late"])
+            raise GoalNotReached(
+                f"not every node is Ready after {step.timeout_s:g} s: {problem}",
+                remedy=f"fix that, then: orchestrator resume {run.run}\n"
+                f"or start the applications on the other nodes: orchestrator cluster start {flags}",
+            )
 
 
 class AwaitApplicationsParams(Params, frozen=True):
@@ -254,6 +265,16 @@ def read_comebacks(view: ClusterReader, params: AwaitApplicationsParams) -> tupl
     return order.comebacks(applications, pods, workloads, known & {*params.nodes})
 
 
+def _first_cause(view: ClusterReader, short: Sequence[Comeback]) -> str:
+    """Quote why a controller creates no pods (`FailedCreate`), or else why a pod is not ready."""
+    lacking = [each for each in short if each.lacks_pods]
+    for each in lacking[:MOST]:
+        if each.workload and (says := why_short(view, each.workload)):
+            return f"{each.application.name}: {shorten(says, CAUSE)}"
+    causes = find_causes(view, [pod for each in short for pod in each.unready], ())
+    return f"{causes[0].of}: {shorten(causes[0].says, CAUSE)}" if causes else ""
+
+
 class AwaitApplications:
     """Wait until each application has as many ready pods as before."""
 
@@ -266,9 +287,8 @@ class AwaitApplications:
         if why := self._silence.why(view):
             return {"problem": why, "silent": True}
         short = [each for each in read_comebacks(view, step.params) if not each.whole]
-        causes = find_causes(view, [pod for each in short for pod in each.unready], ())
-        said = [f"{cause.of}: {shorten(cause.says, CAUSE)}" for cause in causes[:1]]
-        return {"problem": "; ".join([names([*map(str, short)]), *said]), "silent": False}
+        cause = _first_cause(view, short)
+        return {"problem": "; ".join(filter(None, [names([*map(str, short)]), cause])), "silent": False}
 
     def decide(self, now: Facts, step: Step[Any], past: Past) -> Decision:
         if not now["problem"]:
@@ -307,6 +327,8 @@ class Admit(AwaitApplications):
 
     def apply(self, hands: ClusterWriter, step: Step[AdmitParams], now: Facts, run: StepContext) -> None:
         applications = step.params.applications or ()
+        run.guard()
+        self._close_other_nodes(hands, step.params.nodes)
 
         def admit_next() -> str:
             refusal = self._admit(hands, applications, run.waiting, in_order=True)
@@ -317,6 +339,16 @@ class Admit(AwaitApplications):
             self._admit(hands, applications, run.waiting, in_order=False)
             run.emit("power.late", level="warning", why=problem)
         self._waited.add(step.id)
+
+    def _close_other_nodes(self, hands: ClusterWriter, started: Sequence[str]) -> None:
+        """Keep the admitted pods off the stopped nodes that were not `started`. These count as Ready for a while.
+
+        Source: node lifecycle controller: after its own start, it gives each node `--node-monitor-grace-period` again.
+        """
+        for node in filter(_is_tainted, hands.nodes()):
+            wanted = STOPPED if node.name in started else LEFT_OUT
+            if not any((taint.key, taint.value) == (wanted.key, wanted.value) for taint in node.taints):
+                hands.add_taint(node, wanted)
 
     def _admit(
         self,
@@ -331,7 +363,7 @@ class Admit(AwaitApplications):
         def tolerate(pod: Pod) -> None:
             objects, path = hands.objects(), f"/api/v1/namespaces/{pod.namespace}/pods/{pod.name}"
             if found := objects.found(path):
-                added = {"key": STOPPED.key, "operator": "Exists", "effect": STOPPED.effect}
+                added = {"key": STOPPED.key, "operator": "Equal", "value": STOPPED.value, "effect": STOPPED.effect}
                 spec = {"tolerations": [*found["spec"].get("tolerations", ()), added]}
                 objects.write(path, {"metadata": {}, "spec": spec}, manager="orchestrator", exists=True)
 

@@ -17,7 +17,6 @@ from orchestrator.cli.output import say, tell, warn
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import Refused
 from orchestrator.etcd.backup.plan import BackupRequest
-from orchestrator.kube.failures import RENEWAL
 from orchestrator.operations import App, RunOutcome
 from orchestrator.power import command as power
 from orchestrator.power import order, output
@@ -120,11 +119,8 @@ def start(
         perform.finish(
             app, outcome, common.output, "started", table=f"the cluster would be started{perform.suffix(app)}"
         )
-    if request.certificates_ended:
-        raise Refused(
-            "the services are started, but cannot work: certificates have ended",
-            remedy=f"{RENEWAL}\nthen again: orchestrator cluster start",
-        )
+    if obstacle := request.obstacle:
+        raise Refused(f"the services are started, but cannot work: {obstacle.why}", remedy=obstacle.remedy)
     more, table, _ = result(app, outcome)
     perform.finish(app, outcome, common.output, "started", more=more, table=table)
 

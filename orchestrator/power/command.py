@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import os
-import socket
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any
 
 import msgspec
 
@@ -14,21 +11,24 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.facts.services import API_SERVER, ETCD
+from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.engine import journal, runs
 from orchestrator.engine.parallel import run_all
+from orchestrator.engine.plan import Blocked
 from orchestrator.errors import ApiError, OrchestratorError, Refused
 from orchestrator.etcd.backup import command as backups
 from orchestrator.etcd.backup.plan import BackupRequest
+from orchestrator.etcd.members import quorum
+from orchestrator.forecast.survey import survey_replacements
 from orchestrator.hosts.local import is_this_machine
 from orchestrator.kube.failures import RENEWAL
 from orchestrator.kube.model import Node
-from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.output.bodies import utc
 from orchestrator.output.text import ago, day
-from orchestrator.power import order
+from orchestrator.power import checks, order
 from orchestrator.power.api_steps import START, STOP
 from orchestrator.power.facts import ClusterHost, StopRecord
-from orchestrator.power.host_steps import ForgetRecordParams, WriteRecordParams, read_activity, read_notes
+from orchestrator.power.host_steps import ForgetRecordParams, WriteRecordParams, read_notes
 from orchestrator.power.order import RunningCluster
 from orchestrator.power.plan import TIMEOUT_S, StartRequest, StopRequest
 from orchestrator.power.survey import CLOCK_S, PowerSurvey, survey
@@ -36,7 +36,7 @@ from orchestrator.system.readiness import READINESS, host_findings
 from orchestrator.text import names
 from orchestrator.upgrade.preflight.facts import Severity
 
-#: A stop warns of certificates that end within this time.
+#: A stop warns of certificates that expire within this time.
 SOON_S = 30 * 86400.0
 
 Say = Callable[[str], None]
@@ -59,6 +59,8 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
     """Read the cluster. If an earlier stop has taken the API down, its record stands for the API."""
     found = survey(app, options.node, options.without, 0.0)
     name, running, backup = runs.plan_name(STOP, app.clock.wall()), None, None
+    if options.poweroff:
+        checks.check_can_power_off(app.reader, found.hosts)
     if found.silence:
         if found.record is None:
             raise found.silence
@@ -67,8 +69,11 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
         record = msgspec.structs.replace(found.record, plan=name)
     else:
         app.check_not_locked()
+        checks.check_etcd_accepts_writes(app.reader, found.hosts)
         running = _read_cluster(app, found.nodes, options.without)
-        _check_stoppable(app, found.hosts, running)
+        checks.check_stoppable(app.reader, found.hosts, running)
+        for note in running.forecast.notes:
+            warn(note)
         applications = order.stage_applications(
             running, options.stages, delete_emptydir_data=options.delete_emptydir_data
         )
@@ -103,54 +108,17 @@ def _check_api_is_down(app: Connection, hosts: Sequence[ClusterHost], silence: A
 
 def _read_cluster(app: Connection, nodes: Sequence[Node], without: Sequence[str]) -> RunningCluster:
     """Read what the order of the applications is derived from."""
-    reader, api = app.reader, app.hands.objects()
+    reader = app.reader
     pods = [pod for pod in reader.pods() if pod.node not in without]
-    hooks = {
-        (service["namespace"], service["name"])
-        for kind in ("mutating", "validating")
-        for each in api.listed(f"/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations")
-        for hook in each.get("webhooks") or ()
-        if (service := hook["clientConfig"].get("service"))
-    }
+    webhooks = reader.webhook_services()
     return RunningCluster(
         nodes,
         pods,
         reader.workloads(),
-        webhooks=[service for service in reader.services("") if (service.namespace, service.name) in hooks],
-        drivers={each["metadata"]["namespace"] for each in api.listed("/apis/apps/v1/daemonsets") if _is_driver(each)},
-        ordered={
-            ApplicationKey(each["metadata"]["namespace"], "StatefulSet", each["metadata"]["name"])
-            for each in api.listed("/apis/apps/v1/statefulsets")
-            if each["spec"].get("podManagementPolicy") != "Parallel"
-        },
-        # Source: `pkg/volume/csi`, `GetVolumeName`, and `GetUniqueVolumeName` in `pkg/volume/util`.
-        volumes={
-            f"{claim['namespace']}/{claim['name']}": f"kubernetes.io/csi/{csi['driver']}^{csi['volumeHandle']}"
-            for each in api.listed("/api/v1/persistentvolumes")
-            if (claim := each["spec"].get("claimRef")) and (csi := each["spec"].get("csi"))
-        },
+        survey_replacements(reader, pods, app.clock.wall(), rollout=False),
+        webhooks=[service for service in reader.services("") if (service.namespace, service.name) in webhooks],
+        volumes={volume.claim: volume.attached_as for volume in reader.volumes() if volume.attached_as},
     )
-
-
-def _is_driver(daemon_set: dict[str, Any]) -> bool:
-    """Source: kubernetes-csi, "Deploying a CSI driver": the node plugin registers in this directory of the kubelet."""
-    volumes = daemon_set["spec"]["template"]["spec"].get("volumes") or ()
-    return any("/plugins_registry" in volume.get("hostPath", {}).get("path", "") for volume in volumes)
-
-
-def _check_stoppable(app: Connection, hosts: Sequence[ClusterHost], running: RunningCluster) -> None:
-    """Refuse if the stop would end this process, or could not end containers."""
-    own = socket.gethostname() if "KUBERNETES_SERVICE_HOST" in os.environ else ""
-    if pod := next((pod for pod in running.pods if pod.name == own), None):
-        raise Refused(f"this runs in pod {pod.key}, which the stop would end", remedy="run it outside of the cluster")
-    stopping = {host.name for host in hosts}
-    others = [n.name for n in running.nodes if n.name in stopping and not n.container_runtime.startswith("containerd")]
-    clients = run_all(others, lambda name: read_activity(app.reader, name).client)
-    if lacking := [name for name, client in clients.items() if client != "crictl"]:
-        raise Refused(
-            f"crictl does not reach the container runtime of {names(lacking)}",
-            remedy="install crictl there (package cri-tools), and set runtime-endpoint in /etc/crictl.yaml",
-        )
 
 
 def _boot_warnings(app: Connection, nodes: Sequence[Node]) -> Iterator[str]:
@@ -163,7 +131,7 @@ def _boot_warnings(app: Connection, nodes: Sequence[Node]) -> Iterator[str]:
 
 
 def _first_certificate(found: PowerSurvey) -> tuple[float, str] | None:
-    """Return when the first certificate ends, and which one that is."""
+    """Return when the first certificate expires, and which one that is."""
     ends = (
         (end, f"{file} on {name}") for name, notes in found.notes.items() for file, end in notes.certificates.items()
     )
@@ -173,7 +141,7 @@ def _first_certificate(found: PowerSurvey) -> tuple[float, str] | None:
 def _certificate_warnings(found: PowerSurvey, now: float) -> Iterator[str]:
     first = _first_certificate(found)
     if first and first[0] < now + SOON_S:
-        when = f"ends on {day(first[0])}, in {ago(first[0] - now)}" if first[0] > now else "has ended"
+        when = f"expires on {day(first[0])}, in {ago(first[0] - now)}" if first[0] > now else "has expired"
         yield f"{first[1]} {when}: the cluster does not start after that. Before the stop: {RENEWAL}"
 
 
@@ -183,17 +151,38 @@ def prepare_start(
     """Wait for the hosts, and read the record of the stop. Without one, ask the hosts what they run."""
     found = survey(app, node, without, wait_s)
     record = found.record
-    if record and found.silence:
-        _require_quorum(record.hosts, found.hosts)
+    refuse_unfinished(app.reader, "cluster start", [host.name for host in found.hosts])
+    for text in _data_warnings(record, without):
+        warn(text)
     now = app.clock.wall()
     if wrong := sorted(name for name, each in _clocks(app, found).items() if abs(each - now) > CLOCK_S):
         warn(f"the clocks of {names(wrong)} differ from this machine's by more than {CLOCK_S:g} s")
     first = _first_certificate(found)
-    ended = bool(found.silence and first and first[0] < now)
+    obstacle = _lack_of_quorum(record.hosts, without) if record and found.silence else None
+    if obstacle:
+        warn(obstacle.why)
     if first and first[0] < now:
-        warn(f"{first[1]} ended on {day(first[0])}: {RENEWAL}")
+        warn(f"{first[1]} expired on {day(first[0])}: {RENEWAL}")
+        if found.silence and not obstacle:
+            obstacle = Blocked("certificates have expired", f"{RENEWAL}\nthen: {_start_command(without)}")
     name = runs.plan_name(START, now)
-    return StartRequest(name, found.hosts, record, tuple(without), not found.silence, ended, timeout_s)
+    return StartRequest(name, found.hosts, record, tuple(without), not found.silence, obstacle, timeout_s)
+
+
+def _start_command(without: Sequence[str]) -> str:
+    return " ".join(["orchestrator cluster start", *(f"--without {name}" for name in without)])
+
+
+def _data_warnings(record: StopRecord | None, without: Sequence[str]) -> Iterator[str]:
+    """Warn of applications that Kubernetes will move away from their data, because its node stays off."""
+    # Source: admission plugin DefaultTolerationSeconds: pods tolerate an unreachable node for 300 s.
+    for application in record.applications if record else ():
+        nodes = [node for node in application.data_on if node in without]
+        if nodes and not application.bound and application.stays != order.NEEDED:
+            yield (
+                f"{application} has local data on {names(nodes)}, and Kubernetes may restart it elsewhere without"
+                " that data after 5 minutes"
+            )
 
 
 def _clocks(app: Connection, found: PowerSurvey) -> dict[str, float]:
@@ -201,13 +190,19 @@ def _clocks(app: Connection, found: PowerSurvey) -> dict[str, float]:
     return run_all(tuple(found.notes), lambda name: read_notes(app.reader, name).clock)
 
 
-def _require_quorum(stopped: Sequence[ClusterHost], present: Sequence[ClusterHost]) -> None:
-    members, back = ([host.name for host in hosts if host.has(ETCD)] for hosts in (stopped, present))
-    if members and len(back) <= len(members) // 2:
-        raise Refused(
-            f"etcd needs {len(members) // 2 + 1} of its {len(members)} members, and would have {len(back)}",
-            remedy="bring another control plane back, or restore the snapshot: orchestrator help disaster-recovery",
-        )
+def _lack_of_quorum(hosts: Sequence[ClusterHost], without: Sequence[str]) -> Blocked | None:
+    """Return why etcd cannot work if these hosts stay off; None if it can."""
+    members = [host.name for host in hosts if host.has(ETCD)]
+    dead = [name for name in members if name in without]
+    needed, left = quorum(len(members)), len(members) - len(dead)
+    if not members or left >= needed:
+        return None
+    restore = " ".join(["orchestrator etcd restore last", *(f"--dead {name}" for name in dead)])
+    return Blocked(
+        f"etcd needs {needed} of its {len(members)} members, and has {left}",
+        f"power on {names(dead)}, then: orchestrator cluster start\n"
+        f"or restore the snapshot: {restore}\nthen: {_start_command(without)}",
+    )
 
 
 def check_not_superseded(app: Connection, run: str) -> None:

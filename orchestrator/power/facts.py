@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
@@ -13,7 +12,7 @@ from orchestrator.cluster.facts.services import API_SERVER, ETCD, HostServices
 from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable
 from orchestrator.hosts.locate import network_address, provider_of
-from orchestrator.kube.expiry import of_certificate
+from orchestrator.kube.expiry import of_bundle
 from orchestrator.kube.model import Node
 from orchestrator.power.order import StagedApplication
 from orchestrator.shell import script
@@ -27,7 +26,6 @@ HOST_ACTIVITY = define("power-activity", script(__file__, "activity.sh"), 120.0)
 
 #: The drop-in that keeps a unit down, as units.sh names it.
 _HOLD = "orchestrator-hold-cluster-stop.conf"
-_PEM = re.compile(r"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
 
 
 class ClusterHost(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -90,7 +88,7 @@ class HostNotes:
 
     record: StopRecord | None
     clock: float
-    certificates: Mapping[str, float]  # file -> when its certificate ends
+    certificates: Mapping[str, float]  # file -> when its certificate expires
     powers_off: bool  # the host is about to power off
 
 
@@ -105,9 +103,7 @@ def parse_notes(host: str, answer: str) -> HostNotes:
             remedy=f"on {host}: rm {RECORD_FILE}    # each control plane has a copy, and a start also works without",
         ) from err
     ends = {
-        section.words[0]: max(found)  # a bundle of authorities lasts as long as the newest
-        for section in parts.get("certificate", ())
-        if (found := [end for pem in _PEM.findall(section.text) if (end := of_certificate(pem.encode()))])
+        section.words[0]: end for section in parts.get("certificate", ()) if (end := of_bundle(section.text.encode()))
     }
     return HostNotes(record, float(parts.text("clock")), ends, "powers-off" in parts)
 
@@ -122,6 +118,7 @@ class HostActivity:
     containers: frozenset[str]  # the IDs of all containers that run
     pods: Mapping[str, frozenset[str]]  # those of the pods that were asked for
     mounts: tuple[str, ...]  # where volumes of storage systems are mounted
+    last_lines: Mapping[str, str]  # unit -> the last line that it logged, if it failed or is restarting
 
 
 def parse_activity(host: str, answer: str) -> HostActivity:
@@ -136,4 +133,5 @@ def parse_activity(host: str, answer: str) -> HostActivity:
         frozenset(parts.text("containers").split()),
         {section.words[0]: frozenset(section.text.split()) for section in parts.get("pod", ())},
         tuple(parts.text("mounts").splitlines()),
+        {section.words[0]: section.text.strip() for section in parts.get("logged", ())},
     )

@@ -41,6 +41,7 @@ FEATURE = Feature(
             *need.EVENTS,
             *need.KUBEADM,
             *need.rules("", "pods", "get list patch delete"),
+            *need.rules("", "pods", "create", optional=True),  # only for dry runs
             *need.rules("", "services", "list"),
             *need.rules("", "persistentvolumes", "list"),
             *need.rules("admissionregistration.k8s.io", "mutatingwebhookconfigurations", "list"),

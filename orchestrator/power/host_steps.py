@@ -27,13 +27,15 @@ from orchestrator.power.facts import (
 )
 from orchestrator.shell import script
 from orchestrator.steps.poll import poll_until_clear
-from orchestrator.text import names
+from orchestrator.text import names, shorten
 
 #: Source: core/v1, the default of `terminationGracePeriodSeconds`.
 GRACE_S = 30
 #: Until a host powers off. The run ends meanwhile, also if it has its lock there, goes through it, or runs on it.
 POWEROFF_S = 10
 FILE_S = 60.0
+#: The longest quote from Kubernetes or from a log, in characters.
+CAUSE = 120
 
 
 def read_notes(view: ClusterReader, host: str) -> HostNotes:
@@ -48,8 +50,13 @@ def read_activity(view: ClusterReader, host: str, units: Sequence[str] = (), pod
 
 def failing_unit(view: ClusterReader, host: str, units: Sequence[str]) -> str:
     """Name a unit that does not run, such as a kubelet that swap keeps from starting; "" if all do."""
-    states = read_activity(view, host, units).states
-    return next((f"{unit} is {state}: journalctl -u {unit}" for unit, state in states.items() if state != "active"), "")
+    activity = read_activity(view, host, units)
+    unit = next((unit for unit, state in activity.states.items() if state != "active"), "")
+    if not unit:
+        return ""
+    problem = f"{unit} is {activity.states[unit]}: journalctl -u {unit}"
+    last_line = activity.last_lines.get(unit)
+    return f"{problem}: {shorten(last_line, CAUSE)}" if last_line else problem
 
 
 def _run(hands: ClusterWriter, step: Step[Any], run: StepContext, argv: Sequence[str], stdin: bytes = b"") -> None:
@@ -76,7 +83,9 @@ class WriteRecord:
     """Store the record of the stop on a control plane."""
 
     params = WriteRecordParams
-    _WRITE = 'umask 077; mkdir -p "${1%/*}" && cat > "$1.new" && sync "$1.new" && mv "$1.new" "$1" && sync "${1%/*}"'
+    _WRITE = (
+        'umask 077; mkdir -p "${1%/*}" && cat > "$1.new" && sync -d "$1.new" && mv "$1.new" "$1" && sync -d "${1%/*}"'
+    )
 
     def probe(self, view: ClusterReader, step: Step[WriteRecordParams]) -> Facts:
         return {"stored": read_notes(view, step.node).record == step.params.record}

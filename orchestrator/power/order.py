@@ -1,8 +1,8 @@
 """In which stage each application stops, whether its pods are deleted, and when it is back. Pure.
 
-A pod is deleted only if that loses nothing: its controller creates another one, which waits for a node. Its kubelet
-then ends the pod as in a drain, and its volumes are detached. All other pods stay in the API and on their nodes, and
-only their containers are stopped. Those need neither the scheduler nor an admission webhook to start again.
+A pod is deleted only if the forecast expects it back with its data: its controller creates another one, which waits
+for a node. Its kubelet then stops the pod as in a drain, and its volumes are detached. All other pods stay in the API
+and on their nodes, and only their containers are stopped. Those need neither the scheduler nor admission to restart.
 """
 
 from __future__ import annotations
@@ -12,20 +12,25 @@ from dataclasses import dataclass, field, replace
 
 import msgspec
 
-from orchestrator.drain.placement import CLUSTER_STOPPED
 from orchestrator.errors import BadUsage
-from orchestrator.kube.model import Node, Pod, Service, Taint, Workload
-from orchestrator.kube.workloads import LISTED, SYSTEM_NAMESPACE, ApplicationKey, Owners, replicated
+from orchestrator.forecast.replacements import Doubt, DoubtKind, ReplacementForecast
+from orchestrator.kube.model import CLUSTER_STOPPED, Node, Pod, Service, StorageKind, Taint, Workload
+from orchestrator.kube.workloads import LISTED, SYSTEM_NAMESPACE, ApplicationKey, Owners, of_daemon_set
 from orchestrator.text import names
 
 #: In the order in which they stop.
 STAGES = CLIENTS, STATEFUL, DATABASES, STORAGE, SYSTEM = ("clients", "stateful", "databases", "storage", "system")
 #: On all nodes from the stop until the start has ended. Unlike a cordon, it leaves the cordons of others as they are.
 STOPPED = Taint(CLUSTER_STOPPED, "", "NoSchedule")
+#: Replaces it on the nodes that a start leaves out. The toleration that the start gives to pods does not cover it.
+LEFT_OUT = Taint(CLUSTER_STOPPED, "left-out", "NoSchedule")
 #: Source: `pkg/apis/scheduling/types.go`, SystemCriticalPriority: the classes `system-…-critical` begin here.
 _CRITICAL = 2_000_000_000
-#: Why pods stay, where a flag changes that, and where the stage says it all.
-EMPTY_DIR, NEEDED = "emptyDir data", "needed by others"
+#: Why pods stay if their stage is reason enough.
+NEEDED = "needed by others"
+#: Source: kubernetes-csi, "Deploying a CSI driver": the node plugin registers in this directory of the kubelet.
+_PLUGIN_REGISTRY = "/plugins_registry"
+_LOCAL_DATA = frozenset({DoubtKind.HOST_PATH, DoubtKind.EPHEMERAL, DoubtKind.EMPTY_DIR})
 
 
 class StagedApplication(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -38,6 +43,9 @@ class StagedApplication(msgspec.Struct, frozen=True, omit_defaults=True):
     ready_on: tuple[str, ...] = ()  # the node of each ready pod
     stays: str = ""  # why its pods are not deleted; "" if they are
     ordered: bool = False  # its pods end from the highest ordinal down, and start from the lowest
+    doubt: str = ""  # the forecast's sentence, if that is why its pods stay
+    bound: bool = False  # each of its pods can only run on its present node
+    data_on: tuple[str, ...] = ()  # the nodes with data that a new pod elsewhere would not have
 
     @property
     def key(self) -> ApplicationKey:
@@ -55,9 +63,8 @@ class RunningCluster:
     nodes: Sequence[Node]
     pods: Sequence[Pod]  # without those of hosts that are left out
     workloads: Sequence[Workload]
+    forecast: ReplacementForecast  # of all `pods`
     webhooks: Sequence[Service] = ()  # the Services of admission webhooks
-    drivers: Collection[str] = ()  # the namespaces of CSI drivers
-    ordered: Collection[ApplicationKey] = ()  # the StatefulSets with the policy OrderedReady
     #: `namespace/name` of a claim -> the name of its volume in the status of a node.
     volumes: Mapping[str, str] = field(default_factory=dict)
 
@@ -105,17 +112,30 @@ def stage_applications(
             f"--stage names no application that has pods: {names(unknown)}",
             remedy="orchestrator cluster stop --dry-run    # without --stage, it lists them",
         )
-    nodes, owners = {node.name: node for node in cluster.nodes}, Owners(cluster.workloads)
+    forecast = cluster.forecast.accepting(DoubtKind.EMPTY_DIR) if delete_emptydir_data else cluster.forecast
+    doubts = forecast.by_pod()
+    with_data = {doubt.pod.key for doubt in forecast.doubts if doubt.kind in _LOCAL_DATA}
+    nodes = {node.name: node for node in cluster.nodes}
+    drivers = {pod.namespace for pod in cluster.pods if _is_csi_driver(pod)}
+    ordered = {ApplicationKey(w.namespace, w.kind, w.name) for w in cluster.workloads if w.ordered}
     found = []
     for key, pods in groups.items():
-        stage = chosen.get(f"{key.namespace}/{key.name}") or chosen.get(key.namespace) or _stage(key, pods, cluster)
-        reasons = (_why_stays(pod, nodes.get(pod.node), owners) for pod in pods)
-        stays = NEEDED if stage in (STORAGE, SYSTEM) else next(filter(None, reasons), "")
-        if not stays and not delete_emptydir_data and any(pod.empty_dir and pod.node for pod in pods):
-            stays = EMPTY_DIR
-        ready_on = tuple(pod.node for pod in pods if _serves(pod))
+        stage = chosen.get(f"{key.namespace}/{key.name}") or chosen.get(key.namespace)
+        stage = stage or _stage(key, pods, cluster.webhooks, drivers)
+        stays, doubt = (NEEDED, "") if stage in (STORAGE, SYSTEM) else _why_pods_stay(pods, doubts, nodes)
         found.append(
-            StagedApplication(key.namespace, key.kind, key.name, stage, ready_on, stays, key in cluster.ordered)
+            StagedApplication(
+                key.namespace,
+                key.kind,
+                key.name,
+                stage,
+                ready_on=tuple(pod.node for pod in pods if _serves(pod)),
+                stays=stays,
+                ordered=key in ordered,
+                doubt=doubt,
+                bound=all(pod.key in forecast.bound for pod in pods),
+                data_on=tuple(sorted({pod.node for pod in pods if pod.key in with_data})),
+            )
         )
     return _behind_those_that_stay(sorted(found, key=lambda application: STAGES.index(application.stage)))
 
@@ -131,11 +151,16 @@ def _behind_those_that_stay(applications: Iterable[StagedApplication]) -> tuple[
     return tuple(found)
 
 
-def _stage(key: ApplicationKey, pods: Sequence[Pod], cluster: RunningCluster) -> str:
-    """Derive the stage of an application."""
-    if key.namespace in cluster.drivers and key.namespace != SYSTEM_NAMESPACE:
+def _is_csi_driver(pod: Pod) -> bool:
+    paths = (each.name for each in pod.storage if each.kind is StorageKind.HOST_PATH)
+    return of_daemon_set(pod) and any(_PLUGIN_REGISTRY in path for path in paths)
+
+
+def _stage(key: ApplicationKey, pods: Sequence[Pod], webhooks: Sequence[Service], drivers: Collection[str]) -> str:
+    """Derive the stage of an application. `drivers` are the namespaces of CSI drivers."""
+    if key.namespace in drivers and key.namespace != SYSTEM_NAMESPACE:
         return STORAGE
-    hooks = [service.selector.items() for service in cluster.webhooks if service.namespace == key.namespace]
+    hooks = [service.selector.items() for service in webhooks if service.namespace == key.namespace]
     if any(selector <= pod.labels.items() for selector in hooks for pod in pods):
         return SYSTEM
     if any(pod.claims for pod in pods):
@@ -146,12 +171,21 @@ def _stage(key: ApplicationKey, pods: Sequence[Pod], cluster: RunningCluster) ->
     return DATABASES if key.kind == "StatefulSet" else CLIENTS
 
 
-def _why_stays(pod: Pod, node: Node | None, owners: Owners) -> str:
-    """Return why the pod that replaces this one would not wait for the start, or might never run; "" if it would."""
-    if pod.controller is None or owners.missing(pod.controller):
-        return "no controller"
-    if replicated(pod) is None:
-        return f"run by a {pod.controller.kind}"
+def _why_pods_stay(pods: Sequence[Pod], doubts: Mapping[str, Doubt], nodes: Mapping[str, Node]) -> tuple[str, str]:
+    """Return why an application's pods are not deleted, in a few words and in the forecast's; "" if they are."""
+    doubt = min((doubts[pod.key] for pod in pods if pod.key in doubts), key=lambda each: each.kind.value, default=None)
+    reasons = (_why_taint_fails(pod, nodes.get(pod.node)) for pod in pods)
+    reason = next(filter(None, reasons), "")
+    # `--delete-emptydir-data` is suggested only if it would help.
+    if doubt is None or (reason and doubt.kind is DoubtKind.EMPTY_DIR):
+        return reason, ""
+    return doubt.summary, doubt.why
+
+
+def _why_taint_fails(pod: Pod, node: Node | None) -> str:
+    """Return why the pod's replacement would not wait for the start, or might find no node then; "" if all is well."""
+    if of_daemon_set(pod):
+        return "run by a DaemonSet"
     # The toleration that a start has added is not in the template.
     tolerations = [toleration for toleration in pod.tolerations if toleration.key != STOPPED.key]
     if pod.pinned or any(toleration.covers(STOPPED) for toleration in tolerations):
@@ -167,10 +201,14 @@ def as_first_found(
     now: Iterable[StagedApplication], earlier: Iterable[StagedApplication]
 ) -> tuple[StagedApplication, ...]:
     """Return the applications with the ready pods that an earlier stop found, unless they have more by now."""
-    found = {application.key: application.ready_on for application in earlier}
-    return tuple(
-        msgspec.structs.replace(each, ready_on=max(each.ready_on, found.get(each.key, ()), key=len)) for each in now
-    )
+    found = {application.key: application for application in earlier}
+    return tuple(_as_first_found(each, found.get(each.key, each)) for each in now)
+
+
+def _as_first_found(now: StagedApplication, earlier: StagedApplication) -> StagedApplication:
+    if len(earlier.ready_on) <= len(now.ready_on):
+        return now
+    return msgspec.structs.replace(now, ready_on=earlier.ready_on, bound=earlier.bound)
 
 
 def next_to_delete(application: StagedApplication, pods: Iterable[Pod]) -> list[Pod]:
@@ -202,11 +240,17 @@ class Comeback:
     ready: int
     expected: int
     unready: tuple[Pod, ...]
+    workload: Workload | None = None  # its controller, if that is of a kind that is listed
 
     @property
     def whole(self) -> bool:
         """Whether it has all the ready pods that are waited for."""
         return self.ready >= self.expected
+
+    @property
+    def lacks_pods(self) -> bool:
+        """Whether some of the pods that are waited for do not even exist."""
+        return self.ready + len(self.unready) < self.expected
 
     def __str__(self) -> str:
         return f"{self.application} {self.ready}/{self.expected}"
@@ -220,18 +264,20 @@ def comebacks(
 ) -> tuple[Comeback, ...]:
     """Compare applications with what they were. `nodes` are those that were started: others report nothing new."""
     groups = group_pods((p for p in pods if not p.finished and (not p.node or p.node in nodes)), workloads)
-    wanted = {ApplicationKey(w.namespace, w.kind, w.name): w.wanted for w in workloads if w.kind != "Job"}
+    controllers = {ApplicationKey(w.namespace, w.kind, w.name): w for w in workloads if w.kind != "Job"}
     found = []
     for application in applications:
         own = groups.get(application.key, [])
-        expected = sum(node in nodes or not application.stays for node in application.ready_on)
+        can_move = not application.stays and not application.bound
+        expected = sum(node in nodes or can_move for node in application.ready_on)
         # An application may have been scaled down or deleted since, and a Job or a pod may have ended. The taint makes
         # a DaemonSet want no pods.
-        most = wanted.get(application.key)
+        workload = controllers.get(application.key)
+        most = workload.wanted if workload else None
         if application.kind != "DaemonSet" or most is None:
             expected = min(expected, len(own) if most is None else most)
         unready = tuple(pod for pod in own if not pod.ready)
-        found.append(Comeback(application, sum(map(_serves, own)), expected, unready))
+        found.append(Comeback(application, sum(map(_serves, own)), expected, unready, workload))
     return tuple(found)
 
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from orchestrator.forecast.replacements import EMPTY_DIR_DATA
 from orchestrator.output.bodies import body, build
-from orchestrator.output.text import columns, count, wrapped
+from orchestrator.output.text import columns, count, limited, wrapped
 from orchestrator.power.facts import ClusterHost
 from orchestrator.power.host_steps import POWEROFF_S
-from orchestrator.power.order import EMPTY_DIR, NEEDED, STAGES, Comeback, StagedApplication
+from orchestrator.power.order import NEEDED, STAGES, Comeback, StagedApplication
 from orchestrator.power.plan import StartRequest, StopRequest
 from orchestrator.power.schema import PowerApplicationShape
 from orchestrator.text import names
@@ -43,12 +44,21 @@ def stop_text(request: StopRequest, most: int = NAMES) -> str:
         ("stop control planes, etcd last", _hosts(hosts, control_plane=True)),
         ("power off", "all hosts" if request.poweroff else ""),
     ]
-    notes = (line for note in _notes(applications) for line in wrapped(note, 2))
+    notes = [*_doubts(applications, most), *(line for note in _notes(applications) for line in wrapped(note, 2))]
     return _numbered("the cluster stops in this order:", lines) + "".join(f"{line}\n" for line in notes)
 
 
+def _doubts(applications: Sequence[StagedApplication], most: int) -> Iterator[str]:
+    """Explain why pods stay that would otherwise be deleted."""
+    rows = [f"{each}: {each.doubt}" for each in applications if each.doubt]
+    if rows:
+        yield "these stay on their nodes, because a deleted pod might not come back intact:"
+    for row in limited(rows, most):
+        yield from wrapped(f"  {row}", 4)
+
+
 def _notes(applications: Sequence[StagedApplication]) -> Iterator[str]:
-    if any(each.stays == EMPTY_DIR for each in applications):
+    if any(each.stays == EMPTY_DIR_DATA for each in applications):
         yield "pods with emptyDir data stop after all deleted pods, unless you pass --delete-emptydir-data"
     if ending := [str(each) for each in applications if each.kind in ("Job", "Pod")]:
         yield f"these end for good if their restartPolicy is Never: {names(ending)}"
@@ -74,7 +84,7 @@ def start_text(request: StartRequest) -> str:
         ("start workers", _hosts(request.hosts, control_plane=False)),
         *(
             (f"start {stage}", names([str(each) for each in applications if each.stage == stage], NAMES))
-            for stage in (() if request.certificates_ended else reversed(STAGES))
+            for stage in (() if request.obstacle else reversed(STAGES))
         ),
         ("wait", "" if request.record else "no stop is recorded, so until all applications have their replicas"),
     ]

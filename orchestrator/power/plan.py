@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import msgspec
 
 from orchestrator.cluster.facts.services import API_SERVER, CONTROLLER_MANAGER, ETCD, KUBELET, PROXY, SCHEDULER
-from orchestrator.engine.plan import Params, Past, Plan, PlanBuilder
+from orchestrator.engine.plan import Blocked, Params, Past, Plan, PlanBuilder
 from orchestrator.etcd.backup import plan as backups
 from orchestrator.kube.model import Pod
 from orchestrator.power import api_steps, host_steps
@@ -49,7 +49,7 @@ class StartRequest:
     record: StopRecord | None  # None if no stop left one
     absent: tuple[str, ...] = ()
     api_answers: bool = False
-    certificates_ended: bool = False  # nothing can work, so nothing is waited for
+    obstacle: Blocked | None = None  # why the API cannot work. The services start anyway, since its repair needs them
     timeout_s: float | None = TIMEOUT_S
     stage_s: float = STAGE_S
     of_run: str = ""
@@ -147,10 +147,10 @@ def start(request: StartRequest) -> Plan:
     # A kubelet starts its static pods together. The API server then waits for etcd, and the others for the API server.
     build.on(build.planes, wake(ETCD), ETCD)
     build.on(build.planes, wake(API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY), "control plane")
-    if not request.certificates_ended:
+    if not request.obstacle:
         build.on(servers, lambda host: host_steps.AwaitServerParams(units=host.all_units))
     build.on(build.workers, wake(CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY), "worker")
-    if request.certificates_ended:
+    if request.obstacle:
         return build.plan(START, "start the services of the cluster")
 
     build.on_cluster(api_steps.AwaitNodesParams(nodes={host.name: host.all_units for host in build.nodes}))

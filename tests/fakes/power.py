@@ -5,7 +5,9 @@ import json
 from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
 
+from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.inventory import save_nodes
+from orchestrator.cluster.unfinished.facts import STATES
 from orchestrator.engine.host import Completed
 from orchestrator.errors import ApiForbidden, HostUnreachable
 from orchestrator.kube.model import Answer, LeaseRenewal, NodeAddress, Toleration
@@ -14,6 +16,7 @@ from orchestrator.power.order import STOPPED
 from tests.fakes.cluster import FakeCluster, FakeHands
 from tests.fakes.crash import Life
 from tests.fakes.lease import FakeLeases
+from tests.fakes.unfinished import states_answer
 
 COMPONENTS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
 
@@ -35,6 +38,8 @@ class PowerHost:
     client: str = "ctr"
     powers_off: bool = False
     swap: str = ""  # comes back with a boot, and keeps the kubelet from starting
+    container: bool = False
+    own_boot_id: bool = False  # of a container
 
 
 class PowerCluster(FakeCluster):
@@ -42,7 +47,8 @@ class PowerCluster(FakeCluster):
 
     def __init__(self, clock, planes=1, workers=2):
         super().__init__(clock)
-        self.diary, self.hosts, self.listed, self.refusal = [], {}, {}, ""
+        self.diary, self.hosts, self.update_refusal = [], {}, ""
+        self.alarms = []  # of etcd, by their numbers
         names = [*(f"cp-{n + 1}" for n in range(planes)), *(f"worker-{n + 1}" for n in range(workers))]
         for number, name in enumerate(names):
             plane = number < planes
@@ -51,6 +57,7 @@ class PowerCluster(FakeCluster):
                 name,
                 roles=("control-plane",) if plane else (),
                 addresses=(NodeAddress("InternalIP", f"198.18.0.{number + 2}"),),
+                labels={"kubernetes.io/hostname": name},
                 container_runtime="containerd://2.1.4",
             )
 
@@ -91,10 +98,20 @@ class PowerCluster(FakeCluster):
         super().remove_pod(key)
 
     def _schedule(self, pod):
-        closed = any(STOPPED in node.taints for node in self.nodes.values() if self.hosts[node.name].on)
-        if not closed or any(toleration.covers(STOPPED) for toleration in pod.tolerations):
-            nodes = self.nodes
-            self.nodes = {name: n for name, n in nodes.items() if not n.control_plane and self.hosts[name].on}
+        """A node whose host is off still counts as Ready, as it does for a while after a start."""
+
+        def tolerated(node):
+            taints = (taint for taint in node.taints if taint.key == STOPPED.key)
+            return all(any(toleration.covers(taint) for toleration in pod.tolerations) for taint in taints)
+
+        nodes = self.nodes
+        allowed = {
+            name: node
+            for name, node in nodes.items()
+            if not node.control_plane and tolerated(node) and pod.node_selector.items() <= node.labels.items()
+        }
+        if allowed:
+            self.nodes = allowed
             super()._schedule(pod)
             self.nodes = nodes
             self.diary.append(f"start {pod.key}")
@@ -131,8 +148,8 @@ class PowerHands(FakeHands):
     def objects(self):
         return self
 
-    def listed(self, path):
-        return self._cluster.listed.get(path.rpartition("/")[2], [])
+    def layout(self, node):
+        return HostLayout(container=self._reach(node).container)
 
     def found(self, path):
         return {"spec": {}} if "/pods/" in path else None
@@ -141,10 +158,10 @@ class PowerHands(FakeHands):
         self._asked("merge", path)
 
     def write(self, path, manifest, **_):
-        if self._cluster.refusal:
-            raise ApiForbidden(self._cluster.refusal, remedy="ask", status=403)
+        if self._cluster.update_refusal:
+            raise ApiForbidden(self._cluster.update_refusal, remedy="ask", status=403)
         *_, namespace, _, name = path.split("/")
-        added = tuple(Toleration(value="", **each) for each in manifest["spec"]["tolerations"])
+        added = tuple(Toleration(**each) for each in manifest["spec"]["tolerations"])
         self._life.effect(
             ("tolerate", name), lambda: self._cluster.change_pod(f"{namespace}/{name}", tolerations=added)
         )
@@ -161,8 +178,17 @@ class PowerHands(FakeHands):
 
     def ask(self, node, query, *words):
         host = self._reach(node)
+        if query is STATES:
+            return states_answer(stopped=bool(host.held), manifests=host.static_pods)
         with self._cluster.lock:
-            return "".join(getattr(self, f"_{query.name.removeprefix('power-')}")(host, *words))
+            return "".join(getattr(self, f"_{query.name.removeprefix('power-').replace('-', '_')}")(host, *words))
+
+    def _boot_id(self, host):
+        yield _section("mounted") if host.own_boot_id else ""
+
+    def _etcd(self, host):
+        yield _section("members", json.dumps({"members": [{"ID": 10, "name": host.name}]}))
+        yield _section("alarms", json.dumps({"alarms": [{"memberID": 10, "alarm": n} for n in self._cluster.alarms]}))
 
     def _services(self, host):
         yield _section("hostname", host.name)
@@ -187,6 +213,7 @@ class PowerHands(FakeHands):
         running = self._cluster.running(host)
         for unit in units.split():
             yield _section(f"unit {unit}", "inactive" if unit in host.held else "activating" if host.swap else "active")
+            yield _section(f"logged {unit}", "running with swap on is not supported") if host.swap else ""
             yield _section(f"held {unit}") if unit in host.held else ""
         yield _section("client", host.client) + _section("containers", *running) + _section("mounts", *host.mounts)
         yield from (_section(f"pod {pod}", *{pod} & {*running}) for pod in pods)

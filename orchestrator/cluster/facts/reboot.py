@@ -1,10 +1,14 @@
-"""Whether a host needs a reboot, parsed from the answer of `queries.REBOOT`. Pure."""
+"""Whether a host needs a reboot, and whether it can reboot. Pure."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.shell import script
+
+#: Whether a file is mounted over the kernel's boot ID.
+BOOT_ID = define("boot-id", script(__file__, "boot_id.sh"), 30.0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,3 +28,10 @@ def parse_reboot(answer: str) -> RebootNeed:
     if "current" in parts:
         return RebootNeed(required=False)
     return RebootNeed(required=None, unknown=parts.text("unknown") or "no answer")
+
+
+def has_own_boot_id(answer: str) -> bool:
+    """Parse the answer to `BOOT_ID`: whether a container gets a new boot ID at each start."""
+    # Source: LXC, `conf.c`, lxc_setup_boot_id: the kernel has one boot ID for all containers, so LXC mounts a new one
+    # over it. kind and minikube do not.
+    return "mounted" in sections(answer)

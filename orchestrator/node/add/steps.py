@@ -23,6 +23,7 @@ from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished,
 from orchestrator.etcd.maintenance import ETCDCTL
 from orchestrator.etcd.membership import members_of_node, unhealthy_members
 from orchestrator.etcd.quorum import read_members
+from orchestrator.kube.pem import load_certificates
 from orchestrator.kube.versions import minor
 from orchestrator.node.add.facts import (
     CLUSTER,
@@ -284,11 +285,10 @@ def _taint(text: str) -> dict[str, str]:
 
 def _pins(authority: str) -> list[str]:
     """Return the hashes of the public keys. Source: kubeadm, `--discovery-token-ca-cert-hash`: of the key in DER."""
-    from cryptography import x509  # noqa: PLC0415  slow to import
-    from cryptography.hazmat.primitives import serialization  # noqa: PLC0415
+    from cryptography.hazmat.primitives import serialization  # noqa: PLC0415  slow to import
 
     form = serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
-    keys = [c.public_key().public_bytes(*form) for c in x509.load_pem_x509_certificates(authority.encode())]
+    keys = [c.public_key().public_bytes(*form) for c in load_certificates(authority.encode())]
     return [f"sha256:{hashlib.sha256(key).hexdigest()}" for key in keys]
 
 

@@ -8,9 +8,9 @@ from functools import partial
 import pytest
 
 from orchestrator.cli.main import main
-from orchestrator.kube.model import CordonRecord
+from orchestrator.kube.model import CordonRecord, PersistentVolume, PodStorage, StorageKind
 from orchestrator.kube.protocols import Denied
-from orchestrator.power.order import STOPPED
+from orchestrator.power.order import LEFT_OUT
 from tests.fakes.certificates import Certificates
 from tests.fakes.crash import Crash, Life
 from tests.fakes.power import PowerApp, PowerCluster
@@ -20,6 +20,9 @@ STOP, START = ("cluster", "stop", "--yes", "--no-snapshot"), ("cluster", "start"
 RESUME, RELEASE = ("resume", "last"), ("release", "last", "--yes")
 DAY_S = 86400
 VOLUME = "kubernetes.io/csi/disks^one"
+REGISTRY = PodStorage(StorageKind.HOST_PATH, "/var/lib/kubelet/plugins_registry/")
+NOTES = PodStorage(StorageKind.HOST_PATH, "/mnt/notes")
+POD_SECURITY = 'violates PodSecurity "restricted:latest"'
 
 
 def shop(planes=1):
@@ -28,16 +31,10 @@ def shop(planes=1):
     cluster.add_controller("ReplicaSet", "shop", "web", 2, on=("worker-1", "worker-2"))
     cluster.add_budget("shop", "web", min_available=2, app="web")
     cluster.add_controller("StatefulSet", "shop", "db", 2, on=("worker-1", "worker-2"), claims=("data",))
-    cluster.add_controller("DaemonSet", "disks", "driver", 1, on=("worker-1",))
+    cluster.add_controller("DaemonSet", "disks", "driver", 1, on=("worker-1",), storage=(REGISTRY,))
     cluster.add_controller("ReplicaSet", "kube-system", "dns", 1, on=("worker-2",))
     cluster.add_pod("office", "notebook", "worker-1")
-    plugin = {"volumes": [{"name": "other"}, {"hostPath": {"path": "/var/lib/kubelet/plugins_registry/"}}]}
-    claim = {"claimRef": {"namespace": "shop", "name": "data"}, "csi": {"driver": "disks", "volumeHandle": "one"}}
-    cluster.listed = {
-        "daemonsets": [{"metadata": {"namespace": "disks"}, "spec": {"template": {"spec": plugin}}}],
-        "statefulsets": [{"metadata": {"namespace": "shop", "name": "db"}, "spec": {}}],
-        "persistentvolumes": [{"spec": claim}],
-    }
+    cluster.volumes.append(PersistentVolume("pv-data", "shop/data", attached_as=VOLUME))
     return cluster
 
 
@@ -166,8 +163,7 @@ def test_the_storage_system_runs_until_the_nodes_have_given_up_the_volumes(run, 
 
 def test_a_dry_run_shows_the_order_that_the_operator_has_corrected_and_changes_nothing(run, cluster):
     cluster.add_service("shop", name="hook", app="db")
-    hook = {"clientConfig": {"service": {"namespace": "shop", "name": "hook"}}}
-    cluster.listed["mutatingwebhookconfigurations"] = [{"webhooks": [hook, {"clientConfig": {"url": "https://a"}}]}]
+    cluster.webhook_services.add(("shop", "hook"))
     cluster.add_controller("ReplicaSet", "mail", "spool", 1, on=("worker-1",), empty_dir=True)
 
     said = run(cluster, *STOP, "--dry-run", "--stage", "shop/web=stateful", code=3)
@@ -180,7 +176,7 @@ def test_a_dry_run_shows_the_order_that_the_operator_has_corrected_and_changes_n
 
 def test_a_stage_that_waits_for_a_later_one_does_not_hold_the_start_up(run, cluster):
     run(cluster, *STOP)
-    cluster.refusal = "admission webhook denied the request"
+    cluster.update_refusal = "admission webhook denied the request"
 
     said = run(cluster, *START)
 
@@ -207,6 +203,70 @@ def test_pods_do_not_count_as_ready_by_what_the_api_knows_from_before_the_stop(r
     run(cluster, *START)
 
     assert cluster.clock.now() - began >= 60
+
+
+# ---- pods in doubt --------------------------------------------------------------------------------------------------
+
+
+def stays(result):
+    return {each["name"]: each["stays"] for each in json.loads(result)["applications"]}
+
+
+def test_pods_with_local_data_keep_their_node_through_a_stop_and_a_start(run, cluster):
+    cluster.volumes.append(PersistentVolume("pv-files", "wiki/files", directory=True))
+    volumes = {
+        "notes": {"storage": (NOTES,)},
+        "files": {"storage": (PodStorage(StorageKind.CLAIM, "files"),), "claims": ("files",)},
+        "scratch": {"storage": (PodStorage(StorageKind.EPHEMERAL, "scratch"),)},
+    }
+    for name, facts in volumes.items():
+        cluster.add_controller("ReplicaSet", "wiki", name, 1, on=("worker-1",), **facts)
+    before = {pod.uid: pod.node for pod in cluster.pods.values() if pod.namespace == "wiki"}
+
+    planned = run(cluster, *STOP, "--dry-run", code=3)
+    found = stays(run(cluster, *STOP, "--delete-emptydir-data", "-o", "json"))
+    run(cluster, *START)
+
+    assert [found[name] for name in volumes] == ["hostPath data", "hostPath data", "ephemeral volume"]
+    assert "/mnt/notes" in planned
+    assert {pod.uid: pod.node for pod in cluster.pods.values() if pod.namespace == "wiki"} == before
+
+
+def test_pod_stays_if_its_replacement_would_not_be_admitted(run, cluster):
+    cluster.add_controller("ReplicaSet", "hard", "legacy", 1, on=("worker-1",))
+    cluster.refuse_pods("hard", POD_SECURITY)
+
+    stopped = run(cluster, *STOP)
+    started = run(cluster, *START)
+
+    assert "hard/legacy (new pod refused)" in stopped
+    assert POD_SECURITY in stopped
+    assert "hard/legacy clients 1 1" in started
+
+
+def test_stateful_set_stays_if_its_pods_may_need_each_other_to_become_ready(run, cluster):
+    cluster.add_controller("StatefulSet", "bus", "raft", 3, on=("worker-1", "worker-2"), readiness_probe=True)
+
+    found = stays(run(cluster, *STOP, "-o", "json"))
+
+    assert (found["raft"], found["db"]) == ("may need a quorum", None)
+    assert all(pod.node for pod in cluster.pods.values() if pod.namespace == "bus")
+
+
+def test_stop_warns_if_it_may_not_send_dry_runs(run, cluster):
+    cluster.forbidden.add("create_pod")
+
+    assert "needs `create pods`" in run(cluster, *STOP, "--dry-run", code=3)
+
+
+def test_start_quotes_why_a_controller_cannot_create_its_pod(run, cluster):
+    run(cluster, *STOP)
+    cluster.refuse_pods("shop", POD_SECURITY)
+    cluster.remove_pod(next(key for key in cluster.pods if key.startswith("shop/web")))
+
+    said = run(cluster, *START, "--timeout", "10s", code=30)
+
+    assert f"shop/web 1/2; web: {POD_SECURITY}" in said
 
 
 # ---- hosts ----------------------------------------------------------------------------------------------------------
@@ -236,24 +296,42 @@ def test_a_host_that_does_not_come_back_is_left_out_and_started_later(run):
 
     refused = run(cluster, *START, code=11)
     said = run(cluster, *START, "--without", "cp-1,worker-1")
-    tainted = [node.name for node in cluster.nodes.values() if STOPPED in node.taints]
+    tainted = [node.name for node in cluster.nodes.values() if LEFT_OUT in node.taints]
+    placed = {pod.node for pod in cluster.pods.values() if pod.namespace == "shop"}
     cluster.power(on=True)
     run(cluster, *START)
 
     assert "--without cp-1 --without worker-1" in refused
     assert "on a host that is left out: office/notebook, disks/driver" in said
     assert tainted == ["cp-1", "worker-1"]
+    assert placed == {"worker-2"}
     assert state(cluster) == before
 
 
-def test_nothing_starts_without_a_quorum_of_etcd(run):
+def test_start_does_not_wait_for_pods_that_can_only_run_on_a_host_that_is_left_out(run, cluster):
+    on_worker = {"kubernetes.io/hostname": "worker-1"}
+    cluster.add_controller("ReplicaSet", "lab", "gpu", 1, on=("worker-1",), node_selector=on_worker)
+    cluster.add_controller("ReplicaSet", "wiki", "notes", 1, on=("worker-1",), storage=(NOTES,))
+    run(cluster, *STOP)
+    cluster.power("worker-1", on=False)
+
+    said = run(cluster, *START, "--without", "worker-1")
+
+    assert "lab/gpu clients 1 0" in said
+    assert "wiki/notes has local data on worker-1" in said
+
+
+def test_start_without_a_quorum_releases_the_kubelets_so_that_a_restore_can_run(run):
     cluster = shop(planes=3)
     run(cluster, *STOP)
+    cluster.power("cp-1", "cp-2", on=False)
 
     said = run(cluster, *START, "--without", "cp-1", "--without", "cp-2", code=20)
 
-    assert "etcd needs 2 of its 3 members, and would have 1" in said
-    assert is_stopped(cluster)
+    assert "orchestrator etcd restore last --dead cp-1 --dead cp-2" in said
+    assert "orchestrator cluster start --without cp-1 --without cp-2" in said
+    assert [host.name for host in cluster.hosts.values() if host.held] == ["cp-1", "cp-2"]
+    assert cluster.hosts["cp-3"].record
 
 
 def test_a_host_that_is_down_stops_the_stop_until_it_is_left_out(run, cluster):
@@ -285,7 +363,9 @@ def test_swap_that_comes_back_is_told_at_the_stop_and_its_kubelet_is_named_at_th
     failed = run(cluster, *START, "--timeout", "10s", code=30)
 
     assert "worker-2: swap comes back with the next boot" in warned
-    assert "worker-2: kubelet is activating: journalctl -u kubelet" in failed
+    assert "worker-2: kubelet is activating: journalctl -u kubelet: running with swap on" in failed
+    assert "orchestrator cluster start --without worker-2" in failed
+    assert "shop/web clients 2 2" in run(cluster, *START, "--without", "worker-2")
 
 
 def test_a_certificate_that_ends_meanwhile_is_told_at_the_stop_and_at_the_start(run, cluster, tmp_path):
@@ -298,8 +378,8 @@ def test_a_certificate_that_ends_meanwhile_is_told_at_the_stop_and_at_the_start(
     held = [host.name for host in cluster.hosts.values() if host.held]
     cluster.hosts["cp-1"].certificate = ""
 
-    assert "/etc/kubernetes/pki/apiserver.crt on cp-1 ends on" in warned
-    assert "certificates have ended remedy: orchestrator certificates renew" in refused
+    assert "/etc/kubernetes/pki/apiserver.crt on cp-1 expires on" in warned
+    assert "certificates have expired remedy: orchestrator certificates renew" in refused
     assert held == []
     assert "as before: 5 of 5" in run(cluster, *START)
 
@@ -431,6 +511,26 @@ def test_what_cannot_work_is_refused_and_nothing_changes(run, cluster, facts, wo
 
     assert told in run(cluster, *words, code=20)
     assert cluster.diary == []
+
+
+@pytest.mark.parametrize(("alarm", "remedy"), [(1, "orchestrator etcd disarm"), (2, "orchestrator etcd status")])
+def test_stop_is_refused_while_etcd_has_an_alarm(run, cluster, alarm, remedy):
+    cluster.alarms.append(alarm)
+
+    assert remedy in run(cluster, *STOP, code=20)
+    assert cluster.diary == []
+
+
+def test_poweroff_is_refused_only_for_containers_without_a_boot_of_their_own(run, cluster):
+    for host in cluster.hosts.values():
+        host.container, host.own_boot_id = True, host.name != "worker-2"
+
+    refused = run(cluster, *STOP, "--poweroff", code=20)
+    untouched = cluster.diary == []
+    run(cluster, *STOP)
+
+    assert "containers: worker-2 " in refused
+    assert untouched
 
 
 def test_a_pod_does_not_stop_the_cluster_that_it_runs_in(run, cluster, monkeypatch):

@@ -5,7 +5,9 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.errors import BadUsage
-from orchestrator.kube.model import Node, OwnerRef, Pod, Service, Taint, Toleration, Workload
+from orchestrator.forecast import replacements
+from orchestrator.forecast.facts import ClusterFacts
+from orchestrator.kube.model import Node, OwnerRef, Pod, PodStorage, Service, StorageKind, Taint, Toleration, Workload
 from orchestrator.kube.scheduling import Scheduling
 from orchestrator.power import order
 from orchestrator.power.order import STOPPED, RunningCluster, StagedApplication
@@ -13,6 +15,8 @@ from orchestrator.power.order import STOPPED, RunningCluster, StagedApplication
 NODE = Node("node-1", "uid", "1", unschedulable=False, ready=True)
 ADMITTED = Toleration(STOPPED.key, "Exists", "", "NoSchedule")
 OPERATOR = OwnerRef("Cluster", "pg", "postgresql.cnpg.io/v1", "uid-pg")
+REGISTRY = PodStorage(StorageKind.HOST_PATH, "/var/lib/kubelet/plugins_registry")
+NOTES = PodStorage(StorageKind.HOST_PATH, "/mnt/notes")
 
 
 def workload(kind="ReplicaSet", name="app", namespace="shop", wanted=1, controller=None):
@@ -24,10 +28,18 @@ def pod(of, name="app-0", **facts):
     return replace(Pod(of.namespace, name, name, "node-1", "Running", ready=True, controller=owner), **facts)
 
 
+def running(nodes, pods, workloads, **more):
+    forecast = replacements.forecast(ClusterFacts(nodes, pods, workloads=workloads), rollout=False)
+    return RunningCluster(nodes, pods, workloads, forecast, **more)
+
+
 def staged(of, *, node=NODE, chosen=None, delete=False, **facts):
     hooks = [Service({"app": "hook"}, namespace="shop"), Service({"app": "web"}, namespace="other")]
-    cluster = RunningCluster([node], [pod(of, **facts)], [of], webhooks=hooks, drivers={"ceph", "kube-system"})
-    [application] = order.stage_applications(cluster, chosen or {}, delete_emptydir_data=delete)
+    drivers = [workload("DaemonSet", f"csi-{namespace}", namespace) for namespace in ("ceph", "kube-system")]
+    pods = [pod(of, **facts), *(pod(driver, driver.name, storage=(REGISTRY,)) for driver in drivers)]
+    cluster = running([node, replace(NODE, name="node-2")], pods, [of, *drivers], webhooks=hooks)
+    applications = order.stage_applications(cluster, chosen or {}, delete_emptydir_data=delete)
+    [application] = [each for each in applications if not each.name.startswith("csi-")]
     return application
 
 
@@ -75,6 +87,8 @@ def test_a_stage_for_an_application_that_is_not_there_is_refused():
         ({"tolerations": (ADMITTED,), "node": replace(NODE, taints=(STOPPED,))}, ""),
         ({"empty_dir": True, "delete": True}, ""),
         ({"empty_dir": True}, "emptyDir data"),
+        ({"storage": (NOTES,), "empty_dir": True}, "hostPath data"),
+        ({"empty_dir": True, "pinned": True}, "ignores taints"),
         ({"controller": None}, "no controller"),
         ({"controller": OwnerRef("ReplicaSet", "gone", "apps/v1", "uid-gone")}, "no controller"),
         ({"controller": OPERATOR}, "run by a Cluster"),
@@ -89,14 +103,16 @@ def test_pods_are_deleted_only_if_that_loses_nothing(facts, stays):
     assert staged(workload(), **facts).stays == stays
 
 
+def test_daemon_set_stays_in_any_stage():
+    assert staged(workload("DaemonSet"), claims=("data",)).stays == "run by a DaemonSet"
+
+
 def test_a_database_is_not_deleted_under_a_client_of_its_namespace_that_stays():
     web, job, db = workload(name="web"), workload("Job", "import"), workload("StatefulSet", "db")
     other = workload("StatefulSet", "mail", "office")
-    pods = [pod(web), pod(job), pod(db), pod(other, node=""), pod(web, "static", mirror=True)]
+    pods = [pod(web, "web-0"), pod(job, "import-0"), pod(db), pod(other, node=""), pod(web, "static", mirror=True)]
 
-    found = order.stage_applications(
-        RunningCluster([NODE], pods, [web, job, db, other]), {}, delete_emptydir_data=False
-    )
+    found = order.stage_applications(running([NODE], pods, [web, job, db, other]), {}, delete_emptydir_data=False)
 
     assert [(each.name, each.stays) for each in found] == [
         ("import", "run by a Job"),
@@ -115,17 +131,18 @@ def application(kind="ReplicaSet", ready_on=("node-1", "node-2"), **more):
 
 
 def test_a_second_stop_keeps_what_the_first_one_found():
-    assert order.as_first_found([application(ready_on=())], [application()]) == (application(),)
+    assert order.as_first_found([application(ready_on=())], [application(bound=True)]) == (application(bound=True),)
+    assert order.as_first_found([application()], []) == (application(),)
 
 
 def test_ordinals_end_from_the_highest_and_start_from_the_lowest():
     db = workload("StatefulSet")
-    running = [pod(db, f"app-{n}") for n in (10, 2, 9)]
-    waiting = [replace(each, node="", ready=False) for each in running]
+    placed = [pod(db, f"app-{n}") for n in (10, 2, 9)]
+    waiting = [replace(each, node="", ready=False) for each in placed]
 
-    assert order.next_to_delete(application(ordered=True), running) == running[:1]
-    assert order.next_to_delete(application(ordered=True), [replace(running[0], deleting_since=1.0), running[1]]) == []
-    assert order.next_to_delete(application(), running) == running
+    assert order.next_to_delete(application(ordered=True), placed) == placed[:1]
+    assert order.next_to_delete(application(ordered=True), [replace(placed[0], deleting_since=1.0), placed[1]]) == []
+    assert order.next_to_delete(application(), placed) == placed
     assert order.next_to_admit(waiting, ordered=True) == [waiting[1]]
     assert order.next_to_admit([replace(waiting[1], tolerations=(ADMITTED,)), waiting[0]], ordered=True) == []
     assert len(order.next_to_admit(waiting, ordered=False)) == 3
@@ -137,6 +154,7 @@ def test_ordinals_end_from_the_highest_and_start_from_the_lowest():
         (application(), workload(wanted=2), {"node-1"}, "1/2"),
         (application(), workload(wanted=1), {"node-1"}, "1/1"),
         (application(stays="emptyDir data"), workload(wanted=2), {"node-1"}, "1/1"),
+        (application(bound=True), workload(wanted=2), {"node-1"}, "1/1"),
         (application(), workload(wanted=2), {"node-2"}, "0/2"),
         (application(), workload(name="another"), {"node-1"}, "0/0"),
         (application("DaemonSet", stays="needed"), workload("DaemonSet", wanted=0), {"node-1", "node-2"}, "1/2"),
@@ -148,6 +166,7 @@ def test_an_application_is_waited_for_as_far_as_it_can_come_back(before, now, no
 
     assert str(back) == f"shop/app {told}"
     assert back.whole == (told[0] == told[-1])
+    assert back.lacks_pods == (not back.whole)
 
 
 def test_without_a_record_all_desired_replicas_are_waited_for():

@@ -6,9 +6,11 @@ import msgspec
 import pytest
 
 from orchestrator.cluster.facts.services import HostServices, SystemdService
-from orchestrator.engine.plan import Plan
+from orchestrator.engine.plan import Blocked, Plan
 from orchestrator.errors import FactUnreadable
 from orchestrator.etcd.backup import plan as backups
+from orchestrator.forecast import replacements
+from orchestrator.forecast.facts import ClusterFacts
 from orchestrator.kube.model import Node, OwnerRef, Pod, Workload
 from orchestrator.power import facts, order, plan
 from orchestrator.power.api_steps import DeletePodsParams
@@ -31,7 +33,8 @@ def request(**options):
     pods = [replace(base, name=w.name, controller=OwnerRef(w.kind, w.name, "apps/v1", w.uid)) for w in workloads]
     pods.append(replace(base, namespace="office", name="notebook", claims=()))
     node = Node("worker", "", "", unschedulable=False, ready=True)
-    running = RunningCluster([node], pods, workloads, volumes={"shop/files": "disk", "shop/other": "other"})
+    forecast = replacements.forecast(ClusterFacts([node], pods, workloads=workloads), rollout=False)
+    running = RunningCluster([node], pods, workloads, forecast, volumes={"shop/files": "disk", "shop/other": "other"})
     applications = order.stage_applications(running, {}, delete_emptydir_data=False)
     record = StopRecord("stop-1", "ann", 0.0, "", HOSTS, applications)
     return replace(plan.StopRequest(record, HOSTS, "prod", running), **options)
@@ -101,11 +104,13 @@ def test_a_release_starts_the_cluster_by_the_record_in_the_journal():
     assert plan.undo("run-1", stop, {}).waves == ()
 
 
-def test_a_start_without_a_record_has_no_stages_and_one_with_ended_certificates_waits_for_nothing():
+def test_a_start_without_a_record_has_no_stages_and_one_with_expired_certificates_waits_for_nothing():
     start = plan.StartRequest("start-1", HOSTS, None, api_answers=True)
 
     assert waves(plan.start(start))[-3:] == ["cluster/nodes", "cluster/untaint", "cluster/applications"]
-    assert {step.action for step in plan.start(replace(start, certificates_ended=True)).steps()} == {"power.wake"}
+    assert {step.action for step in plan.start(replace(start, obstacle=Blocked("expired", "renew"))).steps()} == {
+        "power.wake"
+    }
 
 
 def test_a_disabled_unit_counts_if_it_runs_or_was_stopped_by_a_stop():

@@ -1,0 +1,62 @@
+"""Refuse a stop that could not finish, while nothing has changed."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Sequence
+
+from orchestrator.cluster.facts.services import ETCD
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.engine.parallel import run_all
+from orchestrator.errors import FactUnreadable, HostError, Refused
+from orchestrator.etcd.members import NOSPACE
+from orchestrator.etcd.quorum import ask_members
+from orchestrator.power.facts import ClusterHost
+from orchestrator.power.host_steps import read_activity
+from orchestrator.power.order import RunningCluster
+from orchestrator.system.containers import find_unbootable
+from orchestrator.text import names
+
+
+def check_stoppable(reader: ClusterReader, hosts: Sequence[ClusterHost], running: RunningCluster) -> None:
+    """Refuse if the stop would end this process, or could not stop containers."""
+    own = socket.gethostname() if "KUBERNETES_SERVICE_HOST" in os.environ else ""
+    if pod := next((pod for pod in running.pods if pod.name == own), None):
+        raise Refused(f"this runs in pod {pod.key}, which the stop would end", remedy="run it outside of the cluster")
+    stopping = {host.name for host in hosts}
+    others = [n.name for n in running.nodes if n.name in stopping and not n.container_runtime.startswith("containerd")]
+    clients = run_all(others, lambda name: read_activity(reader, name).client)
+    if lacking := [name for name, client in clients.items() if client != "crictl"]:
+        raise Refused(
+            f"crictl does not reach the container runtime of {names(lacking)}",
+            remedy="install crictl there (package cri-tools), and set runtime-endpoint in /etc/crictl.yaml",
+        )
+
+
+def check_etcd_accepts_writes(reader: ClusterReader, hosts: Sequence[ClusterHost]) -> None:
+    """Refuse while etcd has an alarm: neither the stop nor the start could change a node or a pod."""
+    try:
+        _, etcd = ask_members(reader, [host.name for host in hosts if host.has(ETCD)])
+    except (FactUnreadable, HostError):
+        return  # a stop does not need etcdctl, and the API server reports the alarm at the first write
+    if not etcd.alarms:
+        return
+    out_of_space = all(alarm.startswith(NOSPACE) for alarm in etcd.alarms)
+    raise Refused(
+        f"etcd rejects writes, which the stop and the start need: alarm {names(etcd.alarms)}",
+        remedy=f"orchestrator etcd {'disarm' if out_of_space else 'status'}\n"
+        "if the power goes first, run on each host, workers first: systemctl poweroff",
+    )
+
+
+def check_can_power_off(reader: ClusterReader, hosts: Sequence[ClusterHost]) -> None:
+    """Refuse `--poweroff` for the containers of kind and minikube."""
+    # Source: kind, `providers/docker/provision.go`: the restart policy is `on-failure:1`. Docker assigns addresses in
+    # the order in which containers start.
+    if containers := find_unbootable(reader, [host.name for host in hosts]):
+        raise Refused(
+            f"--poweroff does not work for containers: {names(containers)}\n"
+            "their engine may restart them at once, or later with other IP addresses",
+            remedy="run the command again without --poweroff",
+        )
