@@ -1,6 +1,6 @@
-# "$@": files that flags of the API server name
+# "$@": the kubelet's settings, and files that flags in the manifests name
 set -u; umask 077
-. ./at_exit.sh; . ./etcd/member_tools.sh
+. ./at_exit.sh; . ./cluster/facts/layout.sh; . ./etcd/member_tools.sh
 dir=$(mktemp -d /var/lib/orchestrator.XXXXXX) || exit 1
 at_exit 'packed; rm -rf -- "$dir"'
 mkdir "$dir/tools"
@@ -12,13 +12,11 @@ client=$(tool etcdctl)
 # The restore tool has the same name in every set, even if it is etcd 3.5's etcdctl.
 find_member_restore_tool
 [ -z "$restore_tool" ] || cp "$restore_tool" "$dir/tools/etcdutl"
-cd / || exit
+# For a rebuild by hand. Source: minikube has all of the kubelet's flags in a drop-in.
+systemctl cat kubelet > "$dir/tools/kubelet-unit.txt" 2> /dev/null || rm -f "$dir/tools/kubelet-unit.txt"
 {
-  find -L etc/kubernetes/pki etc/kubernetes/manifests etc/kubernetes/*.conf -type f
-  for file in /var/lib/kubelet/config.yaml /var/lib/kubelet/instance-config.yaml /var/lib/kubelet/kubeadm-flags.env \
-    /etc/default/kubelet /etc/sysconfig/kubelet "$@"; do
-    [ ! -f "$file" ] || echo "${file#/}"
-  done
-} 2> /dev/null | sort -u > "$dir/list"
+  find -L "$pki" /etc/kubernetes/manifests /etc/kubernetes/*.conf -type f
+  for file; do [ ! -f "$file" ] || echo "$file"; done
+} 2> /dev/null | sed 's#^/##' | sort -u > "$dir/list"
 tar --create --dereference --file=- --directory=/ --files-from="$dir/list" --directory="$dir" tools \
   $(cd "$dir" && ls configmaps.yaml 2> /dev/null)

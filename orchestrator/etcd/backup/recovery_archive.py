@@ -10,11 +10,14 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import IO
 
+import msgspec
+
+from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.errors import BackupError, OrchestratorError, SnapshotInvalid
 from orchestrator.etcd.backup import recovery_set
 from orchestrator.etcd.backup.recovery_set import (
     CONFIGMAPS,
-    KUBELET,
+    LAYOUT,
     MANIFESTS,
     SIGNED,
     TOOL,
@@ -58,10 +61,18 @@ def with_configuration(archive: bytes, configuration: Callable[[], str]) -> byte
         "metadata": {"name": "kubeadm-config"},
         "data": {"ClusterConfiguration": text},
     }
-    content = json.dumps({"apiVersion": "v1", "kind": "List", "items": [item]}).encode()
+    return _append(archive, CONFIGMAPS, json.dumps({"apiVersion": "v1", "kind": "List", "items": [item]}).encode())
+
+
+def with_layout(archive: bytes, layout: HostLayout) -> bytes:
+    """Add to a set where its host has its files."""
+    return _append(archive, LAYOUT, msgspec.json.encode(layout))
+
+
+def _append(archive: bytes, name: str, content: bytes) -> bytes:
     file = io.BytesIO(archive)
-    with tarfile.open(fileobj=file, mode="a:") as tar:
-        _add(tar, CONFIGMAPS, ArchivedFile(content))
+    with _open(file, "what was packed", append=True) as tar:
+        _add(tar, name, ArchivedFile(content))
     return file.getvalue()
 
 
@@ -77,7 +88,8 @@ def check_collected(archive: IO[bytes], node: str) -> tuple[str, ...]:
     had on its nodes, such as the key of an external CA, is only a warning: no backup could have it.
     """
     files = _unpack(archive, f"what {node} packed")
-    texts, optional = _texts(files), recovery_set.optional_files(files)
+    texts = _texts(files)
+    optional = recovery_set.optional_files(texts, files)
     missing = recovery_set.missing_files(texts, files)
     if lost := [path for path in missing if path not in optional]:
         # Source: `collect_recovery_set.sh`.
@@ -88,13 +100,12 @@ def check_collected(archive: IO[bytes], node: str) -> tuple[str, ...]:
             f"the recovery set of {node} lacks files that a rebuild needs: {', '.join(lost)}",
             remedy=f"{'; '.join(remedies)}; or leave the set out: --no-recovery-set",
         )
-    why = f"has no {', '.join(missing)}" if missing else ""
-    if not missing and recovery_set.has_custom_etcd(texts):
-        why = "has a separate WAL directory of etcd, or runs etcd as another user"
-    if why:
-        text = f"{node} {why}: `etcd restore --onto` refuses its recovery set, new machines are made with it by hand"
-        return (f"{text}; have what is not in it at hand, too",)
+    by_hand = "`etcd restore --onto` cannot use its recovery set, so a rebuild is manual"
+    if missing:
+        return (f"{node} has no {', '.join(missing)}: {by_hand}; back up what the set lacks, too",)
     try:
+        if why := recovery_set.why_not_rebuilt(texts):
+            return (f"{node} {why}: {by_hand}",)
         info = recovery_set.parse_set(texts, files.keys())
     except OrchestratorError as err:
         err.remedy = f"see to it on {node}; or leave the set out: --no-recovery-set"
@@ -103,9 +114,9 @@ def check_collected(archive: IO[bytes], node: str) -> tuple[str, ...]:
 
 
 @contextlib.contextmanager
-def _open(archive: IO[bytes], where: str) -> Iterator[tarfile.TarFile]:
+def _open(archive: IO[bytes], where: str, *, append: bool = False) -> Iterator[tarfile.TarFile]:
     try:
-        with tarfile.open(fileobj=archive, mode="r:") as tar:
+        with tarfile.open(fileobj=archive, mode="a:" if append else "r:") as tar:
             yield tar
     except (tarfile.TarError, EOFError, OSError) as err:
         raise SnapshotInvalid(
@@ -128,8 +139,11 @@ def _unpack(archive: IO[bytes], where: str) -> dict[str, ArchivedFile]:
 
 
 def _texts(files: Mapping[str, ArchivedFile]) -> dict[str, str]:
-    wanted = (p for p in files if p.startswith(MANIFESTS) or p in (*KUBELET, CONFIGMAPS))
-    return {path: files[path].content.decode(errors="replace") for path in wanted}
+    def decode(paths: Iterable[str]) -> dict[str, str]:
+        return {path: files[path].content.decode(errors="replace") for path in paths if path in files}
+
+    texts = decode([LAYOUT, CONFIGMAPS, *(path for path in files if path.startswith(MANIFESTS))])
+    return texts | decode(recovery_set.kubelet_files(recovery_set.layout_of(texts)))
 
 
 def _path(name: str) -> str:
@@ -146,7 +160,7 @@ def pack_for_node(source: RecoverySet, node: NewMember, members: Iterable[NewMem
             if not path.startswith("/") or path in SIGNED or _is_kubeconfig(path):
                 continue
             target = path
-            if path.startswith(MANIFESTS) or path in KUBELET:
+            if path.startswith(MANIFESTS) or path in source.info.kubelet_files:
                 text = recovery_set.file_for_node(path, file.content.decode(), source.info, node, members)
                 file = replace(file, content=text.encode())  # noqa: PLW2901
             if path.startswith(MANIFESTS):

@@ -11,16 +11,21 @@ import re
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
+import msgspec
 import yaml
 
 from orchestrator.cluster.facts import kubeadm
 from orchestrator.cluster.facts.kubeadm import Manifest
+from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.sections import Section
 from orchestrator.errors import FactUnreadable, Refused
 
-PKI, MANIFESTS = "/etc/kubernetes/pki", "/etc/kubernetes/manifests"
+#: A rebuild creates kubeadm's default layout. A set may have its certificates elsewhere: see `layout_of`.
+PKI, MANIFESTS = HostLayout().pki, "/etc/kubernetes/manifests"
 #: The paths of kubeadm's ConfigMaps, the restore tool and etcdctl in the set. All others are absolute host paths.
 CONFIGMAPS, TOOL, CLIENT = "configmaps.yaml", "tools/etcdutl", "tools/etcdctl"
+#: The host's `HostLayout` as JSON. Earlier releases ignore files in `tools`, and their sets do not have this one.
+LAYOUT = "tools/layout.json"
 #: Files that kubeadm cannot create again. Source: kubeadm's documentation, "Manual certificate distribution".
 SHARED = tuple(
     f"{PKI}/{name}"
@@ -62,6 +67,7 @@ _MEMBERS = re.compile(r"(--initial-cluster=)([^\s\"]+)")
 _ENDPOINT = re.compile(r"container-?runtime-?endpoint[:=]\s*\"?([^\s\"]+)", re.IGNORECASE)
 _PROVIDER = re.compile(r"--provider-id[= ]([^\s\"]+)")
 _PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
+BY_HAND = "rebuild by hand from the files of the set: orchestrator help disaster-recovery"
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,10 +92,45 @@ class RecoverySetInfo:
     provider: str  # the node's provider id; "" without one
     hostname_override: bool  # the kubelet gets the node's name by a flag, not from the host
     restore_tool: str  # the path in the set of the binary that restores snapshots; "" if it has none
+    kubelet_files: tuple[str, ...] = KUBELET
+
+
+def layout_of(texts: Mapping[str, str]) -> HostLayout:
+    """Return where the set's host had its files."""
+    try:
+        return msgspec.json.decode(texts.get(LAYOUT, "{}"), type=HostLayout)
+    except msgspec.DecodeError as err:
+        raise FactUnreadable(f"{LAYOUT} in the recovery set is invalid: {err}", remedy="use another set") from err
+
+
+def kubelet_files(layout: HostLayout) -> tuple[str, ...]:
+    """Return the paths of the kubelet's settings: kubeadm's, and those that the host's kubelet reads."""
+    return tuple(dict.fromkeys((*KUBELET, layout.kubelet_config, *layout.kubelet_env_files)))
+
+
+def why_not_rebuilt(texts: Mapping[str, str]) -> str:
+    """Return how the set's node differs from those that a rebuild can create, as words after its name; "" if not."""
+    layout, etcd = layout_of(texts), _manifests(texts).get("etcd")
+    pki = layout.pki
+    if pki == PKI and CONFIGMAPS in texts:
+        pki = _cluster_configuration(texts[CONFIGMAPS])[2]
+    # Kubespray and minikube also bring their own kubelet unit, and names in /etc/hosts. A fresh machine has neither.
+    if pki != PKI:
+        return f"has its certificates in {pki}"
+    if layout.kubelet_config != KUBELET[0]:
+        return f"has its kubelet configuration in {layout.kubelet_config}"
+    if etcd and (etcd.flag("wal-dir") or re.search(r"runAsUser: *[1-9]", etcd.text)):
+        return "has a separate WAL directory for etcd, or does not run etcd as root"
+    return ""
 
 
 def parse_set(texts: Mapping[str, str], files: Collection[str]) -> RecoverySetInfo:
+    """Parse a set for a rebuild. Raise Refused if it is incomplete, or its node cannot be rebuilt."""
     manifests = _manifests(texts)
+    if why := why_not_rebuilt(texts):
+        raise Refused(
+            f"--onto creates only kubeadm's default layout, and the recovery set's node {why}", remedy=BY_HAND
+        )
     if missing := missing_files(texts, files):
         raise Refused(
             f"the recovery set lacks {', '.join(missing)}",
@@ -97,12 +138,9 @@ def parse_set(texts: Mapping[str, str], files: Collection[str]) -> RecoverySetIn
             "kubeadm signs, and etcd outside of the control planes, are rebuilt by hand",
         )
     etcd, server = manifests["etcd"], manifests["kube-apiserver"]
-    configuration, version = _cluster_configuration(texts[CONFIGMAPS])
-    if has_custom_etcd(texts):
-        raise Refused(
-            "etcd has a separate WAL directory, or runs as another user: that is not rebuilt", remedy="do it by hand"
-        )
-    kubelet = "\n".join(texts.get(path, "") for path in KUBELET)
+    configuration, version, _ = _cluster_configuration(texts[CONFIGMAPS])
+    settings = kubelet_files(layout_of(texts))
+    kubelet = "\n".join(texts.get(path, "") for path in settings)
     return RecoverySetInfo(
         node=etcd.flag("name"),
         address=server.flag("advertise-address"),
@@ -115,6 +153,7 @@ def parse_set(texts: Mapping[str, str], files: Collection[str]) -> RecoverySetIn
         provider=_first_match(_PROVIDER, kubelet),
         hostname_override="--hostname-override" in kubelet,
         restore_tool=_restore_tool(etcd, files),
+        kubelet_files=settings,
     )
 
 
@@ -131,15 +170,20 @@ def missing_files(texts: Mapping[str, str], files: Collection[str]) -> tuple[str
     """Return the paths of required files that the set lacks, or that cannot be parsed. Arguments as `parse_set`."""
     manifests = _manifests(texts)
     missing = [f"{MANIFESTS}/{name}.yaml" for name in _PROGRAMS if name not in manifests]
-    missing += [path for path in (*SHARED, CONFIGMAPS) if path not in files]
+    missing += [path for path in (*_in_certificate_directory(SHARED, texts), CONFIGMAPS) if path not in files]
     if server := manifests.get("kube-apiserver"):
         missing += [p for flag, p in referenced_files(server.text) if _REQUIRED.search(flag) and p not in files]
     return tuple(missing)
 
 
-def referenced_files(text: str) -> tuple[tuple[str, str], ...]:
-    """Return each flag in an API server's manifest that names a file, and the path of the file on the host."""
-    mounts = kubeadm.host_mounts(text, "kube-apiserver")
+def _in_certificate_directory(paths: Iterable[str], texts: Mapping[str, str]) -> list[str]:
+    """Move paths from the default certificate directory to that of the set's host."""
+    return [path.replace(PKI, layout_of(texts).pki, 1) for path in paths]
+
+
+def referenced_files(text: str, component: str = "kube-apiserver") -> tuple[tuple[str, str], ...]:
+    """Return each flag in a component's manifest that names a file, and the path of the file on the host."""
+    mounts = kubeadm.host_mounts(text, component)
     return tuple((flag, kubeadm.host_path(path, mounts)) for flag, path in _FILE.findall(text))
 
 
@@ -158,15 +202,10 @@ def kms_socket_script(text: str) -> str:
     return "".join(f"{line}\n" for line in [*lines, "s#unix:@#unix://#g"])
 
 
-def optional_files(files: Collection[str]) -> frozenset[str]:
+def optional_files(texts: Mapping[str, str], files: Collection[str]) -> frozenset[str]:
     """Return the required files that some clusters do not have on their hosts. These are rebuilt by hand."""
-    return _KEYS if f"{MANIFESTS}/etcd.yaml" in files else _KEYS | _ETCD
-
-
-def has_custom_etcd(texts: Mapping[str, str]) -> bool:
-    """Check whether etcd has a separate log directory, or runs as another user than root."""
-    etcd = _manifests(texts).get("etcd")
-    return etcd is not None and bool(etcd.flag("wal-dir") or re.search(r"runAsUser: *[1-9]", etcd.text))
+    optional = _KEYS if f"{MANIFESTS}/etcd.yaml" in files else _KEYS | _ETCD
+    return frozenset(_in_certificate_directory(optional, texts))
 
 
 def rebuild_warnings(info: RecoverySetInfo, texts: Mapping[str, str]) -> tuple[str, ...]:
@@ -188,8 +227,8 @@ def _manifests(texts: Mapping[str, str]) -> dict[str, Manifest]:
     return {name: manifest for name, manifest in parsed.items() if manifest is not None}
 
 
-def _cluster_configuration(text: str) -> tuple[str, str]:
-    """Return kubeadm's ClusterConfiguration out of the ConfigMaps, and its API version."""
+def _cluster_configuration(text: str) -> tuple[str, str, str]:
+    """Return kubeadm's ClusterConfiguration out of the ConfigMaps, its API version, and its certificate directory."""
     try:
         items = yaml.safe_load(text)["items"]
         configuration = next(i["data"]["ClusterConfiguration"] for i in items if "ClusterConfiguration" in i["data"])
@@ -199,9 +238,7 @@ def _cluster_configuration(text: str) -> tuple[str, str]:
         raise FactUnreadable(
             f"the recovery set has no ClusterConfiguration of kubeadm ({type(err).__name__})", remedy="use another set"
         ) from err
-    if directory != PKI:
-        raise Refused(f"certificates are in {directory}, and are not in the set", remedy="do it by hand")
-    return str(configuration), version
+    return str(configuration), version, str(directory).rstrip("/")
 
 
 def _data_directory(etcd: Manifest) -> str:

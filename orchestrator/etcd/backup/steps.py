@@ -22,7 +22,7 @@ from orchestrator.etcd.backup import recovery_archive as recovery
 from orchestrator.etcd.backup.destinations.url import missing_directory, open_store, parse_destination
 from orchestrator.etcd.backup.encryption import measure, memory_file, seal
 from orchestrator.etcd.backup.records import Part, Record
-from orchestrator.etcd.backup.recovery_set import referenced_files
+from orchestrator.etcd.backup.recovery_set import kubelet_files, referenced_files
 from orchestrator.etcd.backup.snapshot.contents import kubeadm_configuration
 from orchestrator.etcd.backup.take_snapshot import read_record, staged_snapshot
 from orchestrator.shell import script
@@ -31,12 +31,12 @@ from orchestrator.steps.packages import host_facts
 #: The local directory of files on their way to a destination.
 STAGING = "staging"
 _PROBLEM = ".lacks"
-#: Flags of the API server that name files it writes.
-_WRITTEN = re.compile(r"log-(path|file|dir)$")
+#: Flags that name files which a component writes.
+_WRITTEN = re.compile(r"log-(path|file|dir)$|^data-dir$")
 
 # With the authorities, the key of service accounts and its configuration, kubeadm creates everything else again. The
-# API server's manifest has only the paths of files that its flags name, such as encryption keys and audit policies:
-# the script gets these paths as the host has them. Links are followed.
+# manifests have only the paths of files that their flags name, such as encryption keys and audit policies: the script
+# gets these paths as the host has them. Links are followed.
 # Source: kubeadm's documentation, "Certificate management", and its phases.
 _COLLECT = script(__file__, "collect_recovery_set.sh")
 
@@ -69,15 +69,18 @@ class StoreRecoverySet:
         run.guard()
         host = hands.host(step.node)
         timeout_s = step.timeout_s or 0.0
-        server = host_facts(hands, step.node).manifests.get("kube-apiserver")
-        named = [path for flag, path in referenced_files(server.text) if not _WRITTEN.search(flag)] if server else []
+        layout, manifests = hands.layout(step.node), host_facts(hands, step.node).manifests
+        flags = [pair for name, manifest in manifests.items() for pair in referenced_files(manifest.text, name)]
+        named = [*kubelet_files(layout), *(path for flag, path in flags if not _WRITTEN.search(flag))]
         result = host.run(["sh", "-c", _COLLECT, "sh", *named], timeout_s=timeout_s, repeatable=True, private=True)
         check_result(host, result, remedy=f"see that tar works on {step.node}, or leave it out: --no-recovery-set")
+        archive = result.stdout
         try:
-            archive = recovery.with_configuration(result.stdout, lambda: _kubeadm_configuration(hands, step))
+            archive = recovery.with_layout(archive, layout)
+            archive = recovery.with_configuration(archive, lambda: _kubeadm_configuration(hands, step))
             warnings, problem = recovery.check_collected(io.BytesIO(archive), step.node), None
         except (BackupError, FactUnreadable, Refused) as err:
-            archive, warnings, problem = result.stdout, (), err
+            warnings, problem = (), err
         with memory_file() as memory:
             memory.write(archive)
             memory.flush()

@@ -26,12 +26,12 @@ _IN_THE_WAY = 45
 # POSIX, except `stat -c`, `sync FILE` and sha256sum, which GNU and BusyBox have. $1 is the directory.
 _WRITE = (
     'umask 077; mkdir -p -- "$1" && cd -- "$1" || exit; rm -f -- "$2"; set -C;'
-    ' { cat > "$2" && { sync -- "$2" 2>/dev/null || sync; }; } || { rc=$?; rm -f -- "$2"; exit $rc; }'
+    ' { cat > "$2" && { sync -d -- "$2" 2>/dev/null || sync; }; } || { rc=$?; rm -f -- "$2"; exit $rc; }'
 )
 #: `mv` moves into a directory, and into the directory that a link points to.
 _RENAME = (
     f'cd -- "$1" || exit; if [ -L "$3" ]; then rm -f -- "$3"; fi; if [ -d "$3" ]; then exit {_IN_THE_WAY}; fi;'
-    ' mv -f -- "$2" "$3" && { sync -- . 2>/dev/null || sync; }'
+    ' mv -f -- "$2" "$3" && { sync -d . 2>/dev/null || sync; }'
 )
 _LIST = (
     'if [ ! -e "$1" ]; then exit 0; fi; cd -- "$1" || exit;'

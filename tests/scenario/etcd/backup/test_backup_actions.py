@@ -17,7 +17,7 @@ from orchestrator.etcd.backup.encryption import unseal
 from orchestrator.etcd.backup.plan import undo
 from orchestrator.etcd.backup.records import KeyHash
 from orchestrator.etcd.backup.recovery_archive import read
-from orchestrator.etcd.backup.recovery_set import CONFIGMAPS, PKI
+from orchestrator.etcd.backup.recovery_set import CONFIGMAPS, KUBELET, PKI
 from orchestrator.etcd.backup.take_snapshot import read_record
 from orchestrator.etcd.hosts import parse_hash
 from orchestrator.etcd.queries import ETCD_HASH
@@ -241,7 +241,7 @@ def test_files_that_the_api_server_is_given_are_asked_for(world, recipients):
 
     stage_of(world, "etcd.recovery", recipients=recipients).apply()
 
-    assert world.machine("cp-1").collected == ["/etc/audit.yaml"]
+    assert world.machine("cp-1").collected == [*KUBELET, "/etc/audit.yaml"]
 
 
 def test_a_host_that_cannot_pack_it_leaves_nothing_here(world, recipients):
@@ -356,7 +356,7 @@ def test_what_a_cluster_is_made_without_is_said_and_the_set_is_kept(world, recip
 
     _, (name, told) = stage.events
     assert (name, told["level"]) == ("etcd.reserved", "warning")
-    assert told["why"].startswith(f"cp-1 has no {PKI}/front-proxy-ca.key: `etcd restore --onto` refuses")
+    assert told["why"].startswith(f"cp-1 has no {PKI}/front-proxy-ca.key: ")
 
 
 def test_what_a_process_left_half_written_of_it_is_replaced(world, recipients):

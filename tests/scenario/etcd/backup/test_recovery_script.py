@@ -7,11 +7,25 @@ from orchestrator.etcd.backup.steps import _COLLECT
 from tests.fakes.rootedhost import RootedHost
 
 
-def test_the_flags_of_the_kubelet_are_in_the_set_where_rpm_packages_have_them(tmp_path):
+def collect(host, *files):
+    with tarfile.open(fileobj=io.BytesIO(host.run(_COLLECT, *map(str, files)).stdout)) as collected:
+        return {f"/{name}" for name in collected.getnames()}
+
+
+def test_named_files_are_in_the_set_if_they_exist(tmp_path):
     host = RootedHost(tmp_path / "host")
-    host.write("/etc/sysconfig/kubelet", "KUBELET_EXTRA_ARGS=--node-ip=10.0.0.5\n")
+    settings = host.write("/etc/kubernetes/kubelet.env", "KUBELET_ADDRESS=--node-ip=10.0.0.5\n")
 
-    archive = host.run(_COLLECT).stdout
+    assert collect(host, settings, "/nowhere/kubelet") == {str(settings), "/tools"}
 
-    with tarfile.open(fileobj=io.BytesIO(archive)) as collected:
-        assert any(name.endswith("/etc/sysconfig/kubelet") for name in collected.getnames())
+
+def test_certificates_and_kubectl_are_taken_from_where_the_host_has_them(tmp_path, monkeypatch):
+    host = RootedHost(tmp_path / "host")
+    key = host.write("/var/lib/minikube/certs/etcd/ca.key")
+    kubectl = host.write("/var/lib/minikube/binaries/kubectl", "#!/bin/sh\necho 'items: []'\n")
+    kubectl.chmod(0o755)
+    host.program("systemctl", "echo '[Service]'")
+    monkeypatch.setenv("ORCHESTRATOR_HOST_PKI", str(key.parent.parent))
+    monkeypatch.setenv("ORCHESTRATOR_HOST_PATH", str(kubectl.parent))
+
+    assert collect(host) >= {str(key), "/configmaps.yaml", "/tools/kubelet-unit.txt"}

@@ -78,7 +78,7 @@ def test_a_set_without_what_cannot_be_made_anew_is_refused_by_name(path):
 
 @pytest.mark.parametrize("more", ["    - --wal-dir=/wal\n", "    - x\n  securityContext: {runAsUser: 100}\n"])
 def test_an_etcd_that_is_set_up_in_another_way_is_refused(more):
-    with pytest.raises(Refused, match="that is not rebuilt"):
+    with pytest.raises(Refused, match="WAL directory"):
         known(etcd=ETCD.format(**NODE).replace("    - etcd\n", f"    - etcd\n{more}"))
 
 
@@ -91,7 +91,7 @@ def test_a_set_without_the_configuration_of_kubeadm_is_unreadable(text):
 def test_certificates_elsewhere_are_refused():
     configuration = CONFIGURATION + "certificatesDir: /elsewhere\n"
 
-    with pytest.raises(Refused, match="certificates are in /elsewhere"):
+    with pytest.raises(Refused, match="/elsewhere"):
         known(configmaps=yaml.safe_dump({"items": [{"data": {"ClusterConfiguration": configuration}}]}))
 
 
