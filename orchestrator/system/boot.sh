@@ -4,9 +4,11 @@ for unit in containerd crio docker cri-docker kubelet $(node_units | cut -d ' ' 
   state=$(systemctl is-active "$unit" 2> /dev/null)
   [ "$state" = inactive ] || [ -z "$state" ] || head unit "$unit" "$state"
 done
+# Source: kube-proxy, `SetDefaults_KubeProxyConfiguration`: with an IPv6 `bindAddress`, its metrics are on ::1.
 rules_written() {
-  timeout 5 bash -c 'exec 3<> /dev/tcp/127.0.0.1/10249 && printf "GET /metrics HTTP/1.0\r\n\r\n" >&3 && cat <&3' |
-    grep -q '^kubeproxy_sync_proxy_rules_last_timestamp_seconds[^ ]* [1-9]'
+  for address in 127.0.0.1 ::1; do
+    timeout 5 bash -c 'exec 3<> "/dev/tcp/$1/10249" && printf "GET /metrics HTTP/1.0\r\n\r\n" >&3 && cat <&3' bash "$address"
+  done | grep -q '^kubeproxy_sync_proxy_rules_last_timestamp_seconds[^ ]* [1-9]'
 }
 # A service of that name is active before it has written them.
 if rules_written 2> /dev/null; then

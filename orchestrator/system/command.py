@@ -15,6 +15,7 @@ from orchestrator.cluster.facts.queries import REBOOT
 from orchestrator.cluster.facts.reboot import parse_reboot
 from orchestrator.cluster.facts.units import UNITS, parse_units
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.drain.maintenance_plan import MaintenanceOptions
 from orchestrator.drain.strategy import choose_strategy
 from orchestrator.engine.parallel import attempt_all, merge_errors, run_all
@@ -30,6 +31,7 @@ from orchestrator.node.add.plan import AddRequest
 from orchestrator.node.replace.command import find_machines
 from orchestrator.programs.files.locations import ReleaseFiles
 from orchestrator.system import plan as planner
+from orchestrator.system.containers import find_unbootable
 from orchestrator.system.facts import HostUpdates, UpdateSelection
 from orchestrator.system.package_steps import read_updates
 from orchestrator.system.plan import HostTask, NewWorkers, RebootPolicy
@@ -104,15 +106,14 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     selected = [nodes[name] for name in options.nodes]
     app.machines.add_nodes(selected)
     say(f"asking {names(options.nodes)}")
+    refuse_unfinished(view, options.kind, options.nodes, nodes.values())
     control_planes = find_control_planes(view, nodes, options.nodes)
     etcd = read_members(view, control_planes) if set(control_planes) & set(options.nodes) else EtcdFacts()
     leaders = leading_hosts(view, control_planes, etcd)
     workers = sum(1 for node in selected if node.name not in control_planes)
     options, why = resolve_strategy(options, nodes.values(), workers)
-    hosts, replaces = options.hosts, options.strategy == "replace"
-    if replaces:  # workers do not reboot, so they may be on this machine
-        hosts = replace(hosts, here=lambda node: node.name in control_planes and options.hosts.here(node))
-    work = read_work(view, selected, hosts, control_planes, leaders)
+    replaces = options.strategy == "replace"
+    work = read_work(view, selected, options.hosts, control_planes, leaders, replaces_workers=replaces)
     if rancher.distribution(selected) and len(control_planes) > 1:
         needed = only_servers(nodes.values(), etcd)
         outages = tuple(t.name for t in work.targets if t.name in needed and t.reboot is not False)
@@ -205,8 +206,8 @@ def _new_workers(
         options.machines,
         request,
         options.hosts.selection or UpdateSelection(),
-        # Containers that share the kernel of this machine do not boot.
-        reboots=options.hosts.policy is not RebootPolicy.NEVER and not any(map(options.hosts.here, old)),
+        # The new machines are of the same kind as the old ones.
+        reboots=options.hosts.policy is not RebootPolicy.NEVER and not _cannot_reboot(app.reader, old, options.hosts),
     )
 
 
@@ -216,18 +217,21 @@ def read_work(
     options: HostOptions,
     control_planes: Sequence[str],
     leaders: Collection[str],
+    *,
+    replaces_workers: bool = False,
 ) -> HostWork:
-    """Read what the hosts of `nodes` need. Refuse to reboot the machine that this command runs on."""
-    hosts = run_all([node.name for node in nodes], partial(_read_host, view, options))
-    here = {node.name for node in nodes if options.here(node)}
+    """Read what the hosts of `nodes` need. Refuse a reboot that cannot work; workers that are replaced get none."""
+    staying = [node for node in nodes if node.name in control_planes or not replaces_workers]
+    refusals = _cannot_reboot(view, staying, options) if options.policy is not RebootPolicy.NEVER else {}
+    hosts = run_all([node.name for node in nodes], partial(_read_host, view, options, refusals))
     targets = []
     for name, host in hosts.items():
         reboot = planner.needs_reboot(host, options.policy)
-        if reboot and name in here:
-            raise _ends_itself(name, options)
+        if reboot and name in refusals:
+            raise refusals[name]
         target = HostTask(
             name,
-            reboot=bool(reboot) if name in here else reboot,
+            reboot=False if name in refusals else reboot,
             updates=tuple(f"{update.name}={update.new}" for update in host.updates),
             restarts=bool(host.restarts),
             control_plane=name in control_planes,
@@ -240,7 +244,7 @@ def read_work(
     return HostWork(hosts, tuple(targets), outages, of)
 
 
-def _read_host(view: ClusterReader, options: HostOptions, name: str) -> HostUpdates:
+def _read_host(view: ClusterReader, options: HostOptions, refusals: Mapping[str, Refused], name: str) -> HostUpdates:
     """Return what the host has to update, and whether it needs a reboot already."""
     if options.selection:
         return read_updates(view, name, options.selection)
@@ -248,18 +252,27 @@ def _read_host(view: ClusterReader, options: HostOptions, name: str) -> HostUpda
         return HostUpdates("")
     answer = parse_reboot(view.ask(name, REBOOT))
     if answer.required is None:
-        raise Refused(
+        raise refusals.get(name) or Refused(
             f"{name}: it is not known whether it needs a reboot: {answer.unknown}",
-            remedy=f"install one of these on {name}, or reboot it in any case: orchestrator reboot {name}",
+            remedy=f"fix that on {name}, or reboot it in any case: orchestrator reboot {name}",
         )
     return HostUpdates("", reboot=answer.required, reboots=answer.packages)
 
 
-def _ends_itself(name: str, options: HostOptions) -> Refused:
+def _cannot_reboot(view: ClusterReader, nodes: Sequence[Node], options: HostOptions) -> dict[str, Refused]:
+    """Return the error for each of these nodes whose host must not be rebooted."""
     flags = ("--reboot", "never") if options.selection else ()
-    return Refused(
-        f"{name} would reboot, and this command runs there: the reboot would end it",
-        remedy=f"run this on another machine, or leave {name} out"
-        + ("; or update it without a reboot" if flags else ""),
-        with_flags=flags,
-    )
+    update_only = "; or update it without a reboot" if flags else ""
+    containers = find_unbootable(view, [node.name for node in nodes])
+    found = {}
+    for node in nodes:
+        if node.name in containers:
+            problem = f"{node.name} cannot reboot: it is a container that shares the kernel of its machine"
+            remedy = f"leave {node.name} out"
+        elif options.here(node):
+            problem = f"{node.name} would reboot, and this command runs there: the reboot would end it"
+            remedy = f"run this on another machine, or leave {node.name} out"
+        else:
+            continue
+        found[node.name] = Refused(problem, remedy=remedy + update_only, with_flags=flags)
+    return found

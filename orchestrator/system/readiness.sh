@@ -1,13 +1,13 @@
 # Each running service, with what starts it.
 . ./cluster/facts/frame.sh; . ./cluster/facts/temp_dir.sh; . ./programs/apt/audit.sh; . ./system/os_family.sh
-. ./system/dnf_changes.sh; . ./cluster/facts/node_programs.sh
+. ./system/dnf_changes.sh; . ./cluster/facts/node_programs.sh; . ./cluster/facts/layout.sh
 head services
 systemctl show '*.service' --state=running -p Id,UnitFileState,WantedBy,RequiredBy,TriggeredBy,BusName 2> /dev/null | body
 units=$(node_units)
 head needed; echo "$units" | cut -d ' ' -f 2 | body
-pid=$(process_of kubelet) config=''
-if [ -n "$pid" ]; then ask kubelet tr '\0' '\n' < "/proc/$pid/cmdline"; config=$(argument "$pid" config); fi
-ask settings grep -E '^ *"?failSwapOn"?:' "${config:-/var/lib/kubelet/config.yaml}"
+pid=$(process_of kubelet)
+if [ -n "$pid" ]; then ask kubelet tr '\0' '\n' < "/proc/$pid/cmdline"; fi
+ask settings grep -E '^ *"?failSwapOn"?:' "$kubelet_config"
 # k3s and RKE2 accept swap. They name the node like the host at each start, unless their settings have a name.
 # Source: k3s, `pkg/agent/config`, `get`; `pkg/daemons/agent`, `FailSwapOn`.
 names_node() {

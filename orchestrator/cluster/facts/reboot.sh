@@ -8,6 +8,16 @@ needs_restarting() {
 }
 if [ -e /run/reboot-required ]; then
   head required; sort -u /run/reboot-required.pkgs 2> /dev/null | body
+elif command -v update_engine_client > /dev/null; then
+  # Source: Flatcar, "Update and reboot strategies": only update-engine installs anything, into the passive partition.
+  # Where its service is switched off, the client would wait for it.
+  state=UPDATE_STATUS_IDLE
+  ! systemctl is-active -q update-engine || state=$(timeout 20 update_engine_client -status 2> /dev/null)
+  case $state in
+    *UPDATE_STATUS_UPDATED_NEED_REBOOT*) head required ;;
+    *UPDATE_STATUS_*) head current ;;
+    *) head unknown; echo "update_engine_client -status does not answer" | body ;;
+  esac
 elif command -v needs-restarting > /dev/null || dnf needs-restarting --help > /dev/null 2>&1; then
   said=$(LC_ALL=C needs_restarting -r 2>&1); rc=$?
   case "$rc $said" in

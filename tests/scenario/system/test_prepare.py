@@ -5,8 +5,11 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.cluster.connection import DryRun
+from orchestrator.cluster.facts.layout import LAYOUT
+from orchestrator.cluster.facts.reboot import BOOT_ID
 from orchestrator.errors import HostUnreachable, Refused
-from orchestrator.system.command import HostOptions, SystemOptions, prepare
+from orchestrator.system.command import HostOptions, SystemOptions, prepare, read_work
+from orchestrator.system.facts import UpdateSelection
 from orchestrator.system.output import text
 from orchestrator.system.plan import RebootPolicy
 from tests.fakes.site_world import Desk
@@ -55,6 +58,40 @@ def test_the_machine_that_the_command_runs_on_is_not_rebooted(tmp_path):
         ready(desk, "node-1", "node-2", here=["node-1"])
 
     assert caught.value.remedy == "run this on another machine, or leave node-1 out"
+
+
+def as_container(machine, *, own_boot_id):
+    machine.answers[LAYOUT] = lambda: "@@container\n docker\n"
+    machine.answers[BOOT_ID] = lambda: "@@mounted\n" if own_boot_id else ""
+
+
+@pytest.mark.parametrize("here", [(), ("node-1",)], ids=["Docker Desktop", "Linux"])
+@pytest.mark.parametrize(("policy", "needs_reboot"), [(RebootPolicy.ALWAYS, False), (RebootPolicy.IF_REQUIRED, None)])
+def test_container_whose_boot_id_cannot_change_is_not_rebooted(tmp_path, here, policy, needs_reboot):
+    desk = Desk(tmp_path)
+    as_container(desk.site.machines["node-1"], own_boot_id=False)
+    desk.site.machines["node-1"].needs_reboot = needs_reboot
+
+    with pytest.raises(Refused, match="node-1 cannot reboot: it is a container"):
+        ready(desk, "node-1", "node-2", policy=policy, here=here)
+
+
+def test_container_with_its_own_boot_id_is_rebooted(tmp_path):
+    desk = Desk(tmp_path)
+    as_container(desk.site.machines["node-1"], own_boot_id=True)
+
+    assert "system.reboot" in {step.action for step in ready(desk, "node-1").plan.steps()}
+
+
+def test_os_upgrade_of_such_a_container_offers_to_continue_without_a_reboot(tmp_path):
+    desk = Desk(tmp_path)
+    as_container(desk.site.machines["node-1"], own_boot_id=False)
+    reader, options = desk.app.reader, HostOptions(selection=UpdateSelection(), policy=RebootPolicy.ALWAYS)
+
+    with pytest.raises(Refused) as caught:
+        read_work(reader, [reader.node("node-1")], options, ("cp-1",), ())
+
+    assert caught.value.with_flags == ("--reboot", "never")
 
 
 @pytest.mark.parametrize(("last_s", "away"), [(None, "usually 1 to 3 minutes"), (48.2, "48 s the last time")])

@@ -12,7 +12,7 @@ FRAME, AUDIT = map(scripts.whole, ("cluster/facts/frame.sh", "programs/apt/audit
 SCRIPT = scripts.alone("system/readiness.sh")
 #: A host with these programs. `$dir` is the directory of the query, `$host` has files of the host.
 HOST = """
-dir=$host family=${family:-apt}
+dir=$host family=${family:-apt} kubelet_config=$host/config.yaml
 systemctl() { return 1; }
 node_units() { echo "kubelet kubelet active ${kubelet:-0} $host/kubelet"; }
 process_of() { :; }
