@@ -1,0 +1,68 @@
+"""What a real API server says about the pods that `cluster stop` and `certificates replace-ca` want to replace."""
+
+import pytest
+
+from lab.api import objects
+from orchestrator.forecast.replacements import DoubtKind
+from orchestrator.forecast.survey import survey_replacements
+from tests.api.harness import real
+
+pytestmark = pytest.mark.api
+
+
+@pytest.fixture
+def harness(request):
+    with real(request) as made:
+        yield made
+
+
+def doubts(harness, *, rollout=False):
+    """Workload name -> its doubt."""
+    reader = harness.view
+    pods = [pod for pod in reader.pods() if pod.namespace == harness.namespace]
+    found = survey_replacements(reader, pods, 0.0, rollout=rollout).by_application()
+    return {key.name: doubt.kind for key, doubt in found.items()}
+
+
+def test_pods_of_each_controller_are_in_doubt_once_pod_security_refuses_them(harness):
+    node = harness.node()
+    kinds = ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet")
+    for kind in kinds:
+        harness.controller(kind, kind.lower(), 1, node)
+    before = doubts(harness)
+
+    harness.restrict_pods()
+    harness.until("the refusals", lambda: len(doubts(harness)) == len(kinds))
+
+    assert before == {}
+    assert set(doubts(harness).values()) == {DoubtKind.NOT_ADMITTED}
+
+
+def test_next_pod_of_a_stateful_set_gets_the_volumes_of_its_claim_templates(harness, load):
+    made = objects.deployment("db", 0, namespace=harness.namespace) | {"kind": "StatefulSet"}
+    made["spec"]["template"]["spec"]["containers"][0]["volumeMounts"] = [{"name": "data", "mountPath": "/data"}]
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    made["spec"] |= {"serviceName": "db", "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}]}
+    load.create(made)
+
+    admitted = harness.view.check_new_pod(harness.namespace, "db", "StatefulSet")
+    harness.restrict_pods()
+
+    assert admitted is None
+    assert harness.until("the refusal", lambda: harness.view.check_new_pod(harness.namespace, "db", "StatefulSet"))
+
+
+@pytest.mark.parametrize(("limit", "when_deleted"), [(2, {}), (1, {"web": DoubtKind.NOT_ADMITTED})])
+def test_full_quota_blocks_a_rollout_and_an_exceeded_one_any_replacement(harness, limit, when_deleted):
+    harness.deployment("web", 2, harness.node(), max_surge=1)
+
+    harness.set_quota(limit)
+    harness.until("the quota to apply", lambda: "exceeded" in str(harness.view.check_new_pod(*replica_set(harness))))
+
+    assert doubts(harness) == when_deleted
+    assert doubts(harness, rollout=True) == {"web": DoubtKind.NOT_ADMITTED}
+
+
+def replica_set(harness):
+    pod = next(pod for pod in harness.view.pods() if pod.namespace == harness.namespace)
+    return pod.namespace, pod.controller.name
