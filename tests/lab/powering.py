@@ -13,7 +13,7 @@ from contextlib import closing, contextmanager
 from lab import images
 from tests.lab.real import Place, budget, claimed, controller, disk_of, on_node, pod, ready, service, until
 
-DIARY = "/var/tmp/power-diary"
+DIARY = "/var/log/power-diary"
 ROWS = "/var/tmp/power-rows"
 _SERVE = r"""
 export PATH=/tools; /bin/busybox mkdir -p /tools /www/cgi-bin; /bin/busybox --install -s /tools

@@ -186,6 +186,7 @@ def test_stops_are_killed_a_webhook_is_down_and_a_host_returns_late(tmp_path):
         [worker] = site.access.workers()
         open_shop(*places, worker.name, worker.name)
         ordinals = serving("ordinal", end="NAME=$(hostname)")
+        del ordinals["containers"][0]["readinessProbe"]  # with one, a stop leaves them in place
         shop.create(controller("StatefulSet", "ordinal", ordinals, serviceName="none", replicas=3))
         files = {"name": "files", "persistentVolumeClaim": {"claimName": "files"}}
         archive = serving("archive", volumes=[files], mounts=[{"name": "files", "mountPath": "/a", "subPath": "a"}])
