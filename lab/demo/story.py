@@ -29,8 +29,6 @@ _OFFER = (
     "To see a Kubernetes upgrade, run `make demo-upgrade`. It needs Docker, or root on Debian. Before it starts, it"
     " says what it will install and how long that takes."
 )
-# kind never runs kubeadm's checks of the machine, which fail in many containers.
-_ACCEPTED = ("--accept", "SystemVerification")
 
 
 class Story:
@@ -85,10 +83,10 @@ class Story:
             return
         self._say(
             f"Now an upgrade to {image.version}, which takes a few minutes. These nodes have no packages: binaries and"
-            " images come from a newer node image. kubeadm's check of the kernel does not apply to containers."
+            " images come from a newer node image."
         )
         source = ("--to", image.version, "--files", f"image:{image.name}")
-        self._orchestrator("upgrade", "apply", *source, *_ACCEPTED, "--yes", codes=(0,))
+        self._orchestrator("upgrade", "apply", *source, "--yes", codes=(0,))
         self._show("kubectl", "get", "nodes")
         print(self._kubectl("get", "nodes"), end="", flush=True)
 
