@@ -1,6 +1,6 @@
 """Do what `kind` does for a rehearsal, with the lab's nodes: `create cluster` and `delete cluster`.
 
-Nodes look like those of published images: Kubernetes is there as plain programs, and no package is known.
+The nodes are those of `up --like kind`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from lab import cache, cluster, docker, state, versions
+from lab import cache, cluster, docker, images, state
 from lab.cluster import Request
 from lab.errors import LabError
 from lab.state import Shape
@@ -20,11 +20,9 @@ from lab.state import Shape
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-_FORGET = r"""
-rm -f /var/lib/dpkg/info/kube*.* /etc/apt/sources.list.d/kubernetes.list /etc/apt/keyrings/*
-status=/var/lib/dpkg/status; cp $status $status.before
-awk 'BEGIN { RS = ""; ORS = "\n\n" } !/^Package: kube(adm|let|ctl)\n/' $status.before > $status
-"""
+    from lab.state import Cluster
+
+_ARCHIVE = "/kind/image.tar"
 
 
 def program(directory: Path) -> Path:
@@ -59,12 +57,21 @@ def main(argv: Sequence[str]) -> int:
 def _create(args: argparse.Namespace) -> None:
     roles = [node["role"] for node in json.loads(Path(args.config).read_text())["nodes"]]
     shape = Shape(roles.count("control-plane"), roles.count("worker"))
-    made = cluster.up(Request(args.name, shape, args.image.rpartition(":v")[2], versions.USUAL))
-    runs_on = docker.ensure()
-    for node in made.nodes():
-        if node.role != "load-balancer":
-            runs_on.run("exec", "-i", node.name, "sh", "-eu", stdin=_FORGET)
+    made = cluster.up(Request.imitating("kind", args.name, shape, args.image.rpartition(":v")[2]))
+    _import_offered_images(made)
     shutil.copy(made.kubeconfig, args.kubeconfig)
+
+
+def _import_offered_images(made: Cluster) -> None:
+    """Give the nodes the images of newer versions, which real nodes pull from a registry."""
+    runs_on = docker.ensure()
+    newer = [version for version in made.offered if version != made.version]
+    archives = [archive for version in newer for archive in images.of_version(version).glob("*.tar")]
+    for node in made.kubelets():
+        for archive in archives:
+            runs_on.run("cp", str(archive), f"{node.name}:{_ARCHIVE}")
+            runs_on.run("exec", node.name, "ctr", "--namespace=k8s.io", "images", "import", "--no-unpack", _ARCHIVE)
+        runs_on.run("exec", node.name, "rm", "-f", _ARCHIVE)
 
 
 if __name__ == "__main__":

@@ -10,7 +10,7 @@ import signal
 import sys
 from typing import TYPE_CHECKING, NoReturn
 
-from lab import cache, cluster, host, images, machine, packaging, progress, ssh, state, versions
+from lab import cache, cluster, host, images, machine, packaging, progress, readdress, ssh, state, versions
 from lab.api import cli as api
 from lab.bench import cli as bench
 from lab.demo import cli as demo
@@ -67,6 +67,7 @@ def _add_cluster_commands(commands: argparse._SubParsersAction[argparse.Argument
         help="systemd services from plain programs. hard-way: no kubelet on control planes. mixed: kubeadm beside etcd",
     )
     up.add_argument("--etcd-hosts", type=int, default=0, metavar="N", help="from scratch: etcd on N hosts of its own")
+    up.add_argument("--like", choices=state.IMITATIONS, help="imitate this installer's nodes, flaws included")
     up.set_defaults(run=_up)
 
     prepare = commands.add_parser("prepare", help="build all that clusters need, and start nothing")
@@ -100,9 +101,9 @@ def _add_node_commands(commands: argparse._SubParsersAction[argparse.ArgumentPar
     power.add_argument("action", choices=("off", "on", "cycle"))
     power.set_defaults(run=_power)
 
-    cable = commands.add_parser("network", help="the network cable of a node")
+    cable = commands.add_parser("network", help="cut or heal the network of a node, or restart it with a new address")
     cable.add_argument("node")
-    cable.add_argument("action", choices=("cut", "heal"))
+    cable.add_argument("action", choices=("cut", "heal", "readdress"))
     cable.set_defaults(run=_network)
 
     packages = commands.add_parser("packages", help="system packages of a node, for upgrades of its system")
@@ -126,8 +127,8 @@ def _add_machine_commands(commands: argparse._SubParsersAction[argparse.Argument
 
 def _up(args: argparse.Namespace) -> int:
     _leave_at_once_when_interrupted()
-    shape, packages = Shape.parse(args.shape), args.packages or ("none" if args.from_scratch else "apt")
-    form = (args.from_scratch or "", args.etcd_hosts)
+    shape, packages = Shape.parse(args.shape), args.packages or ("none" if args.from_scratch or args.like else "apt")
+    form = (args.from_scratch or "", args.etcd_hosts, args.like or "")
     request = cluster.Request(args.name, shape, args.version, tuple(args.offer), args.image, packages, *form)
     made = cluster.up(request)
     progress.say(f"{made.name} is up: {made.shape} nodes, Kubernetes {made.version or made.image}")
@@ -208,7 +209,10 @@ def _power(args: argparse.Namespace) -> int:
 def _network(args: argparse.Namespace) -> int:
     host.check_machine()
     where, node = cluster.find_node(args.node)
-    cluster.cut(node, where, heal=args.action == "heal")
+    if args.action == "readdress":
+        progress.say(f"{node.name} now has the address {readdress.restart_with_new_address(where, node).address}")
+    else:
+        cluster.cut(node, where, heal=args.action == "heal")
     return 0
 
 

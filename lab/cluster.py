@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from lab import aptsite, docker, host, kind, network, nodeimage, packaging, progress, releasefiles, ssh, state, versions
 from lab.errors import LabError
+from lab.like import imitations
 from lab.processes import attempt, wait_for
 from lab.scratch import create as scratch
 from lab.scratch import etcdfiles
@@ -28,6 +29,9 @@ POD_RANGES = "pod-ranges.json"
 _HEALTHY_S = 180
 _BOOTED_S = 60
 _MOST_ETCD_HOSTS = 7
+#: The node image has these for the lab's other images and machines. Neither Debian's base system nor the packages of
+#: Kubernetes install them, so nothing may rely on them on a node.
+_EXTRA_BINARIES = ("/usr/bin/busybox", "/usr/bin/jq", "/usr/bin/rsync", "/usr/bin/socat", "/usr/sbin/haproxy")
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +46,12 @@ class Request:
     packages: str = "apt"
     scratch: str = ""
     own_etcd_hosts: int = 0
+    like: str = ""
+
+    @classmethod
+    def imitating(cls, like: str, name: str, shape: Shape, version: str = versions.DEFAULT) -> Request:
+        """Return the request for an imitation of kind, minikube or Kubespray."""
+        return cls(name, shape, version, versions.USUAL, packages="none", like=like)
 
     @classmethod
     def from_scratch(cls, name: str, shape: Shape, form: str = "services", *, own_etcd_hosts: int = 0) -> Request:
@@ -50,6 +60,7 @@ class Request:
 
     def __post_init__(self) -> None:
         state.check_name(self.name)
+        self._check_imitation()
         self._check_form()
         if self.image and self.packages == "dnf":
             raise LabError("published node images have no dnf", remedy="leave out --image or --packages")
@@ -57,6 +68,21 @@ class Request:
             if not self.image and version not in versions.KUBERNETES:
                 known = ", ".join(versions.KUBERNETES)
                 raise LabError(f"the lab cannot build Kubernetes {version}", remedy=f"choose one of {known}")
+
+    def _check_imitation(self) -> None:
+        if not self.like:
+            return
+        if self.like not in state.IMITATIONS:
+            raise LabError(f"the lab cannot imitate {self.like}", remedy=f"choose one of {', '.join(state.IMITATIONS)}")
+        if self.image or self.scratch or self.own_etcd_hosts or self.packages != "none":
+            raise LabError(
+                f"--like {self.like} decides how the nodes are installed",
+                remedy="leave out --image, --packages, --from-scratch and --etcd-hosts",
+            )
+        if self.like != "kind" and self.shape.control_planes > 1:
+            raise LabError(
+                f"--like {self.like} supports only one control plane node", remedy=f"--shape 1+{self.shape.workers}"
+            )
 
     def _check_form(self) -> None:
         if self.own_etcd_hosts and not self.scratch:
@@ -79,7 +105,7 @@ class Request:
             return Cluster(self.name, str(self.shape), "", (), self.image, slot)
         offered = tuple(sorted({self.version, *self.offered}))
         draft = Cluster(self.name, str(self.shape), self.version, offered, "", slot, packages=self.packages)
-        return replace(draft, scratch=self.scratch, own_etcd_hosts=self.own_etcd_hosts)
+        return replace(draft, scratch=self.scratch, own_etcd_hosts=self.own_etcd_hosts, like=self.like)
 
 
 def up(request: Request) -> Cluster:
@@ -99,10 +125,19 @@ def up(request: Request) -> Cluster:
             _refuse_strangers(runs_on, draft)
             cluster = replace(draft, image=image).save()
             _serve(runs_on, cluster)
-        maker, create = ("the lab", scratch.create) if cluster.scratch else ("kind", kind.create)
+        maker = "kind" if cluster.by_kind else "the lab"
         with progress.step(f"{maker} creates {cluster.name}, {cluster.shape} nodes"):
-            create(runs_on, cluster, balancer_image=balancer)
+            _create(runs_on, cluster, balancer)
         return _finish(runs_on, cluster)
+
+
+def _create(runs_on: Docker, cluster: Cluster, balancer_image: str) -> None:
+    if cluster.by_kind:
+        kind.create(runs_on, cluster, balancer_image=balancer_image)
+    elif cluster.like:
+        imitations.create(runs_on, cluster)
+    else:
+        scratch.create(runs_on, cluster, balancer_image=balancer_image)
 
 
 def down(name: str) -> bool:
@@ -156,6 +191,7 @@ def power(node: Node, cluster: Cluster, action: str) -> None:
             timeout_s=_BOOTED_S,
             remedy=f"docker logs {node.name}",
         )
+        imitations.after_boot(runs_on, cluster, [node])
 
 
 def cut(node: Node, cluster: Cluster, *, heal: bool) -> None:
@@ -211,6 +247,9 @@ def build(request: Request) -> Image:
     host.check_machine()
     host.ensure_tools()
     draft = request.cluster(slot=0)
+    if draft.like:
+        packaging.node_image(draft)  # builds what the imitation's image is made of
+        return imitations.node_image(draft.like, draft.version)
     if draft.by_kubeadm:
         return packaging.node_image(draft)
     releasefiles.directory(draft.offered)
@@ -260,6 +299,7 @@ def _reuse(known: Cluster, request: Request) -> Cluster:
         with state.lock("lab"):
             _serve(runs_on, known)
         runs_on.run("start", *known.containers)
+        imitations.after_boot(runs_on, known, known.kubelets())
         _wait_until_healthy(runs_on, known)
     return known
 
@@ -267,15 +307,13 @@ def _reuse(known: Cluster, request: Request) -> Cluster:
 def _finish(runs_on: Docker, cluster: Cluster) -> Cluster:
     """Do what kind leaves to do: a pod network, ssh, packages, a power button; then wait."""
     containers = runs_on.containers(cluster.name)
-    runs_on.run("update", "--restart=unless-stopped", *containers)
+    runs_on.run("update", f"--restart={imitations.restart_policy(cluster)}", *containers)
     with progress.step("pod network, ssh and packages on each node"):
         ranges = {} if cluster.published else _pod_ranges(runs_on, cluster)
         (cluster.directory / POD_RANGES).write_text(json.dumps(ranges, indent=1))
         nodes = [node for node in cluster.nodes() if node.role != "load-balancer"]
         with ThreadPoolExecutor() as pool:
-            scripts = [
-                _published_script() if cluster.published else node_script(cluster, node, ranges) for node in nodes
-            ]
+            scripts = [_first_script(cluster, node, ranges) for node in nodes]
             keys = list(pool.map(lambda node, script: provision(runs_on, node, script), nodes, scripts))
         ssh.write(cluster, {node.name: key for node, key in zip(nodes, keys, strict=True)})
     with progress.step(f"waiting until {cluster.name} is healthy"):
@@ -288,6 +326,15 @@ def provision(runs_on: Docker, node: Node, script: str) -> str:
     key = f"cat > /root/.ssh/authorized_keys <<'KEY'\n{ssh.public_key()}KEY\n"
     script = f"mkdir -p -m 700 /root/.ssh\n{key}{script}cat /etc/ssh/ssh_host_*_key.pub\n"
     return runs_on.run("exec", "-i", node.name, "sh", "-eu", stdin=script)
+
+
+def _first_script(cluster: Cluster, node: Node, ranges: Mapping[str, str]) -> str:
+    """Return the script that completes a node of a new cluster."""
+    if cluster.published:
+        return _published_script()
+    if cluster.like:
+        return node_script(cluster, node, ranges)
+    return f"rm -f {' '.join(_EXTRA_BINARIES)}\n{node_script(cluster, node, ranges)}"
 
 
 def _published_script() -> str:
@@ -347,7 +394,7 @@ def _pod_ranges(runs_on: Docker, cluster: Cluster) -> dict[str, str]:
         found.update({item["metadata"]["name"]: item["spec"].get("podCIDR", "") for item in listing})
         return len(found) == len(cluster.kubelets()) and all(found.values())
 
-    log = f"docker exec {cluster.nodes()[0].name} journalctl" if cluster.scratch else f"{cluster.directory}/kind.log"
+    log = f"{cluster.directory}/kind.log" if cluster.by_kind else f"docker exec {cluster.nodes()[0].name} journalctl"
     wait_for("pod ranges of all nodes", complete, timeout_s=_HEALTHY_S, remedy=f"see {log}")
     return found
 
@@ -368,7 +415,7 @@ def _wait_until_healthy(runs_on: Docker, cluster: Cluster) -> None:
 
 def _kubectl(runs_on: Docker, cluster: Cluster, *args: str) -> dict[str, Any]:
     """Return what kubectl says on the first control plane, which has it in every kind of node image."""
-    kubectl = ("kubectl", f"--kubeconfig={cluster.admin_kubeconfig}", "--request-timeout=5s")
+    kubectl = (f"{cluster.binaries}/kubectl", f"--kubeconfig={cluster.admin_kubeconfig}", "--request-timeout=5s")
     answer: dict[str, Any] = json.loads(runs_on.run("exec", cluster.nodes()[0].name, *kubectl, *args))
     return answer
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
 from lab import network
@@ -9,6 +10,8 @@ from lab.docker import LABEL
 from lab.processes import wait_for
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from lab.docker import Docker
     from lab.state import Cluster, Node
 
@@ -33,6 +36,25 @@ def identity(cluster: Cluster, host: Node) -> tuple[str, ...]:
 def boot(docker: Docker, cluster: Cluster, host: Node) -> None:
     """Start a host from the cluster's image, and wait until its sshd runs."""
     docker.run("run", *identity(cluster, host), *_LIKE_A_NODE, cluster.image)
+    wait_for_boot(docker, host)
+
+
+def boot_all(docker: Docker, cluster: Cluster) -> list[Node]:
+    """Start all hosts of a cluster but its load balancer, in parallel, and return them."""
+    hosts = [node for node in cluster.nodes() if node.role != "load-balancer"]
+    with ThreadPoolExecutor(len(hosts)) as pool:
+        list(pool.map(lambda node: boot(docker, cluster, node), hosts))
+    return hosts
+
+
+def run_scripts(docker: Docker, scripts: Mapping[Node, str]) -> None:
+    """Run a script on each host, in parallel."""
+    with ThreadPoolExecutor(len(scripts) or 1) as pool:
+        list(pool.map(lambda node: docker.run("exec", "-i", node.name, "sh", "-eu", stdin=scripts[node]), scripts))
+
+
+def wait_for_boot(docker: Docker, host: Node) -> None:
+    """Wait until the sshd of a host runs."""
     wait_for(
         f"{host.name} to boot",
         lambda: docker.succeeds("exec", host.name, "systemctl", "is-active", "--quiet", "ssh"),

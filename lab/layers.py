@@ -113,7 +113,9 @@ def pack_files(files: Mapping[str, Path | str], into: Path, *, directories: Sequ
     return seal(into)
 
 
-def in_root(root: Path, script: str, *, scratch: Path, binds: Mapping[str, Path] | None = None) -> Path:
+def in_root(
+    root: Path, script: str, *, scratch: Path, binds: Mapping[str, Path] | None = None, may_remove: bool = False
+) -> Path:
     """Run a shell script with `root` as its root file system and give the directory of what it changed.
 
     `root` itself stays as it is: the script writes to an overlay. Everything runs in mount and process namespaces that
@@ -124,9 +126,10 @@ def in_root(root: Path, script: str, *, scratch: Path, binds: Mapping[str, Path]
         script: For /bin/sh, with -eu.
         scratch: A directory for the overlay, beside `root` on the same disk.
         binds: Directory in the root -> directory here, writable, not part of what changed.
+        may_remove: The script may remove files of `root`. The result then has a whiteout file for each.
 
     Raises:
-        LabError: the script failed, or removed files of `root`, which a layer here does not express.
+        LabError: the script failed, or removed files of `root` without `may_remove`.
     """
     upper, work, merged = (scratch / name for name in ("upper", "work", "merged"))
     for directory in (upper, work, merged):
@@ -143,10 +146,14 @@ def in_root(root: Path, script: str, *, scratch: Path, binds: Mapping[str, Path]
     namespaces = ["unshare", "--mount", "--pid", "--fork", "--kill-child"]
     run([*namespaces, "sh", "-euc", steps, "sh", script], env={"PATH": PATH, "DEBIAN_FRONTEND": "noninteractive"})
     removed = [path for path in upper.rglob("*") if _is_whiteout(path.lstat())]
-    if removed:
+    if removed and not may_remove:
         raise LabError(
             f"the script removed {removed[0]} from the root below it", remedy="report this: a bug of the lab"
         )
+    # Source: OCI image specification, "Whiteouts": an empty file `.wh.NAME` removes NAME from the layers below.
+    for path in removed:
+        path.unlink()
+        path.with_name(f".wh.{path.name}").touch()
     return upper
 
 

@@ -87,6 +87,8 @@ def _cluster(name: str) -> Cluster:
     known = state.load(name)
     if known is None or known.status != "up":
         raise LabError(f"there is no cluster {name}", remedy=f"python -m lab up --name {name}")
+    if known.like:
+        raise LabError(f"{name} imitates {known.like}, and takes no machines", remedy="python -m lab up --name OTHER")
     if not known.by_kubeadm:
         raise LabError(f"{name} has no kubeadm, with which machines join", remedy="python -m lab up --name OTHER")
     if known.published or not (known.directory / cluster.POD_RANGES).exists():

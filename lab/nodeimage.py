@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 
 REPOSITORY = "orchestrator-lab"
 FILES = images.FILES
+#: Gives a node a new boot ID at each start, as a machine has.
+ENTRYPOINT = "/usr/local/bin/node-entrypoint"
 _NODE_FILES = FILES / "node"
 
 # Runs as root inside the node's file system; kind's files, our own and the packages lie below /run/in.
@@ -66,8 +68,12 @@ def node(version: str, offered: Sequence[str]) -> Image:
 
 def plain(version: str) -> Image:
     """A node image like kindest/node: programs that no package knows, and the container images of its version alone."""
-    programs = _installed(f"plain-node-{version}", version, _INSTALL.replace(_AS_PACKAGES, _AS_FILES))
-    return of_layers(f"plain-node-{version}", [version], programs)
+    return of_layers(f"plain-node-{version}", [version], plain_layer(version))
+
+
+def plain_layer(version: str) -> Path:
+    """Return a directory with the layer of a node whose Kubernetes binaries belong to no package."""
+    return _installed(f"plain-node-{version}", version, _INSTALL.replace(_AS_PACKAGES, _AS_FILES))
 
 
 def without_programs(version: str) -> Path:
@@ -77,12 +83,18 @@ def without_programs(version: str) -> Path:
 
 def of_layers(name: str, offered: Sequence[str], *above: Path) -> Image:
     """A node image: the file system, the container images of the offered versions, and the layers of directories."""
+    archives = [images.of_version(version) for version in sorted(offered)]
+    return with_archives(name, archives, *above)
+
+
+def with_archives(name: str, archives: Sequence[Path], *above: Path, entrypoint: str = ENTRYPOINT) -> Image:
+    """Return a node image with the container images in the `archives` directories, and the layers in `above`."""
     config: dict[str, object] = {
-        "Entrypoint": ["/usr/local/bin/node-entrypoint", "/sbin/init"],
+        "Entrypoint": [entrypoint, "/sbin/init"],
         "StopSignal": "SIGRTMIN+3",
         "Env": [f"PATH={layers.PATH}", "container=docker"],
     }
-    return _tagged(name, tuple(map(Layer.of, (rootfs.root(), _store(offered), *above))), config)
+    return _tagged(name, tuple(map(Layer.of, (rootfs.root(), _store(archives), *above))), config)
 
 
 def load_balancer() -> Image:
@@ -136,9 +148,9 @@ def _install(version: str, template: str, out: Path) -> None:
         layers.pack(changed, out)
 
 
-def _store(offered: Sequence[str]) -> Path:
-    """A directory with the layer of containerd's content store, filled with the images of all offered versions."""
-    sources = [images.of_version(version) for version in sorted(offered)] + [images.for_tests()]
+def _store(archives: Sequence[Path]) -> Path:
+    """Return a directory with the layer of containerd's content store: these images, and the one for test pods."""
+    sources = [*archives, images.for_tests()]
     inputs = [rootfs.root().name, *(source.name for source in sources), _IMPORT]
     return cache.artifact("image-store", inputs, lambda out: _import(sources, out))
 

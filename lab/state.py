@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 #: Clusters from scratch: control planes are nodes; they have no kubelet; only etcd is a service, beside kubeadm.
 FORMS = ("services", "hard-way", "mixed")
+#: The installers that `up --like` imitates.
+IMITATIONS = ("kind", "minikube", "kubespray")
 FIRST_NODE = 11
 LOAD_BALANCER = 10
 _MACHINES = range(64, 127)  # last octet of the addresses of bare machines
@@ -76,6 +78,10 @@ class Cluster:
     scratch: str = ""
     #: How many hosts run only etcd. With none, the control planes run it.
     own_etcd_hosts: int = 0
+    #: One of `IMITATIONS`; empty if the cluster imitates no installer.
+    like: str = ""
+    #: Node -> its address, for nodes that no longer have their first one.
+    addresses: dict[str, str] = field(default_factory=dict)
 
     @property
     def directory(self) -> Path:
@@ -90,7 +96,12 @@ class Cluster:
     @property
     def context(self) -> str:
         """The name of the context in it."""
-        return self.name if self.scratch else f"kind-{self.name}"
+        return f"kind-{self.name}" if self.by_kind else self.name
+
+    @property
+    def by_kind(self) -> bool:
+        """Whether kind starts the nodes."""
+        return not self.scratch and self.like in ("", "kind")
 
     @property
     def by_kubeadm(self) -> bool:
@@ -101,6 +112,20 @@ class Cluster:
     def admin_kubeconfig(self) -> str:
         """The path of the administrator's kubeconfig on a control plane."""
         return "/etc/kubernetes/admin.conf" if self.by_kubeadm else "/root/.kube/config"
+
+    @property
+    def binaries(self) -> str:
+        """The directory of kubectl and the kubelet on a control plane node."""
+        if self.like == "minikube":  # Source: minikube, `binRoot` in pkg/minikube/bootstrapper/bsutil/binaries.go
+            return f"/var/lib/minikube/binaries/v{self.version}"
+        if self.like == "kubespray" or not self.by_kubeadm:  # Source: Kubespray, `bin_dir`
+            return "/usr/local/bin"
+        return "/usr/bin"
+
+    @property
+    def api_port(self) -> int:
+        """The port of the API server. Source: minikube, `APIServerPort` in pkg/minikube/constants."""
+        return 8443 if self.like == "minikube" else 6443
 
     @property
     def endpoint(self) -> str:
@@ -126,7 +151,8 @@ class Cluster:
         for place, role in enumerate(roles):
             count = roles[: place + 1].count(role)
             name = f"{self.name}-{role}{count if count > 1 else ''}"
-            found.append(Node(name, role, f"198.18.{self.slot}.{FIRST_NODE + place}"))
+            first_address = f"198.18.{self.slot}.{FIRST_NODE + place}"
+            found.append(Node(name, role, self.addresses.get(name, first_address)))
         if shape.control_planes > 1:
             balancer = f"198.18.{self.slot}.{LOAD_BALANCER}"
             found.append(Node(f"{self.name}-external-load-balancer", "load-balancer", balancer))
@@ -168,6 +194,8 @@ class Cluster:
     @property
     def form(self) -> str:
         """The options of `up` that choose the form; empty for kind's."""
+        if self.like:
+            return f"--like {self.like}"
         etcd = f" --etcd-hosts {self.own_etcd_hosts}" if self.own_etcd_hosts else ""
         return f"--from-scratch {self.scratch}{etcd}" if self.scratch else ""
 

@@ -65,14 +65,14 @@ def _runtime() -> Path:
     return cache.artifact("runtime-debs", [rootfs.root().name, *RUNTIME], lambda out: download(out, *RUNTIME))
 
 
-def download(out: Path, *packages: str) -> None:
-    """Download packages of the archive that nodes are made of."""
+def download(out: Path, *packages: str, suite: str = host.SUITE) -> None:
+    """Download packages from Debian's archive, by default from the suite that nodes are made of."""
     with tempfile.TemporaryDirectory(prefix="lab-") as scratch:
         lists = Path(scratch) / "lists"
         (lists / "partial").mkdir(parents=True)
         source = Path(scratch) / "sources.list"
         keyring = "/usr/share/keyrings/debian-archive-keyring.gpg"
-        source.write_text(f"deb [signed-by={keyring}] {host.debian_mirror()} {host.SUITE} main\n")
+        source.write_text(f"deb [signed-by={keyring}] {host.debian_mirror()} {suite} main\n")
         Path(scratch).chmod(0o755)  # apt reads as a user of its own
         settings = {"Dir::Etc::sourcelist": source, "Dir::Etc::sourceparts": "-", "Dir::State::lists": lists}
         settings |= {"Dir::Cache": scratch, "APT::Sandbox::User": "root"}

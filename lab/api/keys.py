@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 _PEM = serialization.Encoding.PEM
+_CA_VALIDITY = timedelta(days=3650)  # Source: kubeadm, `CACertificateValidityPeriod`
 _BACKDATED = timedelta(minutes=5)  # clocks of one machine agree, but not to the second they were read in
 
 
@@ -51,7 +52,7 @@ class Authority:
             key_encipherment=False, data_encipherment=False, key_agreement=False, encipher_only=False,
             decipher_only=False,
         )  # fmt: skip
-        builder = _builder(self._name, self._name, self._key, timedelta(days=365))
+        builder = _builder(self._name, self._name, self._key, _CA_VALIDITY)
         builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         return builder.add_extension(usage, critical=True).sign(self._key, hashes.SHA256())
 
@@ -60,11 +61,11 @@ class Authority:
         alternatives = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address(a)) for a in addresses])
         return self._issue(name, _named(name), timedelta(days=365), [ExtendedKeyUsageOID.SERVER_AUTH], alternatives)
 
-    def peer(self, name: str, hosts: Sequence[str], addresses: Sequence[str]) -> Pair:
+    def peer(self, name: str, hosts: Sequence[str], addresses: Sequence[str], groups: Sequence[str] = ()) -> Pair:
         """Create a certificate for a server that is a client, too."""
         names = [*map(x509.DNSName, hosts), *(x509.IPAddress(ipaddress.ip_address(a)) for a in addresses)]
         uses = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-        return self._issue(name, _named(name), timedelta(days=365), uses, x509.SubjectAlternativeName(names))
+        return self._issue(name, _named(name, groups), timedelta(days=365), uses, x509.SubjectAlternativeName(names))
 
     def client(self, user: str, groups: Sequence[str] = (), *, valid: timedelta = timedelta(days=1)) -> Pair:
         """Create a certificate of a user; one whose time is over where `valid` is negative."""

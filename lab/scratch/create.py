@@ -3,45 +3,43 @@
 from __future__ import annotations
 
 import shlex
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from string import Template
 from typing import TYPE_CHECKING
 
-from lab import containers, gobuild, versions
+from lab import containers
 from lab.processes import wait_for
-from lab.scratch import components, etcd, host, image, mixed
+from lab.scratch import components, etcd, host, image, kubeadm, mixed
 from lab.scratch.identities import Identities
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from lab.docker import Docker
     from lab.state import Cluster, Node
 
 _READY_S = 180
 _ROLE = "node-role.kubernetes.io/control-plane"
-_NO_KUBEADM = (
-    "systemctl disable --now kubelet\nrm -rf /etc/kubernetes /etc/systemd/system/kubelet.service*\n"
-    "dpkg --purge --force-hold kubeadm kubelet kubectl\nrm -f /usr/bin/kubeadm /usr/bin/kubelet /usr/bin/kubectl\n"
-)
 
 
 def create(docker: Docker, cluster: Cluster, *, balancer_image: str) -> None:
     """Start the hosts and make a cluster of them."""
     identities = Identities(cluster)
-    cluster.kubeconfig.touch(mode=0o600)
-    cluster.kubeconfig.write_text(identities.kubeconfig(cluster.endpoint, "admin", "system:masters"))
+    identities.write_admin_kubeconfig()
     if balancer_image:
         _start_balancer(docker, cluster, balancer_image)
-    hosts = [node for node in cluster.nodes() if node.role != "load-balancer"]
-    with ThreadPoolExecutor(len(hosts)) as pool:
-        list(pool.map(lambda node: containers.boot(docker, cluster, node), hosts))
+    hosts = containers.boot_all(docker, cluster)
     if cluster.scratch == "mixed":
-        _with_kubeadm(docker, cluster, identities)
+        mixed.start_etcd(docker, cluster, identities)
+        kubeadm.create(docker, cluster, identities, mixed.setup(cluster, identities))
         return
-    _run(docker, {node: _install(cluster, node, identities) for node in hosts})
+    containers.run_scripts(docker, {node: _install(cluster, node, identities) for node in hosts})
     _with_services(docker, cluster)
+
+
+def addons(cluster: Cluster) -> str:
+    """Return the manifests of CoreDNS, and of the API server's access to kubelets."""
+    template = Template(Path(__file__).with_name("addons.yaml").read_text())
+    coredns = image.coredns(cluster.version)
+    return template.substitute(kubelet_client=components.KUBELET_CLIENT, dns=components.DNS, image=coredns)
 
 
 def _install(cluster: Cluster, node: Node, identities: Identities) -> str:
@@ -78,10 +76,8 @@ def _with_services(docker: Docker, cluster: Cluster) -> None:
     planes = [node for node in cluster.nodes() if node.role == "control-plane"]
     scripts = {node: _start("kube-controller-manager", "kube-scheduler") for node in planes}
     scripts |= {node: scripts.get(node, "") + _start(*host.NODE_PROGRAMS) for node in cluster.kubelets()}
-    _run(docker, scripts)
-    values = {"kubelet_client": components.KUBELET_CLIENT, "dns": components.DNS}
-    addons = Template(Path(__file__).with_name("addons.yaml").read_text())
-    docker.run(*kubectl, "create", "-f", "-", stdin=addons.substitute(values, image=image.coredns(cluster.version)))
+    containers.run_scripts(docker, scripts)
+    docker.run(*kubectl, "create", "-f", "-", stdin=addons(cluster))
     # Source: NodeRestriction: a kubelet cannot give its own node a role.
     for node in (node for node in planes if node in cluster.kubelets()):
         docker.run(*kubectl, "wait", "--for=create", f"node/{node.name}", f"--timeout={_READY_S}s")
@@ -90,28 +86,8 @@ def _with_services(docker: Docker, cluster: Cluster) -> None:
             docker.run(*kubectl, "taint", "node", node.name, f"{_ROLE}:NoSchedule")
 
 
-def _with_kubeadm(docker: Docker, cluster: Cluster, identities: Identities) -> None:
-    """Add etcd to hosts that have the usual node image, and run kubeadm."""
-    programs = gobuild.etcd(versions.KUBERNETES[cluster.version].etcd)
-    members = {}
-    for node in cluster.etcd_hosts():
-        docker.run("cp", f"{programs}/.", f"{node.name}:{host.BIN}")
-        bare = _NO_KUBEADM if node.role == "etcd" else ""
-        members[node] = bare + etcd.script(cluster, node, identities.etcd) + _start("etcd")
-    _run(docker, members)
-    first, *others = mixed.scripts(cluster, identities).items()
-    _run(docker, dict([first]))
-    _run(docker, dict(others))
-
-
 def _start(*units: str) -> str:
     return f"systemctl enable --now --no-block {' '.join(units)}\n" if units else ""
-
-
-def _run(docker: Docker, scripts: Mapping[Node, str]) -> None:
-    """Run a script on each host, all at once."""
-    with ThreadPoolExecutor(len(scripts) or 1) as pool:
-        list(pool.map(lambda node: docker.run("exec", "-i", node.name, "sh", "-eu", stdin=scripts[node]), scripts))
 
 
 def _start_balancer(docker: Docker, cluster: Cluster, balancer_image: str) -> None:

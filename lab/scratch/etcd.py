@@ -23,7 +23,7 @@ def endpoints(cluster: Cluster) -> list[str]:
 def script(cluster: Cluster, node: Node, authority: Authority) -> str:
     """Return the script that installs a member. The members of a cluster differ, unless kubeadm makes the rest."""
     place = cluster.etcd_hosts().index(node)
-    style = _with_variables if cluster.scratch == "mixed" else (_with_variables, _with_flags, _with_file)[place % 3]
+    style = _with_variables if cluster.by_kubeadm else (_with_variables, _with_flags, _with_file)[place % 3]
     return style(cluster, node, authority)
 
 

@@ -30,6 +30,12 @@ class Identities:
         self.service_accounts = keys.service_account_keys(directory)
         self.encryption_key = base64.b64encode(secrets.token_bytes(32)).decode()
 
+    def write_admin_kubeconfig(self) -> None:
+        """Write the kubeconfig with which this machine reaches the cluster."""
+        cluster = self._cluster
+        cluster.kubeconfig.touch(mode=0o600)
+        cluster.kubeconfig.write_text(self.kubeconfig(cluster.endpoint, "admin", "system:masters"))
+
     def client(self, user: str, *groups: str) -> keys.Pair:
         """Create the certificate of a user of the API."""
         return self.kubernetes.client(user, groups, valid=_YEAR)
@@ -37,7 +43,10 @@ class Identities:
     def kubeconfig(self, address: str, user: str, *groups: str) -> str:
         """Return a kubeconfig for the API server at an address, with a new certificate of the user."""
         pair, name = self.client(user, *groups), self._cluster.context
-        server = {"server": f"https://{address}:6443", "certificate-authority-data": _data(self.kubernetes.certificate)}
+        server = {
+            "server": f"https://{address}:{self._cluster.api_port}",
+            "certificate-authority-data": _data(self.kubernetes.certificate),
+        }
         identity = {"client-certificate-data": _data(pair.certificate), "client-key-data": _data(pair.key)}
         config = {
             "apiVersion": "v1",

@@ -1,0 +1,1 @@
+"""Imitations of kind, minikube and Kubespray, with the flaws of the originals."""
