@@ -3,22 +3,20 @@
 # a single one for a component, the host is described as if it were in place.
 # Source: proc(5); etcd reads each flag from the environment, too, as ETCD_NAME; the hostPath of `etcd-data` is the
 # directory that the container has at --data-dir. kubeadm leaves etcd's metrics as plain HTTP on loopback.
-# Source: kubelet, `extractFromDir`: it reads every file of its directory whose name does not begin with a dot, also
-# `etcd.yaml.bak`. Of two files for the same pod one wins, and nothing shows which.
 . ./cluster/facts/frame.sh; . ./cluster/facts/data_of.sh; . ./cluster/facts/places.sh; . ./etcd/member.sh
-. ./etcd/manifests.sh
+. ./cluster/facts/layout.sh; . ./cluster/facts/stray_manifests.sh; . ./etcd/manifests.sh
 etcd_manifest=$pods/etcd.yaml server_manifest=$pods/kube-apiserver.yaml servers=$(server etcd-servers)
 is_absent() { [ ! -f "$pods/$1.yaml" ] && [ -z "$(services "$1")$(server_unit "$1")" ]; }
 stopped_by_hand=
 report_absent() { stopped_by_hand=yes; head absent "$1"; moved_manifests "$1" | body; }
 # Only a control plane node of kubeadm has this certificate.
-if [ "${1:-}" = moved ] && [ -f /etc/kubernetes/pki/apiserver.crt ]; then
+if [ "${1:-}" = moved ] && [ -f "$pki/apiserver.crt" ]; then
   if is_absent kube-apiserver; then
     report_absent kube-apiserver
     server_manifest=$(manifest_of kube-apiserver)
     servers=$(sed -n 's/^ *- "\{0,1\}--etcd-servers=\([^" ]*\).*/\1/p' "$server_manifest" 2> /dev/null)
   fi
-  if [ ! -f "$etcd_manifest" ] && [ -z "$service" ] && [ -f /etc/kubernetes/pki/etcd/server.crt ] &&
+  if [ ! -f "$etcd_manifest" ] && [ -z "$service" ] && [ -f "$pki/etcd/server.crt" ] &&
     echo "$servers" | loopback | grep -q -F //127.0.0.1; then
     report_absent etcd
     etcd_manifest=$(manifest_of etcd)
@@ -29,17 +27,15 @@ if [ "${1:-}" = moved ] && [ -f /etc/kubernetes/pki/apiserver.crt ]; then
 fi
 if [ -f "$etcd_manifest" ]; then head manifest "$pods/etcd.yaml"; body < "$etcd_manifest"; fi
 for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
-  for file in "$pods"/*; do
-    [ "$file" != "$pods/$name.yaml" ] && [ -f "$file" ] || continue
-    ! grep -q -s -E "^  \"?name\"?: *\"?$name\"?,? *\$" "$file" || head copy "$name" "$file"
-  done
+  stray_manifests "$name" | while read -r file; do head copy "$name" "$file"; done
 done
 unit() { head unit "$1" "$2"; holds "$2" | body; }
 ask servers echo "$servers"
 ask prefix server etcd-prefix
-authority=/etc/kubernetes/pki/ca.crt
+authority=$pki/ca.crt
 if static kube-apiserver || [ -f "$server_manifest" ]; then
   ask apiserver image_in "$server_manifest"
+  ask trial sed -n -e /--emulated-version/p -e '/ORCHESTRATOR_TRIAL_SINCE/{N;p;}' "$server_manifest"
 else
   for name in kube-apiserver kube-controller-manager kube-scheduler; do
     found=$(server_unit "$name")
@@ -51,7 +47,7 @@ fi
 ask authority sha256sum "$authority"
 cert=$(sed -n 's/^.*--cert-file=//p' "$etcd_manifest" 2> /dev/null)
 [ -n "$cert" ] || cert=$(flag cert-file)
-ask certificate cat "${cert:-/etc/kubernetes/pki/etcd/server.crt}"
+ask certificate cat "${cert:-$pki/etcd/server.crt}"
 # Source: kubeadm's preflight requires `ip`.
 ask addresses ip -o address
 data=$(data_of "$etcd_manifest" 2> /dev/null)

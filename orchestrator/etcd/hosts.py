@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
+import ipaddress
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from orchestrator.cluster.facts import kubeadm
+from orchestrator.cluster.facts.emulation import Trial, running_trial
 from orchestrator.cluster.facts.host import Disk
 from orchestrator.cluster.facts.kubeadm import Manifest
 from orchestrator.cluster.facts.sections import Section, Sections, sections
@@ -32,8 +35,6 @@ OLD_ADDRESS = "give the machine its old address back: the data are whole, and a 
 _ISSUE_AGAIN = "issue new ones with etcd's CA, then restart one member after another"
 RESUME = "resume or release that run: orchestrator runs"
 _MANIFESTS = "/etc/kubernetes/manifests"
-#: How the directories start in which runs keep the manifests of stopped components.
-_MOVED_BY_RUN = "/etc/kubernetes/orchestrator-"
 _LOCAL = re.compile(r"//(127\.|localhost|\[::1\])")
 
 
@@ -105,6 +106,26 @@ class EtcdHost:
     service: EtcdService | None = None  # None unless systemd starts etcd
     #: Component -> the files that may be its manifest, if the kubelet's directory lacks it. Only read for a restore.
     absent: Mapping[str, tuple[MovedManifest, ...]] = field(default_factory=dict)
+
+    trial: Trial | None = None  # the upgrade trial in the API server's manifest
+    #: The addresses and DNS names in the certificate of etcd's server; empty if unknown.
+    certificate_names: tuple[str, ...] = ()
+
+    @property
+    def certificate_mismatch(self) -> str:
+        """Why others cannot connect: the certificate lacks an IP address that etcd advertises. "" if they can."""
+        urls = [url for url in self.flags.get("advertise-client-urls", "").split(",") if url.startswith("https:")]
+        advertised = _ip_addresses(address.strip("[]") for url in urls for address in _ADDRESS.findall(url))
+        valid = _ip_addresses(self.certificate_names)
+        missing = [address for address in advertised if address not in valid]
+        if not self.certificate_names or not missing:
+            return ""
+        return f"etcd's certificate on {self.node} is valid for {', '.join(valid) or 'no address'}, not {missing[0]}"
+
+    @property
+    def renewal(self) -> str:
+        """The remedy for a certificate of etcd that has expired, or lacks an address."""
+        return _ISSUE_AGAIN if self.service else RENEWAL
 
     @property
     def moved(self) -> str:
@@ -208,9 +229,10 @@ class Etcd:
         hosts = tuple(f"{host.moved}: {OLD_ADDRESS}" for host in self.hosts.values() if host.moved)
         ended = [name for name, host in self.hosts.items() if host.certificate_end and host.certificate_end <= self.at]
         if ended:
-            remedy = _ISSUE_AGAIN if self.hosts[ended[0]].service else RENEWAL
-            hosts += (f"the certificates of etcd on {', '.join(ended)} have ended: {remedy}",)
+            hosts += (f"the certificates of etcd on {', '.join(ended)} have ended: {self.hosts[ended[0]].renewal}",)
         for name, host in self.hosts.items():
+            if host.certificate_mismatch and len(facts.members or self.hosts) > 1:
+                hosts += (f"{host.certificate_mismatch}: {host.renewal}",)
             if host.service and host.runs and "etcdctl" not in host.tools:
                 hosts += (f"{name} has no etcdctl to ask its member: {host.install('etcdctl')}",)
             if host.holds:
@@ -256,6 +278,8 @@ def parse_host(node: str, answer: str) -> EtcdHost:
         copies=tuple((section.words[0], section.words[1]) for section in parts.get("copy", ())),
         absent={section.words[0]: _moved_manifests(section) for section in parts.get("absent", ())},
         certificate_end=of_certificate(text("certificate").encode()),
+        certificate_names=_certificate_names(text("certificate")),
+        trial=running_trial([Manifest("kube-apiserver", "", text("trial"))]),
         addresses=tuple(_OWN.findall(text("addresses"))),
     )
     if "process" not in parts:
@@ -279,13 +303,26 @@ def parse_host(node: str, answer: str) -> EtcdHost:
     )
 
 
-def refuse_copies(host: EtcdHost) -> None:
-    """Refuse a second manifest of a static pod: the kubelet would start it when the first one is moved away."""
-    for name, file in host.copies:
-        raise Refused(
-            f"{host.node}: {file} is a second manifest of {name}; the kubelet would start it during this run",
-            remedy=f"on {host.node}: mv {file} /root/; {name} may restart, and the API be down for a minute",
-        )
+def _certificate_names(pem: str) -> tuple[str, ...]:
+    """Return the subject alternative names of a certificate; none if it cannot be parsed."""
+    if not pem:
+        return ()
+    from cryptography import x509  # noqa: PLC0415  slow to import
+
+    try:
+        extensions = x509.load_pem_x509_certificate(pem.encode()).extensions
+        return tuple(str(name.value) for name in extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
+    except (ValueError, x509.ExtensionNotFound):
+        return ()
+
+
+def _ip_addresses(hosts: Iterable[str]) -> list[str]:
+    """Return the IP addresses among these hosts, each in its shortest form."""
+    addresses = []
+    for host in hosts:
+        with contextlib.suppress(ValueError):
+            addresses.append(str(ipaddress.ip_address(host)))
+    return addresses
 
 
 def manifests_to_put_back(host: EtcdHost) -> tuple[MovedManifest, ...]:
@@ -294,8 +331,6 @@ def manifests_to_put_back(host: EtcdHost) -> tuple[MovedManifest, ...]:
         paths = [manifest.path for manifest in candidates]
         problem = f"{host.node}: {component}.yaml is missing from {_MANIFESTS}"
         target = f"{_MANIFESTS}/{component}.yaml"
-        if any(path.startswith(_MOVED_BY_RUN) for path in paths):
-            raise Refused(f"{problem}: an unfinished run moved it", remedy=RESUME)
         if not paths and component in ("kube-apiserver", "etcd"):
             raise Refused(
                 f"{problem}, and the restore needs it to start {component} again",
@@ -319,11 +354,6 @@ def _moved_manifests(section: Section) -> tuple[MovedManifest, ...]:
 def refuse_services(host: EtcdHost) -> None:
     """Refuse a host whose services cannot be stopped, or would not start on new data."""
     node, service = host.node, host.service
-    if host.holds:
-        raise Refused(
-            f"{node}: an unfinished run keeps services down",
-            remedy=f"{RESUME}; if its journal is lost, on {node}: rm {' '.join(host.holds)}; systemctl daemon-reload",
-        )
     if service is None:
         return
     if service.forced:

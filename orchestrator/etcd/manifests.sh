@@ -4,8 +4,9 @@
 # component. The kubelet runs a manifest as root, so a file that another user could have written does not count.
 # Source: kubeadm labels its static pods with `component`, and keeps the manifests of earlier versions in
 # /etc/kubernetes/tmp. The kubelet ignores files whose names start with a dot.
+. ./cluster/facts/layout.sh
 moved_manifests() {
-  [ -f /etc/kubernetes/pki/apiserver.crt ] || return 0
+  [ -f "$pki/apiserver.crt" ] || return 0
   # The copy of an unfinished run must not be hidden by an identical one of the operator.
   sha256sum /etc/kubernetes/orchestrator-*/"$1.yaml" 2> /dev/null && return 0
   find /etc/kubernetes /root /home/* /opt /tmp /var/tmp -maxdepth 2 -type f -user "$(id -u)" ! -perm /022 \

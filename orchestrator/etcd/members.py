@@ -6,6 +6,7 @@ Source of all formats: etcdctl 3.6 and 3.7 with `-w json`, on clusters of one an
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
@@ -28,6 +29,8 @@ QUOTA_BYTES = 2 * 2**30
 NOSPACE, CORRUPT = "NOSPACE", "CORRUPT"
 #: etcdctl's output if no endpoint answers. Seen on 3.6, on a member whose cluster was restored without it.
 _NONE = "null"
+#: Why Go rejects a certificate, in a line of etcdctl's log.
+_X509 = re.compile(r'x509: [^"\\]+')
 
 
 class Member(msgspec.Struct, frozen=True):
@@ -172,13 +175,25 @@ def parse_etcd(answer: str) -> EtcdFacts:
     stacked = "stacked" in texts
     if not texts.get("members"):
         return EtcdFacts(stacked=stacked)
-    return EtcdFacts(
-        members=parse_members(texts["members"]),
-        statuses=parse_status(texts["status"]) if texts.get("status") else (),
-        health=parse_health(texts["health"]) if texts.get("health") else {},
-        alarms=parse_alarms(texts.get("alarms", "")),
-        stacked=stacked,
-    )
+    members = parse_members(texts["members"])
+    statuses = parse_status(texts["status"]) if texts.get("status") else ()
+    health = dict(parse_health(texts["health"])) if texts.get("health") else {}
+    for url, why in health.items():
+        if why:
+            health[url] = _tls_error(url, texts.get("tls", "")) or why
+    if len(members) == 1 and members[0].client_urls and len(health) == 1:
+        # It was asked on loopback (ask_members.sh), but is known by the URL that it advertises.
+        url = members[0].client_urls[0]
+        health = {url: next(iter(health.values()))}
+        statuses = tuple(msgspec.structs.replace(status, endpoint=url) for status in statuses)
+    return EtcdFacts(members, statuses, health, parse_alarms(texts.get("alarms", "")), stacked)
+
+
+def _tls_error(url: str, log: str) -> str:
+    """Return why etcdctl rejected the certificate of an endpoint; "" if its log has no such error."""
+    target = f'/{url.rpartition("//")[2]}"'
+    matches = (_X509.search(line) for line in log.splitlines() if target in line)
+    return next((match[0] for match in matches if match), "")
 
 
 def quorum(voters: int) -> int:

@@ -10,4 +10,4 @@ rm -rf -- "$mark.new"; mkdir -m 700 "$mark.new"
 systemctl is-enabled kubelet > "$mark.new/enabled" 2> /dev/null || true
 systemctl is-active kubelet > "$mark.new/active" 2> /dev/null || true
 : > "$mark.new/files"; : > "$mark.new/directories"; : > "$mark.new/own"
-sync; mv -- "$mark.new" "$mark"; sync
+sync -f -- "$state"; mv -- "$mark.new" "$mark"; sync -d -- "$state"

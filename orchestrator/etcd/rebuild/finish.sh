@@ -9,4 +9,4 @@ while grep -q '^rotateCertificates: true' /var/lib/kubelet/config.yaml &&
   sleep 0.5
 done
 (umask 022; kubeadm init phase kubelet-finalize all --config="$config") >&2
-sync; : > "$mark/ended"
+sync -f /etc/kubernetes; : > "$mark/ended"

@@ -23,7 +23,7 @@ find . -type f | sed 's/^\.//' > "$here/files/list"
 while read -r file; do
   if ! grep -qxF -e "$file" "$mark/files"; then
     if [ -e "$file" ]; then mkdir -p -- "$mark/before${file%/*}"; cp -a -- "$file" "$mark/before$file"; fi
-    echo "$file" >> "$mark/files"; sync "$mark/files"
+    echo "$file" >> "$mark/files"; sync -d -- "$mark/files"
   fi
   made "${file%/*}"
   cp -a -- ".$file" "$file.orchestrator"; mv -f -- "$file.orchestrator" "$file"
@@ -38,5 +38,5 @@ if command -v ctr > /dev/null; then
   done
 fi
 ! command -v restorecon > /dev/null || restorecon -R /etc/kubernetes /var/lib/kubelet
-sync; : > "$mark/placed"
+flush_installed; : > "$mark/placed"
 rm -f -- "$here/set.tar"

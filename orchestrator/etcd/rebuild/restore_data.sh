@@ -12,10 +12,10 @@ find_restore_tool "$(image_in "$(manifest_of etcd)")" "$here/files/tools"
 require_restore_tool
 restore_snapshot "$restore_tool" "$stage" "$here/snapshot.db" "$@"
 ! command -v restorecon > /dev/null || restorecon -R "$stage"
-sync
+sync -f -- "$stage"
 if mountpoint -q "$data"; then mv -- "$stage/member" "$data/member"; rm -rf -- "$stage"; else
   [ ! -d "$data" ] || rmdir -- "$data"
   mv -- "$stage" "$data"
 fi
-chmod 700 "$data"; sync
+chmod 700 "$data"; sync -f -- "$data"
 rm -f -- "$here/snapshot.db"

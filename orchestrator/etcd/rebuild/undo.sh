@@ -26,4 +26,4 @@ rm -rf -- /etc/kubernetes/pki "$aside"; rm -f -- /etc/kubernetes/*.conf
 sort -r "$mark/directories" | while read -r dir; do rmdir -- "$dir" 2> /dev/null || true; done
 grep -q '^enabled' "$mark/enabled" || systemctl disable --quiet kubelet
 ! grep -q '^activ' "$mark/active" || systemctl start --no-block kubelet
-sync; mv -- "$mark" "$mark.gone"; rm -rf -- "$mark.gone"
+flush_installed; mv -- "$mark" "$mark.gone"; rm -rf -- "$mark.gone"

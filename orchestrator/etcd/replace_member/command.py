@@ -13,11 +13,12 @@ from orchestrator.cluster.facts.kubeadm import cluster_name
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.topology import Topology
+from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.engine import runs
 from orchestrator.errors import ApiError, BadUsage, Refused
 from orchestrator.etcd import membership
 from orchestrator.etcd import status as etcds
-from orchestrator.etcd.hosts import EtcdHost, EtcdService, refuse_copies, refuse_services
+from orchestrator.etcd.hosts import EtcdHost, EtcdService, refuse_services
 from orchestrator.etcd.members import NOSPACE, EtcdFacts, Member, MemberHash, MemberStatus, keys_differ, serves
 from orchestrator.etcd.quorum import ask_members
 from orchestrator.etcd.replace_member import plan as planner
@@ -42,7 +43,7 @@ _JOIN_AGAIN = (
 )
 #: Source: kubeadm's documentation, `kubeadm init phase certs`: it keeps files that exist.
 _CERTIFICATES = (
-    "on {node}: copy /etc/kubernetes/pki/etcd/ca.crt and ca.key from another control plane if they are missing, then "
+    "on {node}: copy {pki}/etcd/ca.crt and ca.key from another control plane if they are missing, then "
     "`kubeadm init phase certs etcd-server`, `… etcd-peer`, `… apiserver-etcd-client` (with --config if the cluster "
     "has its own names for them)"
 )
@@ -97,6 +98,7 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     say(f"asking {', '.join(planes) or 'the hosts of the API servers and of etcd'}")
     hosts, failed = etcds.add_service_hosts(Topology(app, nodes), *read_hosts(view, planes, all_may_be_off=True))
     node = _find_host(node, hosts, failed)
+    refuse_unfinished(view, "etcd replace-member", [node])
     state = _read_state(view, node, hosts, failed)
     stacked = any(host.stacked for host in hosts.values())
     stops = SERVERS if stacked else _dependent_servers(state.host)
@@ -308,7 +310,6 @@ def _refuse_needless(view: ClusterReader, state: ClusterState, accept: Sequence[
 
 def _check_host(state: ClusterState) -> None:
     node, host = state.node, state.host
-    refuse_copies(host)
     text = host.manifest.text if host.manifest else ""
     if host.flags.get("wal-dir") or "--wal-dir" in text:
         raise Refused(f"{node}: etcd has a separate --wal-dir", remedy="replace the member by hand")
@@ -361,7 +362,10 @@ def _refuse_missing_files(view: ClusterReader, node: str, member: MemberParams, 
         raise Refused(f"{node} has no manifest of {SERVERS[0]}", remedy=_SET_ASIDE.format(node=node))
     missing = [section.words[0] for section in answer.get("lacks", ())]
     if missing:
-        raise Refused(f"missing on {node}: {', '.join(missing)}", remedy=_CERTIFICATES.format(node=node))
+        raise Refused(
+            f"missing on {node}: {', '.join(missing)}",
+            remedy=_CERTIFICATES.format(node=node, pki=view.layout(node).pki),
+        )
 
 
 def _snapshot_source(state: ClusterState) -> str:

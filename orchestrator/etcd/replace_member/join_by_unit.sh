@@ -38,6 +38,6 @@ command_line() {
     echo "EnvironmentFile=$join.env"
   fi
 } > "$join.new"
-chmod 644 "$join.new"; mv -- "$join.new" "$join.conf"; sync
+chmod 644 "$join.new"; mv -- "$join.new" "$join.conf"; sync -f -- "$join.conf"
 systemctl daemon-reload
 printf '%s\n' "$cluster" > "$join.members"

@@ -1,4 +1,4 @@
-. ./steps/etcd_data.sh
+. ./steps/etcd_data.sh; . ./etcd/flush_moves.sh
 none etcd
 if [ -e "$before" ]; then
   if [ -z "$inside" ]; then
@@ -8,4 +8,4 @@ if [ -e "$before" ]; then
     rm -f -- "$before/moved"; over "$before" "$data"; rmdir -- "$before"
   fi
 fi
-sync
+flush_moves

@@ -1,6 +1,6 @@
 # Data that were set aside once stay there; data that came in their place since go beside them. The new directory is
 # empty, with the owner, mode and label of the old one.
-. ./steps/etcd_data.sh
+. ./steps/etcd_data.sh; . ./etcd/flush_moves.sh
 none etcd
 target=$before n=0
 while [ -e "$target" ] && { [ -z "$inside" ] || [ -e "$target/moved" ]; }; do n=$((n + 1)); target=$before.$n; done
@@ -14,4 +14,4 @@ if [ ! -e "$data" ]; then
   hand_over "$data.new-$plan" "$before"
   mv -- "$data.new-$plan" "$data"
 fi
-sync
+flush_moves

@@ -12,6 +12,6 @@ while [ "$#" -gt 0 ]; do
     rm -f -- "$aside/.$name.part"
     echo "$path has changed since the restore was planned" >&2; exit 7
   fi
-  sync; mv -- "$aside/.$name.part" "$aside/$name.yaml"
-  sync; rm -f -- "$path"
+  sync -d -- "$aside/.$name.part"; mv -- "$aside/.$name.part" "$aside/$name.yaml"
+  sync -d -- "$aside" /etc/kubernetes; rm -f -- "$path"
 done

@@ -17,6 +17,7 @@ from orchestrator.cluster.facts.kubeadm import cluster_name
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.inventory import runs_on
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.engine import journal, runs
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
@@ -34,7 +35,6 @@ from orchestrator.etcd.hosts import (
     OLD_ADDRESS,
     EtcdHost,
     manifests_to_put_back,
-    refuse_copies,
     refuse_services,
 )
 from orchestrator.etcd.members import is_corrupt, quorum, serves
@@ -96,6 +96,7 @@ def prepare(
         verified = _stage_locally(library, options.name, default_directory() / file)
         snapshot, record = verified.snapshot, verified.record
         everyone, api_answers = read_hosts(app, verified, options.dead, say)
+        refuse_unfinished(app.reader, "etcd restore", everyone)
         # Where all have a member or should have one, a host without one is an error.
         hosts = {name: host for name, host in everyone.items() if not host.external}
 
@@ -111,8 +112,6 @@ def prepare(
             if not api_answers:
                 refuse_hosts_of_other_cluster(app, everyone)
         _refuse_needless(hosts, gone, options)
-        for host in everyone.values():
-            refuse_copies(host)
         if options.target:
             _refuse_path(view, name, hosts, options.target)
         if rehearse:

@@ -3,7 +3,7 @@
 # If the raised copy takes the place, the old data as they were stay beside it. Each move is recognised by what it
 # leaves: the copy is there until it is in place. Data that an etcd has run on are kept, whoever started it. Data that
 # are only a copy of the snapshot become the staged copy again, and are deleted.
-. ./steps/etcd_data.sh
+. ./steps/etcd_data.sh; . ./etcd/flush_moves.sh
 raised=$1 served=$2
 # Where the data were not swapped yet, only the restored copy is deleted.
 if [ -e "$kept" ] || [ -e "$before" ]; then none etcd kube-apiserver; fi
@@ -17,7 +17,7 @@ if [ -n "$target" ]; then
   if [ -e "$kept" ]; then
     # shellcheck disable=SC2174  # the parent directory exists
     mkdir -p -m 700 "$aside"
-    cp -p -- "$kept" "$kept.new"; sync; mv -- "$kept.new" "$aside/etcd.yaml"
+    cp -p -- "$kept" "$kept.new"; sync -d -- "$kept.new"; mv -- "$kept.new" "$aside/etcd.yaml"
     [ ! -e "$target" ] || { rm -rf -- "$out"; mv -- "$target" "$out"; }
     if [ "$raised" = yes ] && [ -e "$back" ]; then
       if [ -z "$inside" ]; then [ -e "$raw" ] || mv -- "$data" "$raw"; else
@@ -41,4 +41,4 @@ elif [ -e "$before" ]; then
   elif [ -z "$inside" ]; then mv -- "$before" "$data"; else over "$before" "$data"; rmdir -- "$before"; fi
 fi
 rm -rf -- "$stage" "$kept.new" "$stamp"; rmdir -- "$aside" 2> /dev/null || true
-sync
+flush_moves

@@ -21,4 +21,4 @@ fi
 shift
 restore_snapshot "$program" "$stage" "$@"
 hand_over "$stage" "$data"
-sync; : > "$stage/ready"
+sync -f -- "$stage"; : > "$stage/ready"

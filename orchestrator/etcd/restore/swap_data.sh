@@ -1,5 +1,5 @@
 # Files that are newer than the stamp were written by an etcd that ran on the restored data.
-. ./steps/etcd_data.sh
+. ./steps/etcd_data.sh; . ./etcd/flush_moves.sh
 none etcd kube-apiserver
 [ -e "$stamp" ] || : > "$stamp"
 [ -z "$target" ] || before=$kept
@@ -7,11 +7,11 @@ none etcd kube-apiserver
 if [ -n "$target" ]; then
   if [ ! -e "$kept" ]; then
     [ ! -e "$target" ] || { echo "there is something at $target already" >&2; exit 9; }
-    cp -p -- "$aside/etcd.yaml" "$kept.new"; sync; mv -- "$kept.new" "$kept"
+    cp -p -- "$aside/etcd.yaml" "$kept.new"; sync -d -- "$kept.new"; mv -- "$kept.new" "$kept"
   fi
   [ -e "$target" ] || { rm -f -- "$stage/ready"; mv -- "$stage" "$target"; }
   pointed "$kept" > "$kept.new" || { echo "etcd.yaml does not name $data where kubeadm does" >&2; exit 8; }
-  chmod --reference="$kept" "$kept.new"; sync; mv -- "$kept.new" "$aside/etcd.yaml"
+  chmod --reference="$kept" "$kept.new"; sync -d -- "$kept.new"; mv -- "$kept.new" "$aside/etcd.yaml"
 elif [ -z "$inside" ]; then
   # Where the data were deleted, nobody has made a service's directory again.
   [ -e "$before" ] || { [ -e "$data" ] || mkdir -- "$data"; mv -- "$data" "$before"; }
@@ -21,4 +21,4 @@ else
   [ -e "$before/moved" ] || { over "$data" "$before"; : > "$before/moved"; }
   if [ -e "$stage" ]; then over "$stage" "$data"; rm -rf -- "$stage"; fi
 fi
-sync
+flush_moves

@@ -6,8 +6,8 @@ import pytest
 from msgspec import structs
 
 from orchestrator.cluster.facts.host import Disk
-from orchestrator.errors import FactUnreadable, Refused
-from orchestrator.etcd.hosts import Etcd, EtcdHost, parse_hash, parse_host, refuse_copies
+from orchestrator.errors import FactUnreadable
+from orchestrator.etcd.hosts import Etcd, EtcdHost, parse_hash, parse_host
 from orchestrator.etcd.members import EtcdFacts, Member, parse_etcd
 
 FACTS = Path(__file__).parents[1] / "facts" / "hosts"
@@ -387,10 +387,3 @@ def test_a_host_of_another_cluster_is_known_by_its_authority():
     host = EtcdHost("cp-1", authority="aa")
 
     assert (host.foreign(()), host.foreign(["aa"]), host.foreign(["bb"])) == (False, False, True)
-
-
-def test_a_second_manifest_of_a_static_pod_is_refused():
-    refuse_copies(EtcdHost("cp-1"))
-
-    with pytest.raises(Refused, match=r"cp-1: etcd.yaml.bak is a second manifest of etcd"):
-        refuse_copies(EtcdHost("cp-1", copies=(("etcd", "etcd.yaml.bak"),)))

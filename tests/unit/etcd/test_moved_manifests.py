@@ -33,7 +33,6 @@ def test_different_copies_of_the_schedulers_manifest_are_refused():
     [
         ([], "move it back to /etc/kubernetes/manifests/kube-apiserver.yaml"),
         (["/root/a.yaml", "/opt/b.yaml"], "mv /opt/b.yaml /etc/kubernetes/manifests/kube-apiserver.yaml"),
-        (["/etc/kubernetes/orchestrator-restore-1/kube-apiserver.yaml"], "resume or release"),
     ],
 )
 def test_manifest_that_cannot_be_identified_is_refused(paths, remedy):

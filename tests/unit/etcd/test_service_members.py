@@ -48,7 +48,6 @@ def test_a_host_without_services_has_nothing_to_refuse():
 @pytest.mark.parametrize(
     ("host", "why", "remedy"),
     [
-        (stopped(holds=f" {HOLD}\n"), "an unfinished run keeps services down", f"rm {HOLD}"),
         (stopped("@@forced\n"), "force-new-cluster", "systemctl cat etcd.service"),
         (stopped("@@lacks /pki/a.pem\n@@lacks /pki/a.pem\n"), "missing on a: /pki/a.pem$", "etcd's CA"),
         (stopped(flags=" key-file=/data/etcd/ssl/key.pem\n"), "key.pem is in etcd's data directory", "move it out"),

@@ -10,7 +10,7 @@ from orchestrator.errors import BadUsage, Refused
 from orchestrator.etcd.backup.catalogue import StoredSnapshot
 from orchestrator.etcd.backup.records import Part, Record
 from orchestrator.etcd.backup.repository import Repository, VerifiedSnapshot, default_directory
-from orchestrator.etcd.hosts import EtcdHost, Place, refuse_copies
+from orchestrator.etcd.hosts import EtcdHost, Place
 from orchestrator.etcd.restore import command as restores
 from orchestrator.etcd.restore.command import RestoreOptions
 
@@ -67,15 +67,6 @@ def test_data_that_are_whole_are_not_restored_because_an_address_has_changed():
         restores._check_hosts({"cp-1": host}, None)
 
     assert "old address back" in caught.value.remedy
-
-
-def test_a_second_manifest_of_a_static_pod_is_named_with_where_to_put_it():
-    copy = "/etc/kubernetes/manifests/etcd.yaml.backup"
-
-    with pytest.raises(Refused, match=f"{copy} is a second manifest of etcd") as caught:
-        refuse_copies(replace(HOST, copies=(("etcd", copy),)))
-
-    assert f"mv {copy} /root/" in caught.value.remedy
 
 
 @pytest.mark.parametrize("target", ["new", "/", "/etcd", "/var/lib/../etcd", "/var/lib/x y", "/var/lib/x/", "/a/$(b)"])
