@@ -1,0 +1,13 @@
+"""What hosts answer to the preflight of a restore or a member replacement."""
+
+from orchestrator.etcd.preflight.facts import PREREQUISITES
+from tests.fakes.services import section
+
+
+def prerequisites(*more, kubelet="LoadState=loaded\nSubState=running", runtimes="containerd", missing=()):
+    """Of a host that has everything, unless the arguments say otherwise. `more` are further sections."""
+    lacking = "".join(section("missing", name) for name in missing)
+    return lacking + section("kubelet", text=kubelet) + section("runtimes", text=runtimes) + "".join(more)
+
+
+PREREQUISITE_ANSWERS = {PREREQUISITES: prerequisites}
