@@ -76,7 +76,9 @@ refused() {
 }
 would_not_start() {
   if systemctl is-active -q ssh sshd; then refused sshd "$(command -v sshd)" -t; fi
-  if systemctl is-active -q containerd; then refused containerd containerd config dump; fi
+  if systemctl is-active -q containerd && [ -e "$containerd_config" ]; then
+    refused containerd containerd --config "$containerd_config" config dump
+  fi
   # Source: netplan, `src/generate.c`: at a boot, it is a generator of systemd.
   netplan=$(readlink -f /usr/lib/systemd/system-generators/netplan)
   # Since netplan 1.2, another program beside it reads the settings, and the generator fails unless systemd starts it.

@@ -3,9 +3,11 @@
 from pathlib import Path
 from types import SimpleNamespace
 
+from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.packages import KUBERNETES
 from orchestrator.cluster.facts.queries import CLOCK, EDITED, LOOK, OTHER_DATA
 from orchestrator.cluster.protocols import JobStatus
+from orchestrator.cluster.unfinished.facts import STATES
 from orchestrator.engine.host import Completed
 from orchestrator.errors import ApiNotFound
 from orchestrator.etcd.queries import ETCD
@@ -16,6 +18,7 @@ from orchestrator.programs.sources import DNF
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.openpgp import Signer, section
 from tests.fakes.time import FakeClock
+from tests.fakes.unfinished import states_answer
 
 BARE = {
     "name": "node-4", "system": "Debian GNU/Linux 12 (bookworm)", "family": "apt", "init": "systemd", "cpus": "2",
@@ -32,9 +35,9 @@ FLAGS = "@@diff 0\n--- a\n+++ b\n"
 
 
 def node(name, role="", **changes):
-    facts = {"ready": True, "unschedulable": False, "container_runtime": "containerd://1.7.24", **changes}
     addresses = (NodeAddress("InternalIP", f"10.0.0.{name[-1]}"),)
-    return Node(name, "", "", roles=(role,) if role else (), addresses=addresses, **facts)
+    facts = {"ready": True, "unschedulable": False, "container_runtime": "containerd://1.7.24", "addresses": addresses}
+    return Node(name, "", "", roles=(role,) if role else (), **facts | changes)
 
 
 def offers(version, *, update="@@update 0\n", key=""):
@@ -64,6 +67,10 @@ class Joining:
         clocks: Host -> how many seconds its clock is ahead.
         flags: Flags that the kubelet needs on the host, as the host answers.
         booting: Host -> how many more answers it gives before its first boot has ended.
+        layout_of_hosts: Where things are on the control plane nodes.
+        states: The arguments of `states_answer`.
+        proxy: The URL of the API server for kube-proxy.
+        listening: The addresses on loopback at which something listens on a new host.
     """
 
     def __init__(self, pem):
@@ -80,8 +87,13 @@ class Joining:
         self.own_offers = "@@update 1\n There are no enabled repositories\n@@madison\n"
         self.etcd, self.versions, self.jobs = ETCD_ANSWER, {}, {}
         self.offers, self.kubelets, self.booting, self.clocks, self.flags = offers("1.36.3"), "", {}, {}, ""
+        self.layout_of_hosts, self.states = HostLayout(kubectl="/usr/bin/kubectl"), {}
+        self.proxy, self.listening = self.endpoint, set()
 
     # ---- reading ----
+
+    def layout(self, name):
+        return self.layout_of_hosts
 
     def nodes(self):
         return tuple(self.nodes_there.values())
@@ -114,6 +126,7 @@ class Joining:
             OTHER_DATA: f"@@other {''.join(words[1:])}\n",
             CLOCK: f"@@clock\n {FakeClock().wall() + self.clocks.get(name, 0.0)}\n",
             EDITED: self.diff,
+            STATES: states_answer(**self.states),
             ETCD: self.etcd,
             OFFERS: self.offers,
             DNF.offers: self.own_offers,
@@ -122,9 +135,10 @@ class Joining:
         if query in fixed:
             return fixed[query]
         if query is ENDPOINT:
-            return "@@address\n 10.0.0.4\n" + ("" if name in self.unreached else "@@reached\n")
+            reached = words[0] in self.listening if words[0].startswith("127.") else name not in self.unreached
+            return "@@address\n 10.0.0.4\n" + ("@@reached\n" if reached else "")
         if query is CLUSTER:
-            found = {"endpoint": self.endpoint, "authority": self.pem, "kubelets": self.kubelets}
+            found = {"endpoint": self.endpoint, "authority": self.pem, "kubelets": self.kubelets, "proxy": self.proxy}
             found |= {"token": "secret/x"} if words[0] in self.tokens else {}
             found |= {"node": words[1]} if words[1] in self.nodes_there else {}
             return _answer(found)

@@ -1,18 +1,30 @@
-# $1 the address of the API server; $2 the file with name servers that the cluster's kubelets read, or nothing
+# $1 the address of the API server; $2 the file with name servers that the cluster's kubelets read, or nothing;
+# $3 $4 the two addresses of another node, if the cluster is dual-stack
 # Print flags that the kubelet needs on this host, and not on others.
 # Source: kubelet 1.37, `NodeAddress`: the node's address is that of its hostname, or else that of the default route. On
 # machines with several networks, as Vagrant makes them, the other nodes may not reach that one.
 . ./cluster/facts/frame.sh
 local_address() { [ -n "$1" ] && ip -o address show | grep -q -F " $1/" && case $1 in 127.* | ::1) false ;; esac; }
-found=
+source_for() { ip -o route get "$1" 2> /dev/null | sed -n 's/.* src \([^ ]*\).*/\1/p'; }
+found='' named4='' named6=''
 for service in files dns; do
   for address in $(getent -s "$service" ahosts "$(uname -n)" | cut -d ' ' -f 1 | sort -u); do
-    ! local_address "$address" || found=$address
+    local_address "$address" || continue
+    found=$address
+    case $address in fe80:*) ;; *:*) named6=$address ;; *) named4=$address ;; esac
   done
 done
-if [ -z "$found" ]; then
+# This host's address in the IP family of `$1`: that of its hostname, or else the one that it uses to reach `$1`.
+counterpart() {
+  case $1 in *:*) named=$named6 ;; *) named=$named4 ;; esac
+  echo "${named:-$(source_for "$1")}" | grep -v -e '^fe80:' -e '^$'
+}
+# Source: "Dual-stack support with kubeadm": a kubelet reports both families only if `--node-ip` lists them.
+if [ -n "${4:-}" ] && primary=$(counterpart "$3") && secondary=$(counterpart "$4"); then
+  head flag node-ip "$primary,$secondary"
+elif [ -z "$found" ]; then
   server=$(getent ahosts "$1" | awk 'NR == 1 { print $1 }')
-  address=$(ip -o route get "$server" | sed -n 's/.* src \([^ ]*\).*/\1/p')
+  address=$(source_for "$server")
   device=$(ip -4 route show default | sed -n '1s/.* dev \([^ ]*\).*/\1/p')
   [ -z "$device" ] || found=$(ip -o -4 address show dev "$device" scope global | sed -n '1s/.* inet \([^/]*\).*/\1/p')
   [ -z "$address" ] || [ "$found" = "$address" ] || head flag node-ip "$address"

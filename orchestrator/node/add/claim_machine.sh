@@ -8,7 +8,7 @@ if [ ! -e "$added/own" ]; then
   # What was there before stays after a release, such as images that somebody has loaded.
   ls -d /etc/cni/net.d/* /etc/kubernetes /var/lib/kubelet /var/lib/containerd > "$added/there" 2> /dev/null || true
   [ "$family" != apt ] || apt-mark showhold > "$added/held"
-  sync; : > "$added/own"; sync
+  sync_notes; : > "$added/own"; sync_notes
 fi
 # A directory in memory, for what must not stay on a disk.
 mkdir -p -m 700 -- "$secrets"

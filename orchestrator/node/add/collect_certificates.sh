@@ -1,6 +1,7 @@
 # Print a tar archive with what all control planes have in common.
 # Source: kubeadm's documentation, "Creating Highly Available Clusters", "Manual certificate distribution": with these
 # files in place, `kubeadm join --control-plane` makes the others. With etcd on other machines, its client's, too.
+# `joinable.py` has refused clusters with another certificate directory.
 . ./at_exit.sh
 set -- ca.crt ca.key sa.key sa.pub front-proxy-ca.crt front-proxy-ca.key etcd/ca.crt etcd/ca.key
 [ -e /etc/kubernetes/manifests/etcd.yaml ] || set -- "$@" apiserver-etcd-client.crt apiserver-etcd-client.key

@@ -1,7 +1,7 @@
 # $1 the minor version; $2 `files` if the new node gets no packages of Kubernetes
 # Print a tar archive with what a new node has to have like the others: the settings of the container runtime, the
 # repositories of Kubernetes and of the runtime with their keys, kernel settings, and whether nodes may swap.
-. ./at_exit.sh; . ./programs/minors.sh; . ./node/add/package_of.sh
+. ./at_exit.sh; . ./programs/minors.sh; . ./node/add/package_of.sh; . ./cluster/facts/layout.sh
 command -v tar > /dev/null || { echo "this host has no tar: install it, then resume" >&2; exit 1; }
 dir=$(mktemp -d /run/orchestrator.XXXXXX) || exit 1
 at_exit 'rm -rf -- "$dir"'
@@ -21,6 +21,9 @@ esac
 # Source: systemd.unit(5): drop-ins of the service have its proxy. update-ca-certificates(8): the site's own authorities,
 # such as that of its registry.
 copy files /etc/containerd
+# The main file travels by itself, from wherever containerd reads it. On Flatcar that is below /usr/share.
+rm -f -- "$dir/files/etc/containerd/config.toml"
+[ ! -e "$containerd_config" ] || cp -L -p -- "$containerd_config" "$dir/config.toml"
 copy files /usr/local/share/ca-certificates
 copy files /etc/pki/ca-trust/source/anchors
 copy files /etc/systemd/system/containerd.service.d
@@ -28,9 +31,13 @@ copy files /etc/systemd/system/containerd.service.d
 # read. Source: containerd, `docs/cri/config.md` and `version/version.go`; Kubernetes' documentation, "Container
 # Runtimes".
 setting() { sed -n -E "s/^ *($1) = \\[?['\"]([^'\"]+)['\"].*/\2/p" "$dir/dump" | sed 1q; }
-containerd config dump > "$dir/dump" 2> /dev/null
+if [ -e "$containerd_config" ]; then
+  containerd --config "$containerd_config" config dump
+else
+  containerd config dump
+fi > "$dir/dump" 2> /dev/null
 image=$(setting 'sandbox|sandbox_image') registries=$(setting config_path) plugins=$(setting 'bin_dirs?') driver=true
-! grep -q -s '^cgroupDriver: *cgroupfs' /var/lib/kubelet/config.yaml || driver=false
+! grep -q -s '^cgroupDriver: *cgroupfs' "$kubelet_config" || driver=false
 cri='plugins."io.containerd.grpc.v1.cri"'
 cat > "$dir/plain.toml" << END
 version = 2
@@ -59,5 +66,5 @@ for key in net/ipv4/ip_forward net/ipv6/conf/all/forwarding \
   net/bridge/bridge-nf-call-iptables net/bridge/bridge-nf-call-ip6tables; do
   ! grep -q -s '^1$' "/proc/sys/$key" || echo "$key"
 done > "$dir/kernel"
-! grep -q -s '^failSwapOn: false' /var/lib/kubelet/config.yaml || : > "$dir/swap"
+! grep -q -s '^failSwapOn: false' "$kubelet_config" || : > "$dir/swap"
 tar --create --file=- --directory="$dir" .

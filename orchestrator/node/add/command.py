@@ -11,12 +11,12 @@ from urllib.parse import urlsplit
 import yaml
 
 from orchestrator.cluster.connection import Connection
-from orchestrator.cluster.facts.emulation import running_trial
 from orchestrator.cluster.facts.host import parse_clock
 from orchestrator.cluster.facts.kubeadm import parse_edited
 from orchestrator.cluster.facts.packages import KUBERNETES, parse_available, pattern
 from orchestrator.cluster.facts.queries import CLOCK, EDITED
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.engine import runs
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
@@ -31,11 +31,13 @@ from orchestrator.node.add.facts import (
     ClusterToJoin,
     HostState,
     RoleNeeds,
+    dual_stack_addresses,
     machine_problem,
     parse_cluster,
     parse_endpoint,
 )
-from orchestrator.node.add.steps import read_machine
+from orchestrator.node.add.joinable import find_source_node
+from orchestrator.node.add.steps import read_kubelet_flags, read_machine
 from orchestrator.node.distribution import refuse_rancher
 from orchestrator.output.text import count
 from orchestrator.programs.files.locations import FORMS, ReleaseFiles
@@ -45,7 +47,6 @@ from orchestrator.steps.stage_files import StageFilesParams
 from orchestrator.steps.static_pods import find_misplaced_data
 from orchestrator.upgrade.preflight.facts import Severity
 from orchestrator.upgrade.preflight.hosts import CLOCK_ERROR_S, ending_keys, unusable_repository
-from orchestrator.upgrade.trial.output import WAYS_OUT
 
 #: Source: Kubernetes, "Labels and Selectors", syntax; "Taints and Tolerations", effects.
 _KEY = r"(?:[a-z0-9](?:[-a-z0-9.]{0,251}[a-z0-9])?/)?[A-Za-z0-9](?:[-\w.]{0,61}[A-Za-z0-9])?"
@@ -86,10 +87,10 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
     view, name = app.reader, runs.plan_name(planner.KIND, app.clock.wall())
     nodes = view.nodes()
     planes = [node for node in nodes if node.control_plane and node.ready]
-    _refuse_other_clusters(planes)
+    source = find_source_node(view, nodes)
     say(f"asking {count(len(planes), 'control plane')} and {count(len(options.hosts), 'host')}")
     version = read_version(view, [node.name for node in planes])
-    cluster = _cluster(view, planes[0].name, options.role)
+    cluster = _cluster(view, source.name, options.role)
     edited: tuple[str, ...] = ()
     if options.role == planner.CONTROL_PLANE:
         hosts = {node.name: host_facts(view, node.name) for node in planes}
@@ -97,7 +98,7 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
         told = (
             f"{name}: {text}. Before other members have theirs there:\n{out}" for name, (text, out) in misplaced.items()
         )
-        edited = (*_edited(view, planes[0].name, version), *told)
+        edited = (*_edited(view, source.name, version), *told)
     files = ReleaseFiles(options.files, say)
     machines, of_hosts = _machines(app, options, name, nodes, cluster, _parsed(version))
     machines = [with_files(machine, files, version) for machine in machines]
@@ -116,9 +117,7 @@ def read_workers(
 ) -> list[planner.NewMachine]:
     """Ask bare hosts that will become workers of the cluster with these nodes. Raises the errors of `prepare`."""
     _check(options)
-    planes = [node for node in nodes if node.control_plane and node.ready]
-    _refuse_other_clusters(planes)
-    cluster = _cluster(app.reader, planes[0].name, options.role)
+    cluster = _cluster(app.reader, find_source_node(app.reader, nodes).name, options.role)
     machines, _ = _machines(app, options, plan, nodes, cluster, _parsed(version))
     return machines
 
@@ -161,25 +160,12 @@ def _check_form(flag: str, values: Sequence[str], form: re.Pattern[str], example
             raise BadUsage(f'invalid {flag} "{value}"', remedy=f"for example {flag} {example}")
 
 
-def _refuse_other_clusters(planes: Sequence[Node]) -> None:
-    """Refuse clusters without a control plane on a node, and other container runtimes than containerd."""
-    if not planes:
-        raise Refused(
-            "no control plane is a node that is Ready: only clusters that kubeadm made can be extended",
-            remedy="orchestrator status; a managed cluster gets nodes from its provider",
-        )
-    runtime = planes[0].container_runtime
-    if not runtime.startswith("containerd://"):
-        raise Refused(f"{planes[0].name} runs {runtime}, and only containerd can be installed", remedy="join by hand")
-
-
 def read_version(view: ClusterReader, planes: Sequence[str]) -> str:
     """Return the version of all API servers."""
-    refuse_rancher(view.nodes())
+    nodes = view.nodes()
+    refuse_rancher(nodes)
+    refuse_unfinished(view, "node add", planes, nodes)
     hosts = run_all(planes, lambda name: host_facts(view, name))
-    if trial := running_trial(manifest for host in hosts.values() for manifest in host.manifests.values()):
-        text = f"a trial is on: a new kubelet would be newer than the emulated version, {minor(trial.emulated)}"
-        raise Refused(text, remedy=WAYS_OUT)
     versions = {name: host.server for name, host in hosts.items()}
     known = {str(version) for version in versions.values()}
     if len(known) > 1 or None in versions.values():
@@ -239,10 +225,8 @@ def _machines(
     if known := [host for host in hosts if host in names_taken]:
         raise Refused(f"{', '.join(known)}: already a node of the cluster", remedy="kubectl get nodes")
     app.machines.add_nodes([node_at_destination(host, host) for host in hosts])
-    place = urlsplit(f"//{cluster.endpoint}")
-    words = place.hostname or "", str(place.port or 443)
     states = run_all(hosts, lambda host: read_machine(view, host, plan))
-    reached = run_all(hosts, lambda host: parse_endpoint(view.ask(host, ENDPOINT, *words)))
+    reached = run_all(hosts, lambda host: _reach(view, host, cluster.endpoint))
     plane = next(node.name for node in nodes if node.control_plane and node.ready)
     clocks = run_all((plane, *hosts), lambda host: _read_clock(app, host))
     needs = RoleNeeds(version, options.role == planner.CONTROL_PLANE, options.accept, bool(options.files))
@@ -254,6 +238,8 @@ def _machines(
             found = f"it has the hostname of {names[state.name]}, {state.name}", "give each host a name of its own"
         if not found and not reached[host][0]:
             found = f"it does not reach the API server at {cluster.endpoint}", "check its DNS, routes and firewalls"
+        if not found and not needs.plane:
+            found = _local_proxy_problem(view, host, cluster)
         late_s = clocks[plane] - clocks[host]
         if not found and abs(late_s) > CLOCK_ERROR_S:
             how = "behind" if late_s > 0 else "ahead of"
@@ -271,7 +257,39 @@ def _machines(
     warnings = () if options.files else _source_of_packages(view, plane, version, states, app.clock.wall())
     if not cluster.enforcing and (enforcing := [host for host, state in states.items() if state.enforcing]):
         warnings += (f"SELinux becomes permissive on {', '.join(enforcing)}: {plane} does not enforce it",)
-    return machines, warnings
+    return machines, (*warnings, *_single_stack_warnings(view, hosts, plane, cluster))
+
+
+def _reach(view: ClusterReader, host: str, endpoint: str) -> tuple[bool, str]:
+    """Return whether a host can connect to `HOST[:PORT]`, and its own address on that route."""
+    place = urlsplit(f"//{endpoint}")
+    return parse_endpoint(view.ask(host, ENDPOINT, place.hostname or "", str(place.port or 443)))
+
+
+def _local_proxy_problem(view: ClusterReader, host: str, cluster: ClusterToJoin) -> tuple[str, str] | None:
+    """Return the problem and its remedy if kube-proxy needs a load balancer on each worker, and the host has none."""
+    # Source: Kubespray, `kubeadm/tasks/main.yml`: kube-proxy connects to the static pod `nginx-proxy` of its node.
+    if not cluster.local_proxy or _reach(view, host, cluster.local_proxy)[0]:
+        return None
+    return (
+        f"kube-proxy connects to the API server at {cluster.local_proxy}, and nothing listens there",
+        "first start the local load balancer that the other workers have, or add the node with the cluster's installer",
+    )
+
+
+def _single_stack_warnings(
+    view: ClusterReader, hosts: Sequence[str], plane: str, cluster: ClusterToJoin
+) -> tuple[str, ...]:
+    """Warn of the hosts that would get one IP family in a dual-stack cluster."""
+    addresses = dual_stack_addresses(view.node(plane))
+    if not addresses:
+        return ()
+    flags = run_all(hosts, lambda host: read_kubelet_flags(view, host, plane, cluster))
+    return tuple(
+        f"{host} gets one IP address in a dual-stack cluster: it has no route to one of {', '.join(addresses)}"
+        for host, own in flags.items()
+        if "cloud-provider" not in own and "," not in own.get("node-ip", "")
+    )
 
 
 def _read_clock(app: Connection, host: str) -> float:

@@ -6,7 +6,10 @@ api get --raw /readyz > /dev/null 2>&1 || exit 0
 head endpoint
 api -n kube-public get configmap cluster-info -o 'jsonpath={.data.kubeconfig}' 2> /dev/null |
   sed -n 's/^ *server: *//p' | body
-ask authority cat /etc/kubernetes/pki/ca.crt
+head proxy
+api -n kube-system get configmap kube-proxy -o 'jsonpath={.data.kubeconfig\.conf}' 2> /dev/null |
+  sed -n 's/^ *server: *//p' | body
+ask authority cat "$pki/ca.crt"
 ask runtime package_of "$(command -v containerd)"
 ask selinux getenforce
 if systemctl is-active --quiet firewalld; then head firewalld; fi

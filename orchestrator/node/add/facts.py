@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from orchestrator.cluster.facts.host import cgroup_version, go_architecture
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.errors import FactUnreadable
+from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
 from orchestrator.shell import script
 from orchestrator.text import size
@@ -18,7 +19,8 @@ from orchestrator.upgrade.preflight.settings import CGROUP_V1_FAILS
 MACHINE = define("new-machine", script(__file__, "describe_machine.sh"), 30.0)
 #: Whether a host reaches the API server, and its own address on that way. Takes the name or address, and the port.
 ENDPOINT = define("new-machine-endpoint", script(__file__, "reach_endpoint.sh"), 30.0)
-#: Flags that the kubelet needs on a host. Takes the name or address of the API server, and the file of name servers.
+#: Flags that the kubelet needs on a host. Takes the name or address of the API server, the file of name servers, and
+#: the `dual_stack_addresses` of a node.
 KUBELET_FLAGS = define("new-machine-flags", script(__file__, "choose_flags.sh"), 30.0)
 #: What a control plane knows of its cluster and of one node that joins. Takes the id of the token, and the node's name.
 CLUSTER = define("join-cluster", script(__file__, "describe_cluster.sh"), 30.0)
@@ -233,6 +235,7 @@ class ClusterToJoin:
     resolver: str = ""  # the file with name servers in the settings of kubelets
     enforcing: bool = False  # the control plane enforces SELinux
     firewalld: bool = False  # the control plane runs firewalld
+    local_proxy: str = ""  # the host and port at which kube-proxy reaches the API server, if that is on loopback
 
 
 def parse_cluster(node: str, answer: str) -> ClusterToJoin:
@@ -242,6 +245,7 @@ def parse_cluster(node: str, answer: str) -> ClusterToJoin:
         raise FactUnreadable(f"{node}: its API server does not answer", remedy="orchestrator status, then repeat")
     settings = parts.text("kubelets")
     resolver = re.search(r"^resolvConf: *(/\S+)", settings, re.MULTILINE)
+    local_proxy = re.fullmatch(r"https://((localhost|127\.[\d.]+|\[::1\])(:\d+)?)/?", parts.text("proxy"))
     return ClusterToJoin(
         endpoint=parts.text("endpoint").removeprefix("https://").rstrip("/"),
         authority=parts.text("authority"),
@@ -252,7 +256,16 @@ def parse_cluster(node: str, answer: str) -> ClusterToJoin:
         resolver=resolver[1] if resolver else "",
         enforcing=parts.text("selinux") == "Enforcing",
         firewalld="firewalld" in parts,
+        local_proxy=local_proxy[1] if local_proxy else "",
     )
+
+
+def dual_stack_addresses(node: Node) -> tuple[str, ...]:
+    """Return a node's first InternalIP of each IP family, the primary one first; none unless it has both families."""
+    by_family: dict[bool, str] = {}
+    for address in node.addresses_of("InternalIP"):
+        by_family.setdefault(":" in address, address)
+    return tuple(by_family.values()) if len(by_family) == 2 else ()
 
 
 def parse_endpoint(answer: str) -> tuple[bool, str]:

@@ -10,7 +10,7 @@ if [ -e "$added/joining" ]; then
   kubeadm reset --force --cri-socket "$socket" --skip-phases=remove-etcd-member >&2
   rm -rf -- /etc/kubernetes/pki "$data/member"
 fi
-: > "$added/joining"; sync
+: > "$added/joining"; sync_notes
 if [ -e "$secrets/certificates.tar" ]; then
   # Some are outside of /etc/kubernetes, such as keys for encryption.
   tar --list --file="$secrets/certificates.tar" | while read -r file; do
@@ -19,4 +19,4 @@ if [ -e "$secrets/certificates.tar" ]; then
   tar --extract --file="$secrets/certificates.tar" --directory=/ --same-owner
 fi
 kubeadm join --config "$secrets/join.yaml"
-sync; : > "$added/joined"; sync
+sync_host; : > "$added/joined"; sync_notes

@@ -8,7 +8,7 @@ socket=unix:///run/containerd/containerd.sock
 save() {
   ! grep -qxF -e "$1" "$added/files" || return 0
   if [ -e "$1" ]; then mkdir -p -- "$added/before${1%/*}"; cp -a -- "$1" "$added/before$1"; fi
-  echo "$1" >> "$added/files"; sync "$added/files"
+  echo "$1" >> "$added/files"; sync -d "$added/files"
 }
 # A small system may not have the package yet. Once it is installed, it trusts these files by itself.
 trust_authorities() {

@@ -4,3 +4,11 @@
 data=/var/lib/etcd added=$state/$plan/added secrets=/run/orchestrator-$plan
 # Of another distribution of Kubernetes, such as k3s. Source: Kubernetes, "Ports and Protocols".
 more_ports="10250 10257 10259"
+# A plain `sync` would also wait for network file systems. `sync_notes` writes `$added` to the disk, and `sync_host` also
+# what was installed or removed.
+sync_notes() { sync -f "$added"; }
+sync_host() {
+  for synced in /etc /usr /opt /var/lib /var/lib/kubelet /var/lib/containerd "$added"; do
+    [ ! -d "$synced" ] || sync -f "$synced"
+  done
+}

@@ -19,7 +19,13 @@ printf '%s\n' overlay br_netfilter > "$cluster/modules"
 put "$cluster/modules" /etc/modules-load.d/kubernetes.conf
 modprobe -a overlay br_netfilter 2> /dev/null || true
 if grep -q bridge "$cluster/kernel" && [ ! -e /proc/sys/net/bridge ]; then
-  echo "the kernel cannot load br_netfilter: after an update of the kernel, reboot; then resume" >&2; exit 6
+  # Source: k3s-io/k3s-ansible#419 and #536: cloud images of RHEL 10 lack the package, and without a version dnf installs
+  # it for the newest kernel. If an update has removed the running kernel's modules, only a reboot helps.
+  remedy="after an update of the kernel, reboot"
+  if [ "$family" = dnf ] && rpm -q --quiet "kernel-core-$(uname -r)" && ! rpm -q --quiet "kernel-modules-extra-$(uname -r)"; then
+    remedy="dnf install kernel-modules-extra-$(uname -r)"
+  fi
+  echo "the kernel cannot load br_netfilter: $remedy; then resume" >&2; exit 6
 fi
 grep -qw overlay /proc/filesystems || { echo "the kernel has no overlay file system: modprobe overlay" >&2; exit 6; }
 # Source: sysctl.d(5): the last file by name counts, and `99-sysctl.conf` is /etc/sysctl.conf. systemd-sysctl sets what
@@ -28,7 +34,7 @@ sed 's/$/ = 1/' "$cluster/kernel" > "$cluster/sysctl"
 put "$cluster/sysctl" /etc/sysctl.d/99-zz-kubernetes.conf
 for key in $(cat "$cluster/kernel"); do
   [ -e "/proc/sys/$key" ] || continue
-  grep -q "^$key " "$added/settings" || { echo "$key $(cat "/proc/sys/$key")" >> "$added/settings"; sync; }
+  grep -q "^$key " "$added/settings" || { echo "$key $(cat "/proc/sys/$key")" >> "$added/settings"; sync_notes; }
   echo 1 > "/proc/sys/$key"
   /lib/systemd/systemd-sysctl --prefix="$key" || true
   [ "$(cat "/proc/sys/$key")" = 1 ] || {
@@ -43,7 +49,7 @@ done
 # masks a unit. A link to /dev/null does so, too, but whoever copies a file back onto it changes /dev/null.
 if [ ! -e "$cluster/swap" ]; then
   : > "$cluster/empty"
-  [ -e "$added/swaps" ] || { tail -n +2 /proc/swaps | cut -d ' ' -f 1 > "$added/swaps"; sync; }
+  [ -e "$added/swaps" ] || { tail -n +2 /proc/swaps | cut -d ' ' -f 1 > "$added/swaps"; sync_notes; }
   for unit in swap.target $(systemctl list-unit-files --no-legend --state=enabled '*swap*.service' '*zram*.service' |
     cut -d ' ' -f 1); do
     put "$cluster/empty" "/etc/systemd/system/$unit"
@@ -56,11 +62,12 @@ fi
 if [ "$(getenforce 2> /dev/null)" = Enforcing ] && ! grep -q -s Enforcing "$cluster/selinux"; then
   save /etc/selinux/config
   sed -i --follow-symlinks 's/^SELINUX=.*/SELINUX=permissive/' /etc/selinux/config
-  : > "$added/enforcing"; sync
+  : > "$added/enforcing"; sync_notes
   setenforce 0
 fi
 
 # All but the main settings of the runtime: those wait until its version is known, and then dpkg has nothing to ask.
+# A run of an earlier release has them among the other files.
 mv -- "$cluster/files/etc/containerd/config.toml" "$cluster/config.toml" 2> /dev/null || true
 save /etc/containerd/config.toml
 put_all "$cluster/files"
@@ -92,6 +99,7 @@ readable() {
 put "$cluster/config.toml" /etc/containerd/config.toml
 mkdir -p "$pods"
 systemctl daemon-reload
+. ./node/add/use_containerd_config.sh
 systemctl enable --quiet containerd kubelet
 systemctl restart containerd
 n=0
@@ -101,4 +109,4 @@ until ctr plugins ls 2> /dev/null | grep -q 'grpc\.v1 *cri .*ok'; do
   sleep 0.5
 done
 rm -rf -- "$added/cluster" "$added/cluster.tar"
-sync; : > "$added/prepared"; sync
+sync_host; : > "$added/prepared"; sync_notes

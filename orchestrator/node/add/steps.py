@@ -29,8 +29,10 @@ from orchestrator.node.add.facts import (
     CLUSTER,
     KUBELET_FLAGS,
     MACHINE,
+    ClusterToJoin,
     HostState,
     RoleNeeds,
+    dual_stack_addresses,
     machine_problem,
     parse_cluster,
     parse_flags,
@@ -226,11 +228,7 @@ class JoinCluster:
         secret = "".join(secrets.choice(string.ascii_lowercase + string.digits) for _ in range(16))
         argv = ["sh", "-c", OPEN, "sh", identity, step.node if now["joining"] else ""]
         check_result(plane, plane.run(argv, stdin=f"{secret}\n".encode(), timeout_s=SHORT_S, repeatable=True))
-        host = urlsplit(f"//{cluster.endpoint}").hostname or ""
-        flags = parse_flags(hands.ask(step.node, KUBELET_FLAGS, host, cluster.resolver))
-        # Source: "Cloud Controller Manager Administration": each kubelet needs it, and the provider gives addresses.
-        if "--cloud-provider=external" in host_facts(hands, plane.name).arguments:
-            flags = {name: value for name, value in flags.items() if name != "node-ip"} | {"cloud-provider": "external"}
+        flags = read_kubelet_flags(hands, step.node, plane.name, cluster)
         pins = _pins(cluster.authority)
         settings = join_configuration(step, f"{identity}.{secret}", cluster.endpoint, pins, flags)
         _write(hands, step, f"/run/orchestrator-{p.plan}/join.yaml", json.dumps(settings).encode())
@@ -238,6 +236,17 @@ class JoinCluster:
             argv = ["sh", "-c", CERTIFICATES]
             shared = check_result(plane, plane.run(argv, timeout_s=SHORT_S, repeatable=True, private=True))
             _write(hands, step, f"/run/orchestrator-{p.plan}/certificates.tar", shared.stdout)
+
+
+def read_kubelet_flags(view: ClusterReader, host: str, plane: str, cluster: ClusterToJoin) -> dict[str, str]:
+    """Return the flags, without dashes, that the kubelet of a new host needs to be like that of the node `plane`."""
+    server = urlsplit(f"//{cluster.endpoint}").hostname or ""
+    addresses = dual_stack_addresses(view.node(plane))
+    flags = parse_flags(view.ask(host, KUBELET_FLAGS, server, cluster.resolver, *addresses))
+    # Source: "Cloud Controller Manager Administration": each kubelet needs it, and the provider gives addresses.
+    if "--cloud-provider=external" in host_facts(view, plane).arguments:
+        return {name: value for name, value in flags.items() if name != "node-ip"} | {"cloud-provider": "external"}
+    return flags
 
 
 def _check_kubeadm(hands: ClusterWriter, step: Step[JoinParams], done: Completed) -> None:

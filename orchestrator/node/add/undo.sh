@@ -44,4 +44,4 @@ if [ -e "$added/swaps" ]; then while read -r place; do swapon "$place" || true; 
 [ "$family" != apt ] || xargs -r apt-mark hold < "$added/held" >&2
 systemctl try-restart containerd 2> /dev/null || true
 rm -rf -- "$secrets"
-sync; rm -f -- "$added/own"; rm -rf -- "${state:?}/$plan"; rmdir -- "$state" 2> /dev/null || true
+sync_host; rm -f -- "$added/own"; rm -rf -- "${state:?}/$plan"; rmdir -- "$state" 2> /dev/null || true

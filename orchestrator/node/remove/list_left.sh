@@ -1,5 +1,6 @@
-# Source: kubeadm 1.37, `resetConfigDir`: the files that `kubeadm reset` deletes.
-. ./cluster/facts/frame.sh; . ./cluster/facts/processes.sh
+# Source: kubeadm 1.37, `resetConfigDir`: the files that `kubeadm reset` deletes. Of certificates, those in its default
+# directory, also if that is a link as on Kubespray: another directory may contain files of others.
+. ./cluster/facts/frame.sh; . ./cluster/facts/processes.sh; . ./cluster/facts/layout.sh
 set -- kubelet bootstrap-kubelet admin super-admin controller-manager scheduler
 for name in "$@"; do
   [ ! -e "/etc/kubernetes/$name.conf" ] || head left "/etc/kubernetes/$name.conf"

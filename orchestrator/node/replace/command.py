@@ -9,6 +9,7 @@ from orchestrator.errors import Refused
 from orchestrator.hosts.locate import network_address
 from orchestrator.kube.model import Node
 from orchestrator.node.add.command import AddOptions, read_workers, with_files
+from orchestrator.node.add.joinable import find_source_node
 from orchestrator.node.add.plan import WORKER, AddRequest, NewMachine
 from orchestrator.node.replace.labels import labels_of, taints_of
 from orchestrator.node.replace.machines import Machines, new_names
@@ -42,6 +43,8 @@ def find_machines(
                 f"{taken[0]} is a node already: an earlier run made it in place of {replaced}",
                 remedy=f"orchestrator node remove {replaced}",
             )
+        if old:  # refuse now, before any machine is created
+            find_source_node(app.reader, nodes)
         kinds = [host_facts(app.reader, node.name).architecture if plain else "" for node in old]
         new = [NewMachine(name, "", WORKER, name, kind) for name, kind in zip(names, kinds, strict=True)]
     else:

@@ -12,6 +12,7 @@ case "$*" in
   "-o -4 address show dev a "*) echo "1: a inet 10.0.2.15/24 scope global a" ;;
   *default) cat ROOT/default ;;
   *" 192.168.56.10") echo "192.168.56.10 dev b src 192.168.56.12 uid 0" ;;
+  *" fd00::10") cat ROOT/route6 ;;
   *) echo "10.0.2.2 dev a src 10.0.2.15 uid 0" ;;
 esac
 """
@@ -29,8 +30,8 @@ def host(tmp_path):
     return made
 
 
-def flags(host, server, resolver=""):
-    return parse_flags(host.run(KUBELET_FLAGS.script, server, resolver).stdout.decode())
+def flags(host, server, resolver="", dual_stack=()):
+    return parse_flags(host.run(KUBELET_FLAGS.script, server, resolver, *dual_stack).stdout.decode())
 
 
 def test_a_kubelet_is_told_its_address_if_its_default_route_does_not_lead_to_the_cluster(host):
@@ -48,6 +49,28 @@ def test_an_address_that_somebody_gave_the_hostname_stays(host):
     host.write("/hosts", "10.0.2.15 STREAM node-4\n")
 
     assert flags(host, "192.168.56.10") == {}
+
+
+@pytest.mark.parametrize(
+    ("other_node", "source", "node_ip"),
+    [
+        (("192.168.56.10", "fd00::10"), "fd00::12", "192.168.56.12,fd00::12"),
+        (("fd00::10", "192.168.56.10"), "fd00::12", "fd00::12,192.168.56.12"),
+        (("192.168.56.10", "fd00::10"), "fe80::12", "192.168.56.12"),
+        (("192.168.56.10", "fd00::10"), "", "192.168.56.12"),
+    ],
+)
+def test_kubelet_gets_both_ip_families_in_the_order_of_the_other_nodes(host, other_node, source, node_ip):
+    host.write("/route6", f"fd00::10 from :: dev b src {source} metric 256\n" if source else "")
+
+    assert flags(host, "192.168.56.10", dual_stack=other_node) == {"node-ip": node_ip}
+
+
+def test_address_of_the_hostname_also_stays_in_a_dual_stack_cluster(host):
+    host.write("/hosts", "10.0.2.15 STREAM node-4\n")
+    host.write("/route6", "fd00::10 from :: dev b src fd00::12 metric 256\n")
+
+    assert flags(host, "192.168.56.10", dual_stack=("192.168.56.10", "fd00::10")) == {"node-ip": "10.0.2.15,fd00::12"}
 
 
 def test_a_kubelet_reads_the_name_servers_of_its_host_if_the_file_of_the_cluster_is_not_there(host):

@@ -10,13 +10,16 @@ from cryptography.hazmat.primitives import serialization
 
 from orchestrator import registry
 from orchestrator.cli.help import page
+from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.engine.plan import Blocked, Done
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import BadUsage, CommandFailed, Refused
-from orchestrator.kube.model import OwnerRef, Pod
+from orchestrator.kube.model import NodeAddress, OwnerRef, Pod
 from orchestrator.node.add.command import AddOptions, prepare
-from orchestrator.node.add.plan import undo
+from orchestrator.node.add.plan import AddRequest, undo
+from orchestrator.node.replace.command import find_machines
+from orchestrator.node.replace.machines import Machines
 from tests.fakes.certificates import Certificates
 from tests.fakes.joining import BARE, Joining, node, offers
 from tests.fakes.time import FakeClock
@@ -104,6 +107,10 @@ def other_version(world):
     world.versions["cp-3"] = "v1.37.2"
 
 
+def like_kubespray(world):
+    world.layout_of_hosts = HostLayout(pki="/etc/kubernetes/ssl", kubectl="/usr/local/bin/kubectl")
+
+
 def one_name_twice(world):
     world.hosts["node-5"] = BARE
 
@@ -113,6 +120,8 @@ def one_name_twice(world):
     [
         (lambda w: w.nodes_there.pop("cp-1"), "no control plane is a node that is Ready"),
         (other_runtime, "only containerd can be installed"),
+        (like_kubespray, "cp-1 keeps its certificates in /etc/kubernetes/ssl"),
+        (lambda w: setattr(w, "layout_of_hosts", HostLayout()), "cp-1 has no kubectl"),
         (other_version, "the API servers do not have one version: cp-1 v1.36.3, cp-3 v1.37.2"),
         (lambda w: setattr(w, "endpoint", ""), "there is no ConfigMap kube-public/cluster-info"),
         (lambda w: setattr(w, "configuration", ""), "has no controlPlaneEndpoint"),
@@ -451,3 +460,46 @@ def test_a_release_does_not_delete_a_pod_that_nothing_brings_back(world):
 
     with pytest.raises(Refused, match="node-4 runs 1 pod, such as shop/by-hand"):
         Run(world, undo("run-1", run.plan, run.past))()
+
+
+# ---- clusters that differ from kubeadm's defaults ---------------------------------------------------------------
+
+
+def test_worker_joins_if_it_already_has_the_local_load_balancer_that_kube_proxy_uses(world):
+    world.proxy, world.listening = "https://127.0.0.1:6443", {"127.0.0.1"}
+
+    assert prepared(world).plan.nodes() == ("node-4",)
+
+
+def test_worker_is_refused_if_it_lacks_the_local_load_balancer_but_a_control_plane_node_needs_none(world):
+    world.proxy = "https://127.0.0.1:6443"
+
+    with pytest.raises(Refused, match=r"127\.0\.0\.1:6443"):
+        prepared(world)
+
+    assert prepared(world, role=PLANE).plan.nodes() == ("node-4",)
+
+
+@pytest.mark.parametrize("change", [other_runtime, like_kubespray])
+def test_replacement_of_workers_is_refused_before_a_machine_is_created(world, change):
+    change(world)
+    app, request = SimpleNamespace(reader=world), AddRequest("v1.36.3", ("cp-1",))
+
+    with pytest.raises(Refused, match="cp-1"):
+        find_machines(app, [world.node("node-2")], Machines(create="new"), "1", request, plan="p", nodes=world.nodes())
+
+
+@pytest.mark.parametrize("state", [{"emulates": "1.35"}, {"replacing_ca": True}])
+def test_node_is_not_added_in_an_unfinished_state(world, state):
+    world.states = state
+
+    with pytest.raises(Refused, match="`node add` cannot run now"):
+        prepared(world)
+
+
+@pytest.mark.parametrize(("flags", "warns"), [("@@flag node-ip 10.0.0.4,fd00::4\n", False), ("", True)])
+def test_host_with_one_ip_family_gets_a_warning_in_a_dual_stack_cluster(world, flags, warns):
+    addresses = (NodeAddress("InternalIP", "10.0.0.1"), NodeAddress("InternalIP", "fd00::1"))
+    world.nodes_there["cp-1"], world.flags = node("cp-1", PLANE, addresses=addresses), flags
+
+    assert any("dual-stack" in warning for warning in prepared(world).warnings) is warns

@@ -14,7 +14,7 @@ DOCKER = "https://download.docker.com/linux/debian"
 CONTAINERD = """
 case "$*" in
   "config default") echo "version = FORMAT" ;;
-  "config dump") cat ROOT/dump ;;
+  "config dump" | *"containerd/config.toml config dump") cat ROOT/dump ;;
   *" config dump") [ FORMAT = 2 ] || ! grep -q "version = 1" "$2" ;;
 esac
 """
@@ -115,6 +115,32 @@ def test_any_other_runtime_gets_what_matters_of_them(plane, host, prepare, setti
     assert cri["registry"]["config_path"] == "/etc/containerd/certs.d"
     assert cri["cni"]["bin_dir"] == "/usr/lib/cni"
     assert cri["containerd"]["runtimes"]["runc"]["options"]["SystemdCgroup"] is True
+
+
+def test_settings_come_from_the_file_that_the_control_plane_nodes_runtime_reads(plane, host, prepare, monkeypatch):
+    plane.write("/etc/containerd/config.toml", "version = 2\n# not in use\n")
+    used = plane.write("/usr/share/containerd/config.toml", f"version = 2\n{MIRROR}")
+    monkeypatch.setenv("ORCHESTRATOR_HOST_CONTAINERD_CONFIG", str(used))
+
+    prepare()
+
+    assert host.read("/etc/containerd/config.toml") == used.read_text()
+
+
+@pytest.mark.parametrize(("flags", "redirected"), [(" --config ${CONTAINERD_CONFIG}", True), ("", False)])
+def test_runtime_is_pointed_to_the_new_settings_if_its_unit_names_another_file(host, prepare, flags, redirected):
+    shown = f"{{ path=/usr/bin/containerd ; argv[]=/usr/bin/containerd{flags} ; ignore_errors=no ; pid=0 }}"
+    host.program("systemctl", f"[ \"$1\" != show ] || echo '{shown}'")
+    drop_ins = host.path("/etc/systemd/system/containerd.service.d")
+
+    prepare()
+    commands = [file.read_text().splitlines()[-1] for file in drop_ins.glob("*")]
+    host.run(UNDO, "add-1")
+
+    seen = host.root.parent / "root"
+    expected = [f"ExecStart=/usr/bin/containerd --config {seen}/etc/containerd/config.toml"] if redirected else []
+    assert commands == expected
+    assert not drop_ins.exists()
 
 
 def test_the_runtime_has_the_cgroup_driver_of_the_kubelets(plane, host, prepare):
@@ -285,6 +311,23 @@ def test_a_kernel_that_cannot_load_its_modules_any_more_is_refused_before_anythi
 
     assert done.returncode == 6
     assert b"the kernel cannot load br_netfilter" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("installed", "remedy"), [("kernel-core-6.12", b"dnf install kernel-modules-extra-6.12;"), ("none", b"reboot;")]
+)
+def test_rhel_without_br_netfilter_is_told_the_package_of_its_running_kernel(plane, host, prepare, installed, remedy):
+    plane.write("/proc/sys/net/bridge/bridge-nf-call-iptables", "1\n")
+    host.path("/bin/apt-get").unlink()
+    host.write("/etc/os-release", 'ID=rocky\nID_LIKE="rhel centos fedora"\n')
+    host.program("dnf")
+    host.program("uname", "echo 6.12")
+    host.program("rpm", f'[ "$3" = {installed} ]')
+
+    done = prepare(check=False)
+
+    assert done.returncode == 6
+    assert remedy in done.stderr
 
 
 def test_a_host_that_would_switch_forwarding_off_at_the_next_boot_is_refused(host, prepare):

@@ -5,10 +5,12 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.errors import FactUnreadable
+from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.kube.versions import parse
 from orchestrator.node.add.facts import (
     ClusterToJoin,
     RoleNeeds,
+    dual_stack_addresses,
     machine_problem,
     parse_cluster,
     parse_endpoint,
@@ -170,3 +172,21 @@ def test_a_host_of_another_cluster_is_refused():
 
 def test_a_host_that_still_boots_may_change_its_name():
     assert problem(boot="starting").startswith("its boot has not ended")
+
+
+@pytest.mark.parametrize(
+    ("server", "local_proxy"),
+    [("https://localhost:6443", "localhost:6443"), ("https://[::1]:6443/", "[::1]:6443"), ("https://api:6443", "")],
+)
+def test_kube_proxys_server_counts_only_on_loopback(server, local_proxy):
+    assert parse_cluster("cp", f"@@proxy\n {server}\n@@end\n").local_proxy == local_proxy
+
+
+@pytest.mark.parametrize(
+    ("addresses", "found"),
+    [(("fd00::1", "10.0.0.1", "10.0.1.1"), ("fd00::1", "10.0.0.1")), (("10.0.0.1", "10.0.1.1"), ())],
+)
+def test_node_is_dual_stack_only_with_both_ip_families(addresses, found):
+    node = replace(Node.at("cp", ""), addresses=tuple(NodeAddress("InternalIP", each) for each in addresses))
+
+    assert dual_stack_addresses(node) == found

@@ -44,6 +44,6 @@ if [ -n "$old" ] && dpkg --compare-versions "$old" lt 1.6; then
 fi
 sed -n 's/^Inst \([^ ]*\) (.*/\1/p' "$cluster/simulated" >> "$added/packages"
 set -- "${version:+kubeadm kubelet kubectl}" "" "$@"
-sync; set +e
+sync_notes; set +e
 # From here on, packages are held again whatever happens.
 . ./programs/apt/install.sh

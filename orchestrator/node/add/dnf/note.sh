@@ -5,11 +5,11 @@ installed_rpms() { rpm -qa --qf '%{NAME} %{VERSION}\n' | sed 's/^gpg-pubkey /gpg
 note_new() {
   [ -e "$added/rpms" ] || return 0
   installed_rpms | comm -13 "$added/rpms" - >> "$added/packages"
-  sync; rm -f -- "$added/rpms"
+  sync_notes; rm -f -- "$added/rpms"
 }
 noted() {
   note_new
-  installed_rpms > "$added/rpms.new"; sync; mv -f -- "$added/rpms.new" "$added/rpms"; sync
+  installed_rpms > "$added/rpms.new"; sync_notes; mv -f -- "$added/rpms.new" "$added/rpms"; sync_notes
   "$@" && ended=0 || ended=$?
   note_new; return "$ended"
 }

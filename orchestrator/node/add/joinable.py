@@ -1,0 +1,41 @@
+"""Refuse the clusters in which a node would not work after a plain `kubeadm join`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from orchestrator.cluster.facts.layout import HostLayout
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.errors import Refused
+from orchestrator.kube.model import Node
+
+
+def find_source_node(reader: ClusterReader, nodes: Sequence[Node]) -> Node:
+    """Return the control plane node whose settings new nodes get. Refuse if these settings cannot work for them."""
+    source = next((node for node in nodes if node.control_plane and node.ready), None)
+    if source is None:
+        raise Refused(
+            "no control plane is a node that is Ready: only clusters that kubeadm made can be extended",
+            remedy="orchestrator status; a managed cluster gets nodes from its provider",
+        )
+    if source.container_runtime and not source.container_runtime.startswith("containerd://"):
+        raise Refused(
+            f"{source.name} runs {source.container_runtime}, and only containerd can be installed",
+            remedy="install that runtime and kubeadm on the new host, and run there what this prints\n"
+            f"on {source.name}: kubeadm token create --print-join-command",
+        )
+    layout = reader.layout(source.name)
+    # Source: kubeadm derives the kubelets' `clientCAFile` from `certificatesDir`, but `kubeadm join` writes the CA to
+    # `caCertPath`. Kubespray sets both (`kubeadm-client.conf.j2`), and gives its kubelets their own unit and config.
+    if layout.pki != HostLayout().pki:
+        raise Refused(
+            f"{source.name} keeps its certificates in {layout.pki}, where a new kubelet would not find its CA",
+            remedy="add the node with the tool that installed the cluster, such as:\n"
+            "ansible-playbook -i INVENTORY scale.yml    # Kubespray\nminikube node add",
+        )
+    if not layout.kubectl:
+        raise Refused(
+            f"{source.name} has no kubectl, which creates the bootstrap token there",
+            remedy=f"install kubectl on {source.name}",
+        )
+    return source
