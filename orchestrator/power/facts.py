@@ -13,6 +13,7 @@ from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable
 from orchestrator.hosts.locate import network_address, provider_of
 from orchestrator.kube.expiry import of_bundle
+from orchestrator.kube.klog import log_message
 from orchestrator.kube.model import Node
 from orchestrator.power.order import StagedApplication
 from orchestrator.shell import script
@@ -133,5 +134,5 @@ def parse_activity(host: str, answer: str) -> HostActivity:
         frozenset(parts.text("containers").split()),
         {section.words[0]: frozenset(section.text.split()) for section in parts.get("pod", ())},
         tuple(parts.text("mounts").splitlines()),
-        {section.words[0]: section.text.strip() for section in parts.get("logged", ())},
+        {section.words[0]: log_message(section.text) for section in parts.get("logged", ())},
     )
