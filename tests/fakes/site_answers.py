@@ -21,6 +21,7 @@ from tests.fakes import apt_scripts
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.encryption import encryption_answers
 from tests.fakes.membership import membership_answer
+from tests.fakes.prerequisites import PREREQUISITE_ANSWERS
 from tests.fakes.site_machines import MANIFESTS, minors_named, snapshot_of
 from tests.fakes.unfinished import states_of_machine
 
@@ -68,7 +69,7 @@ def answer(machine, query, words, since):
         TRY_DATA: lambda: "@@objects 300 /registry/\n@@asked new\n@@asked present\n",
         queries.EDITED: lambda: _section("diff", "0", text="") + _section("why", text=""),
     }
-    return (answers | encryption_answers(machine, words) | machine.answers)[query]()
+    return (answers | PREREQUISITE_ANSWERS | encryption_answers(machine, words) | machine.answers)[query]()
 
 
 def without_restore_tool(tag, *, ctr=True, missing=()):
