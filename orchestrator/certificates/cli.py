@@ -11,10 +11,18 @@ from typing import Annotated, Any
 import typer
 
 from orchestrator.certificates import command as commands
-from orchestrator.certificates import hosts, output
+from orchestrator.certificates import hosts, output, preflight
+from orchestrator.certificates.clients import describe_left
+from orchestrator.certificates.cluster_steps import RestartPodsParams
 from orchestrator.certificates.facts import KEPT_DIRECTORY, Authority, Phase
 from orchestrator.certificates.own_kubeconfig import read_own
-from orchestrator.certificates.steps import BeginPhaseParams, FinishReplacementParams, RestartReadersParams, read_host
+from orchestrator.certificates.steps import (
+    BeginPhaseParams,
+    FinishReplacementParams,
+    RestartReadersParams,
+    WriteFilesParams,
+    read_host,
+)
 from orchestrator.cli import perform
 from orchestrator.cli.context import application, split
 from orchestrator.cli.declare import command
@@ -23,6 +31,8 @@ from orchestrator.cli.options import PATIENCE_S, UNREACHED, Common, Nodes
 from orchestrator.cli.output import OutputFailed, discard, say, show, tell, warn
 from orchestrator.cluster.connection import DryRun
 from orchestrator.cluster.inventory import save_nodes
+from orchestrator.cluster.unfinished.check import refuse_unfinished
+from orchestrator.engine import journal, runs
 from orchestrator.engine.runner import Preview
 from orchestrator.errors import BadUsage, OrchestratorError, Refused
 from orchestrator.kube.session import connect
@@ -31,6 +41,8 @@ from orchestrator.output import previews
 from orchestrator.paths import replace_file
 
 _UNIT_S = {"h": 3600, "d": 86400, "w": 7 * 86400, "y": 365 * 86400}
+#: In a run's metadata: the workloads and pods that it does not restart, each with the reason.
+_NOT_RESTARTED = "not_restarted"
 
 ControlPlanes = Annotated[
     list[str] | None,
@@ -66,16 +78,17 @@ class CertificateFlags:
 def certificates(
     ctx: typer.Context,
     check: Annotated[
-        str | None, typer.Option("--check", metavar="TIME", help="Exit with 20 if one ends within this time, like 30d.")
+        str | None,
+        typer.Option("--check", metavar="TIME", help="Exit with 20 if one expires within this time, like 30d."),
     ] = None,
     metrics_file: MetricsFile = None,
     named: ControlPlanes = None,
     *,
     common: Common,
 ) -> None:
-    """List the certificates of all control planes and nodes: who uses them, and when they end.
+    """List the certificates of all control planes and nodes: who uses them, and when they expire.
 
-    The list includes authorities, kubeconfigs, the kubelets' own certificates, and yours. It is read from the hosts,
+    The list includes CAs, kubeconfigs, the kubelets' own certificates, and yours. It is read from the hosts,
     so it also works when the API server accepts nobody.
     """
     if below := ctx.invoked_subcommand:
@@ -97,7 +110,7 @@ def certificates(
             raise OutputFailed(f"{metrics_file}: {err.strerror}") from err
     show(common.output, output.document(found, rows), output.table(rows, now))
     _tell_of_gaps(found)
-    for line in output.complaints(rows, check):
+    for line in output.complaints(rows, check, now):
         say(line)
     if check is not None and any(row.due for row in rows):
         raise typer.Exit(Refused.exit_code)
@@ -107,7 +120,7 @@ def certificates(
 
 def _tell_of_gaps(found: hosts.Survey) -> None:
     if output.replacing(found):
-        warn("old and new authorities are both trusted; to finish: orchestrator certificates replace-ca")
+        warn("the old and the new CAs are both trusted; to finish: orchestrator certificates replace-ca")
     if not found.listed:
         warn("the API cannot list the nodes, so some may be missing")
     for why in output.unread(found):
@@ -129,34 +142,63 @@ def _seconds(text: str) -> int:
     ssh=True,
     changes=True,
 )
-def renew(nodes: Nodes = None, *, flags: CertificateFlags, common: Common) -> None:
+def renew(
+    nodes: Nodes = None,
+    accept: Annotated[
+        list[str] | None,
+        typer.Option("--accept", metavar="CHECK", help="Continue despite this failed check: etcd-alarm, unverified."),
+    ] = None,
+    *,
+    flags: CertificateFlags,
+    common: Common,
+) -> None:
     """Renew the certificates of all nodes, or of some, and restart what reads them.
 
     Control planes restart one after another: with three, the API stays reachable. Kubelets get new certificates if
     they have not renewed their own. Your kubeconfig gets the new admin.conf's, if it is a copy of admin.conf.
 
-    This also works when everything has ended and the API is down, over SSH alone.
+    New certificates get the certSANs, the validity period and the key algorithm of kubeadm's configuration.
+
+    This also works when all certificates have expired and the API is down, over SSH alone.
     """
+    accepted = _accepted(accept, (preflight.ETCD_ALARM, preflight.UNVERIFIED))
+    options = commands.Options(detour=flags.detour, kubeconfig=flags.update_kubeconfig, accept=accepted)
     app = application(common, patience_s=PATIENCE_S)
     found = hosts.survey(app, flags.named or (), split(flags.skip), say)
     only = perform.known_nodes(nodes or (), list(found.nodes))
-    prepared = commands.prepare_renewal(app, found, only, detour=flags.detour, kubeconfig=flags.update_kubeconfig)
+    involved = [node for node, host in found.hosts.items() if not only or node in only or host.is_control_plane]
+    refuse_unfinished(app.reader, "certificates renew", involved)
+    prepared = commands.prepare_renewal(app, found, only, options)
     search = not found.listed and not only
-    outcome = _run(app, prepared, {"seen": sorted(found.nodes)} if search else {})
-    later = _renew_unseen(app, outcome, list(found.nodes)) if search and outcome.run else ()
-    text = "".join(f"node/{node} renewed\n" for node in later) + result(app, outcome)[1]
-    perform.finish(app, outcome, common.output, "renewed", text=text)
+    outcome = _run(app, prepared, {"seen": sorted(found.nodes), "accept": accepted} if search else {})
+    later = _renew_unseen(app, outcome, list(found.nodes), accepted) if search and outcome.run else ()
+    done = "would be renewed" + perform.suffix(app) if outcome.exit_code else "renewed"
+    table = "\n".join(f"node/{node} {done}" for node in (*_changed_nodes(outcome), *later))
+    perform.finish(app, outcome, common.output, "renewed", table=table, text=result(app, outcome)[1])
+
+
+def _changed_nodes(outcome: RunOutcome) -> tuple[str, ...]:
+    """Return the nodes whose files a run changes. Other nodes of its plan are only asked."""
+    return tuple(step.node for step in outcome.plan.steps_of(WriteFilesParams))
+
+
+def _accepted(values: list[str] | None, known: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the values of `--accept`."""
+    accepted = split(values)
+    if unknown := [value for value in accepted if value not in known]:
+        raise BadUsage(f'invalid --accept "{unknown[0]}"', remedy=f"use one of: {', '.join(known)}")
+    return accepted
 
 
 def resume_renewal(app: App, run: str, go_on: Callable[[str], RunOutcome]) -> RunOutcome:
     """Resume a renewal with `go_on`, and then renew the nodes that the run could not know."""
     outcome = go_on(run)
     if app.origin and (seen := app.origin.meta.get("seen")):
-        _renew_unseen(app, outcome, seen)
+        _renew_unseen(app, outcome, seen, tuple(app.origin.meta.get("accept", ())))
     return outcome
 
 
-def _renew_unseen(app: App, outcome: RunOutcome, seen: list[str]) -> tuple[str, ...]:
+def _renew_unseen(app: App, outcome: RunOutcome, seen: list[str], accept: tuple[str, ...]) -> tuple[str, ...]:
     """Renew and return the nodes that only the API knows, now that it is back. The operator has confirmed all nodes."""
     source = next(outcome.plan.steps_of(RestartReadersParams)).params.source
     found = hosts.Survey(listed=True)
@@ -164,9 +206,8 @@ def _renew_unseen(app: App, outcome: RunOutcome, seen: list[str]) -> tuple[str, 
     if only := list(found.hosts):
         found.hosts[source] = read_host(app.reader, source)
         app.settings = replace(app.settings, yes=True)
-        prepared = commands.prepare_renewal(app, found, only, detour=False, kubeconfig=False)
-        _run(app, prepared, {})
-        return tuple(node for node in prepared.plan.nodes() if node != source)
+        options = commands.Options(detour=False, kubeconfig=False, accept=accept)
+        return _changed_nodes(_run(app, commands.prepare_renewal(app, found, only, options), {}))
     for warning in commands.left_out(found):
         warn(f"warning: {warning}")
     return ()
@@ -187,8 +228,15 @@ def replace_ca(
         bool, typer.Option("--keep-old", help="Stop while old and new are both trusted. Without it, finish.")
     ] = False,
     restart_pods: Annotated[
-        bool, typer.Option("--restart-pods/--no-restart-pods", help="Roll out anew what has a service account's token.")
+        bool, typer.Option("--restart-pods/--no-restart-pods", help="Roll out the workloads that use a token.")
     ] = True,
+    delete_emptydir_data: Annotated[
+        bool, typer.Option("--delete-emptydir-data", help="Also roll out workloads whose emptyDir data is then lost.")
+    ] = False,
+    accept: Annotated[
+        list[str] | None,
+        typer.Option("--accept", metavar="CHECK", help="Continue despite this failed check: etcd-alarm, stale-pods."),
+    ] = None,
     *,
     flags: CertificateFlags,
     common: Common,
@@ -196,7 +244,8 @@ def replace_ca(
     """Replace the certificate authorities, and the key of the service accounts.
 
     Old and new are trusted side by side, every component and pod gets its new credentials, then the old ones go. With
-    three control planes, the API stays reachable.
+    three control planes, the API stays reachable. Workloads that would lose data or not come back are listed, and
+    not restarted.
 
     Kubeconfigs of other people stop working at the end. --keep-old stops before that: hand out new ones, then repeat
     the command without the flag.
@@ -205,21 +254,30 @@ def replace_ca(
     if unknown := [name for name in wanted if name not in tuple(Authority)]:
         raise BadUsage(f'invalid --only "{unknown[0]}"', remedy=f"name some of: {', '.join(Authority)}")
     options = commands.ReplacementOptions(
-        only=tuple(authority for authority in Authority if authority in wanted), keep_old=keep_old,
-        restart_pods=restart_pods, detour=flags.detour, kubeconfig=flags.update_kubeconfig,
-    )  # fmt: skip
+        only=tuple(authority for authority in Authority if authority in wanted),
+        keep_old=keep_old,
+        restart_pods=restart_pods,
+        delete_emptydir_data=delete_emptydir_data,
+        detour=flags.detour,
+        kubeconfig=flags.update_kubeconfig,
+        accept=_accepted(accept, (preflight.ETCD_ALARM, preflight.STALE_PODS)),
+    )
     app = application(common, patience_s=PATIENCE_S)
     found = hosts.survey(app, flags.named or (), split(flags.skip), say)
+    refuse_unfinished(app.reader, "certificates replace-ca", found.hosts, found.nodes.values())
     outcome = _run(app, commands.prepare_replacement(app, found, options), {})
-    if outcome.run and _awaits_other_nodes(outcome):
+    # Without the API, up to two more runs follow: for the nodes that only the API knows, and then for the pods.
+    for _ in range(2):
+        if not outcome.run or not _awaits_other_nodes(outcome):
+            break
         app.settings = replace(app.settings, yes=True)
         found = hosts.survey(app, flags.named or (), split(flags.skip), discard)
         outcome = _run(app, commands.prepare_replacement(app, found, options), {})
-    perform.finish(app, outcome, common.output, "switched to the new authorities", text=result(app, outcome)[1])
+    perform.finish(app, outcome, common.output, "switched to the new CAs", text=result(app, outcome)[1])
 
 
 def _awaits_other_nodes(outcome: RunOutcome) -> bool:
-    """Return whether a replacement has only brought the API back, which knows the other nodes."""
+    """Return whether a replacement has only repaired hosts, so that other nodes or the pods are left."""
     return {step.params.phase for step in outcome.plan.steps_of(BeginPhaseParams)} == {Phase.DROP}
 
 
@@ -232,7 +290,9 @@ def _run(app: App, prepared: commands.PreparedRun, metadata: dict[str, Any]) -> 
         for warning in prepared.warnings:
             warn(f"warning: {warning}")
 
-    return app.perform(prepared.plan, on_preview=show_plan, metadata=metadata)
+    return app.perform(
+        prepared.plan, on_preview=show_plan, metadata={**metadata, _NOT_RESTARTED: prepared.not_restarted}
+    )
 
 
 def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:  # noqa: ARG001
@@ -245,10 +305,23 @@ def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[s
             save_nodes(connect(app.settings.kubeconfig, app.settings.context), nodes)
     lines = [f"the old files are in {KEPT_DIRECTORY}/certificates-… on each node"]
     if any(outcome.plan.steps_of(FinishReplacementParams)):
-        lines.append("earlier backups have the old authorities; take a new one: orchestrator etcd backup")
+        lines += _describe_not_restarted(outcome, old_is_trusted=False)
+        lines.append("earlier backups have the old CAs; take a new one: orchestrator etcd backup")
     elif _awaits_other_nodes(outcome):
-        lines.append("the API is back; for the other nodes, repeat your command: orchestrator certificates replace-ca")
+        lines.append("the API is back; to continue with the other nodes and the pods:")
+        lines.append("orchestrator certificates replace-ca")
     elif any(outcome.plan.steps_of(BeginPhaseParams)):
-        lines.append("old and new are both trusted. Hand out new kubeconfigs; upgrade nothing and add no node until:")
+        lines += _describe_not_restarted(outcome, old_is_trusted=True)
+        lines.append("The old CAs are still trusted. Hand out new kubeconfigs, then remove them with:")
         lines.append("orchestrator certificates replace-ca")
     return {}, "\n".join(lines), 0
+
+
+def _describe_not_restarted(outcome: RunOutcome, *, old_is_trusted: bool) -> list[str]:
+    """Return the text about the pods that a replacement has left running, if there are any."""
+    run = journal.read(runs.directory(outcome.run))
+    left: dict[str, str] = run.meta.get(_NOT_RESTARTED, {})
+    for step in outcome.plan.steps_of(RestartPodsParams):  # it has seen the pods later than the plan
+        seen = run.past.get(step.id, {}).get("left", left)
+        left = {name: left.get(name, "started after the run was planned") for name in seen}
+    return [describe_left(left, old_is_trusted=old_is_trusted)] if left else []

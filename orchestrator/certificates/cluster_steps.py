@@ -8,7 +8,7 @@ from typing import Any
 
 from orchestrator.certificates import queries
 from orchestrator.certificates.facts import Authority, Phase
-from orchestrator.certificates.pods import find_stale_pods, parse_tokens
+from orchestrator.certificates.pods import cutoff_of, find_stale_pods, parse_tokens
 from orchestrator.certificates.steps import OVERTAKEN, CertificateParams, read_replacement, run_script
 from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -28,7 +28,8 @@ ROLLOUT_S = 900.0
 SIGNING_KEY = "kube-orchestrator.io/signing-key"
 
 
-def _pairs(answer: Sections, name: str) -> dict[str, str]:
+def parse_pairs(answer: Sections, name: str) -> dict[str, str]:
+    """Return the first word of each line of a section, and the rest of that line."""
     return {key: value for key, _, value in (line.partition(" ") for line in answer.text(name).splitlines())}
 
 
@@ -63,7 +64,7 @@ class AwaitHeartbeats:
         answer = sections(view.ask(step.node, queries.HEARTBEATS))
         if "broken" in answer:
             return {"broken": answer.text("broken")}
-        kubelets, leaders, ready = (_pairs(answer, name) for name in ("kubelets", "leaders", "ready"))
+        kubelets, leaders, ready = (parse_pairs(answer, name) for name in ("kubelets", "leaders", "ready"))
         nodes = [node for node in step.params.nodes if node in ready]
         leases = {f"the kubelet of {node}": kubelets.get(node, "") for node in nodes}
         leases |= {name: leaders[name] for name in LEADERS if step.params.leaders and name in leaders}
@@ -168,6 +169,12 @@ class RestartPodsParams(CertificateParams, frozen=True, kw_only=True):
     ACTION = "certificates.pods"
 
     restart: bool = False  # else they only get the time to read their new tokens
+    #: The workloads whose pods come back with their data, as `NAMESPACE/KIND/NAME`. None: all.
+    workloads: tuple[str, ...] | None = None
+
+    def restarts(self, workload: str) -> bool:
+        """Return whether the step rolls out this workload."""
+        return self.restart and (self.workloads is None or workload in self.workloads)
 
 
 class RestartPods:
@@ -176,17 +183,20 @@ class RestartPods:
     params = RestartPodsParams
 
     def probe(self, view: ClusterReader, step: Step[RestartPodsParams]) -> Facts:
-        since = read_replacement(view, step.node).began.get(Phase.PODS, "")
+        began = read_replacement(view, step.node).began
+        since = began.get(Phase.PODS, "")
         tokens, answer = (sections(view.ask(step.node, query)) for query in (queries.TOKENS, queries.PODS))
         if broken := tokens.text("broken") or answer.text("broken"):
             return {"broken": broken}
         stale = find_stale_pods(answer, since, parse_tokens(tokens))
         clock = answer["clock"][0].words[0]
         age_s = (datetime.fromisoformat(clock) - datetime.fromisoformat(since or clock)).total_seconds()
-        staying = stale.others or (not step.params.restart and stale.controllers)
+        staying = stale.others or not all(map(step.params.restarts, stale.controllers))
+        unaware = find_stale_pods(answer, cutoff_of(began), parse_tokens(tokens))
         return {
             "since": since,
-            "controllers": list(stale.controllers) if step.params.restart else [],
+            "controllers": [name for name in stale.controllers if step.params.restarts(name)],
+            "left": [*(name for name in unaware.controllers if not step.params.restarts(name)), *unaware.others],
             "rereading": bool(staying) and age_s < REREAD_S,
         }
 
@@ -221,5 +231,5 @@ class RestartPods:
             raise GoalNotReached(
                 f"{why} after {ROLLOUT_S:g} s",
                 remedy=f"kubectl -n {namespace} rollout status {name}; repair it, then orchestrator resume {run.run}\n"
-                "or go on without restarts: orchestrator certificates replace-ca --no-restart-pods",
+                "or, to continue without restarts, add --no-restart-pods",
             )

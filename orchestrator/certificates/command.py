@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 
+from orchestrator.certificates import clients, preflight
 from orchestrator.certificates import plan as planner
-from orchestrator.certificates import queries
+from orchestrator.certificates.cluster_steps import RestartPodsParams
+from orchestrator.certificates.configuration import YEAR_S, CertificateSettings, missing_names, parse_settings
 from orchestrator.certificates.facts import (
-    PKI,
-    SIGNER,
-    SIGNER_FLAG,
+    ADMIN_CONF,
     Authority,
     CertificateFile,
     HostCertificates,
@@ -18,37 +18,27 @@ from orchestrator.certificates.facts import (
     Phase,
     is_due,
     renewal_of,
+    replacement_changes,
 )
+from orchestrator.certificates.host_api import read_through
 from orchestrator.certificates.hosts import Survey
-from orchestrator.certificates.issuing import BACKDATE_S, YEAR_S
+from orchestrator.certificates.issuing import BACKDATE_S
 from orchestrator.certificates.own_kubeconfig import ADMIN, SUPER_ADMIN, OwnKubeconfig, read_own
-from orchestrator.certificates.pods import find_stale_pods, parse_tokens
-from orchestrator.certificates.steps import Renewal, UpdateKubeconfigParams, serves, short_path
+from orchestrator.certificates.replaceable import default_authorities, refuse_unreplaceable
+from orchestrator.certificates.steps import Renewal, UpdateKubeconfigParams, serves
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries as host_queries
-from orchestrator.cluster.facts.sections import sections
 from orchestrator.engine import runs
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import BadUsage, FactUnreadable, HostError, Refused
-from orchestrator.etcd.quorum import leading_nodes, read_members
+from orchestrator.errors import ApiError, BadUsage, FactUnreadable, Refused
+from orchestrator.etcd.quorum import leading_nodes
 from orchestrator.kube.rancher import K3S, RKE2
-from orchestrator.output.text import count, day
+from orchestrator.output import bodies
+from orchestrator.output.text import ago, count, day
 from orchestrator.text import names
 
 _SIGN_ELSEWHERE = "have them signed there: kubeadm certs generate-csr; orchestrator help certificates"
-#: The flags that have to name kubeadm's files, for each authority that is replaced.
-_FLAGS = (
-    (Authority.CLUSTER, "kube-apiserver", "client-ca-file", (Authority.CLUSTER.public,)),
-    (Authority.CLUSTER, "kube-controller-manager", SIGNER_FLAG, (Authority.CLUSTER.public, SIGNER)),
-    (Authority.CLUSTER, "kube-controller-manager", "root-ca-file", (Authority.CLUSTER.public,)),
-    (Authority.ETCD, "etcd", "trusted-ca-file", (Authority.ETCD.public,)),
-    (Authority.FRONT_PROXY, "kube-apiserver", "requestheader-client-ca-file", (Authority.FRONT_PROXY.public,)),
-    (Authority.SERVICE_ACCOUNTS, "kube-apiserver", "service-account-key-file", (f"{PKI}/sa.pub",)),
-    (Authority.SERVICE_ACCOUNTS, "kube-apiserver", "service-account-signing-key-file", (f"{PKI}/sa.key",)),
-)
-#: Source: kubeadm's and Kubernetes' own bindings.
-_BUILT_IN = ("system:", "kubeadm:", "kube-apiserver")
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,189 +48,229 @@ class PreparedRun:
     plan: Plan
     summary: tuple[str, ...]
     warnings: tuple[str, ...]
+    not_restarted: Mapping[str, str] = field(default_factory=dict)  # workloads and pods, each with the reason
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Options:
+    """The flags of `renew` and `replace-ca`."""
+
+    detour: bool = True
+    kubeconfig: bool = True
+    accept: tuple[str, ...] = ()
+
+
+@dataclass(slots=True)
+class _Notes:
+    """What the operator reads about a plan."""
+
+    summary: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
 
 
 # ---- renew -----------------------------------------------------------------------------------------------------------
 
 
-def prepare_renewal(
-    app: Connection, found: Survey, only: Collection[str], *, detour: bool, kubeconfig: bool
-) -> PreparedRun:
+def prepare_renewal(app: Connection, found: Survey, only: Collection[str], options: Options) -> PreparedRun:
     """Plan the renewal on these nodes; without any, on all."""
     source = _source(found)
     needed = [name for name in found.unreached if name in only or (not only and found.nodes[name].control_plane)]
     _refuse_unreached(found, needed)
-    now, warnings = app.clock.wall(), list(left_out(found))
-    _refuse_ended_or_foreign_authority(source, now)
-    renewals: dict[str, tuple[Renewal, ...]] = {}
-    for host in (host for host in found.hosts.values() if not only or host.node in only):
-        due = [(file, renewal_of(file, source.signers)) for file in host.leaves if is_due(file, now)]
-        if host.is_control_plane or host.kubelet_name:
-            renewals[host.node] = tuple(
-                Renewal(f.path, f.first.fingerprint, change.value) for f, change in due if change
-            )
-        renewed = {renewal.path for renewal in renewals.get(host.node, ())}
-        if left := [short_path(file.path) for file, _ in due if file.path not in renewed]:
-            warnings.append(f"{host.node}: not renewed, for kubeadm's authorities did not issue them: {names(left)}")
-    warnings += [
-        f"{short_path(file.path)} ends {day(file.first.ends)}, and so do its certificates: "
+    _refuse_wrong_clocks(app, found)
+    now, notes = app.clock.wall(), _Notes(warnings=list(left_out(found)))
+    _refuse_invalid_or_external_ca(source, now)
+    hosts = [host for host in found.hosts.values() if not only or host.node in only]
+    renewals = {host.node: _find_renewals(host, source, now, notes) for host in hosts}
+    renewals = {node: files for node, files in sorted(renewals.items()) if files}
+    notes.summary += [f"{node}: {count(len(files), 'certificate')}" for node, files in renewals.items()]
+    servers = {
+        node: [each.path for each in files] for node, files in renewals.items() if found.hosts[node].is_control_plane
+    }
+    rollout = _rollout(app, found, source, planner.RENEW, options, notes, restarts_servers=bool(servers))
+    if servers:
+        rollout = _with_settings(rollout, _read_settings(app, source, notes), found, servers, notes)
+        rollout = _with_renewed_kubeconfig(app, rollout, source, notes) if options.kubeconfig else rollout
+    notes.warnings += [
+        f"{source.short_path(file.path)} expires on {day(file.first.ends)}, and so do its certificates: "
         "orchestrator certificates replace-ca"
         for file in source.signers
-        if file.first.ends < now + YEAR_S
+        if file.first.ends < now + (rollout.policy.validity_s or YEAR_S)
     ]
-    rollout, summary = _rollout(app, found, source, planner.RENEW, detour=detour)
-    own, authority = _own_kubeconfig(app), _cluster_authority(source)
-    if not any(renewals.get(node) for node in rollout.servers):
-        summary = []
-    elif kubeconfig and own.client and own.client.name in (ADMIN, SUPER_ADMIN) and own.client.is_issued_by(authority):
-        if own.can_take_key:
-            rollout = replace(rollout, kubeconfig=_kubeconfig_params(app, own.client))
-            summary.append(f"{own.certificate.path} gets the new certificate of {own.client.name}; a copy is kept")
+    verify = preflight.UNVERIFIED not in options.accept
+    plan = planner.renew(rollout, renewals, verify=verify)
+    if renewals and verify:
+        repairs = source.node in renewals and not _can_ask_api(app, source)
+        preflight.check_heartbeats(app.reader, source, repairs=repairs, optional=True)
+    preflight.check_restarts(app.reader, plan)
+    return PreparedRun(plan, tuple(notes.summary), tuple(notes.warnings))
+
+
+def _find_renewals(host: HostCertificates, source: HostCertificates, now: float, notes: _Notes) -> tuple[Renewal, ...]:
+    """Return the certificates to renew on a host, and warn of those that are due but not kubeadm's."""
+    renewals, foreign = [], []
+    for file in (file for file in host.leaves if is_due(file, now)):
+        change = renewal_of(file, source.signers)
+        if change and (host.is_control_plane or host.kubelet_name):
+            renewals.append(Renewal(file.path, file.first.fingerprint, change.value))
         else:
-            warnings.append(f"your kubeconfig cannot be edited: fetch /etc/kubernetes/admin.conf of {source.node}")
-    lines = [f"{node}: {count(len(files), 'certificate')}" for node, files in sorted(renewals.items()) if files]
-    return PreparedRun(planner.renew(rollout, renewals), (*lines, *summary), tuple(warnings))
+            foreign.append(host.short_path(file.path))
+    if foreign:
+        notes.warnings.append(f"{host.node}: not renewed: not issued by kubeadm's CAs: {names(foreign)}")
+    if copied := [host.short_path(each.path) for each in renewals if host.is_copied_by_minikube(each.path)]:
+        notes.warnings.append(
+            f"{host.node}: the next `minikube start` replaces {names(copied)} with minikube's own copies, "
+            "and renews those if they have expired"
+        )
+    return tuple(renewals)
 
 
-def _refuse_ended_or_foreign_authority(source: HostCertificates, now: float) -> None:
+def _refuse_invalid_or_external_ca(source: HostCertificates, now: float) -> None:
     for file in source.signers:
-        if file.first.ends <= now:
+        if not file.first.is_valid(now):
             raise Refused(
-                f"the authority {short_path(file.path)} ended {day(file.first.ends)}: it can sign nothing",
-                remedy="orchestrator certificates replace-ca",
+                f"the CA {source.short_path(file.path)} {_why_invalid(file, now)}: its certificates would not work",
+                remedy="minikube start"
+                if source.is_copied_by_minikube(file.path) and file.first.ends <= now
+                else "orchestrator certificates replace-ca",
             )
-    if Authority.CLUSTER.public not in (file.path for file in source.signers):
+    if source.in_pki(Authority.CLUSTER.public) not in (file.path for file in source.signers):
         raise Refused(
-            f"no control plane has {Authority.CLUSTER.key}: an external authority issues the certificates",
+            f"no control plane node has {source.in_pki(Authority.CLUSTER.key)}: an external CA issues the certificates",
             remedy=_SIGN_ELSEWHERE,
         )
+
+
+def _why_invalid(file: CertificateFile, now: float) -> str:
+    if now < file.first.begins:
+        return f"is not valid until {bodies.utc(file.first.begins)} (in {ago(file.first.begins - now)})"
+    return f"expired on {day(file.first.ends)}"
+
+
+def _with_renewed_kubeconfig(
+    app: Connection, rollout: planner.Rollout, source: HostCertificates, notes: _Notes
+) -> planner.Rollout:
+    """Add the step for the operator's kubeconfig, if that is a copy of admin.conf."""
+    own = _own_kubeconfig(app)
+    client = own.client
+    if not client or client.name not in (ADMIN, SUPER_ADMIN) or not client.is_issued_by(source.ca(Authority.CLUSTER)):
+        return rollout
+    if not own.can_take_key:
+        notes.warnings.append(f"your kubeconfig cannot be edited: fetch {ADMIN_CONF} from {source.node}")
+        return rollout
+    notes.summary.append(f"{own.certificate.path} gets the new certificate of {client.name}; a copy is kept")
+    return replace(rollout, kubeconfig=_kubeconfig_params(app, client))
 
 
 # ---- replace-ca ------------------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ReplacementOptions:
+class ReplacementOptions(Options):
     """The flags of `replace-ca`."""
 
     only: tuple[Authority, ...] = ()
     keep_old: bool = False
     restart_pods: bool = True
-    detour: bool = True
-    kubeconfig: bool = True
+    delete_emptydir_data: bool = False
+
+
+_PHASES = {
+    Phase.TRUST: "trust both the old and the new CAs; control plane and kubelets restart",
+    Phase.SWITCH: "give each component its new certificate; they restart",
+    Phase.PODS: "give pods their new tokens and CAs",
+    Phase.DROP: "trust only the new CAs; control plane and kubelets restart",
+}
 
 
 def prepare_replacement(app: Connection, found: Survey, options: ReplacementOptions) -> PreparedRun:
     """Plan a replacement, or the rest of the one that is in progress."""
     source = _source(found)
     _refuse_unreached(found, list(found.unreached))
-    staged, warnings = source.replacement, list(left_out(found))
-    authorities = staged.authorities or options.only or _replaceable(source)
+    staged, notes = source.replacement, _Notes(warnings=list(left_out(found)))
+    authorities = staged.authorities or options.only or default_authorities(source)
     if options.only and set(options.only) != set(authorities):
         raise BadUsage(f"a replacement of {', '.join(authorities)} is in progress", remedy="leave --only out")
     if not staged.authorities:
-        _refuse_unusual(found, source, authorities)
-    rollout, summary = _rollout(app, found, source, planner.REPLACE, detour=options.detour)
-    ended = any(file.first.ends <= app.clock.wall() for file in source.signers)
-    if rollout.at_once and not ended and Phase.DROP not in staged.began:
-        raise Refused("no API server is ready", remedy="if certificates have ended: orchestrator certificates renew")
-    phases = planner.phases_left(staged.began, at_once=rollout.at_once, keep_old=options.keep_old)
-    if options.keep_old and Phase.DROP in phases:
-        raise Refused("the old authorities have ended, or are being removed", remedy="leave --keep-old out")
-    if Authority.CLUSTER in authorities:
-        rollout = _with_own_kubeconfig(app, rollout, source, summary, warnings, wanted=options.kubeconfig)
-    if Phase.PODS in phases and not rollout.at_once:
-        _look_at_clients(app, source, authorities, summary, warnings, restart_pods=options.restart_pods)
-    if not found.listed and Phase.DROP in phases:
-        if not rollout.at_once:
-            raise Refused(f"{source.node}: admin.conf cannot list the nodes", remedy="orchestrator certificates renew")
-        phases, rollout = (Phase.DROP,), replace(rollout, kubeconfig=None)
-        summary.append("when the API is back, the other nodes and the pods follow")
+        refuse_unreplaceable(found.hosts.values(), source, authorities)
+    _refuse_wrong_clocks(app, found)
+    rollout = _rollout(app, found, source, planner.REPLACE, options, notes, restarts_servers=True)
+    phases = _choose_phases(app, found, source, rollout, keep_old=options.keep_old)
+    drops_first = phases == (Phase.DROP,)
+    repairs = drops_first or rollout.at_once
+    preflight.check_heartbeats(app.reader, source, repairs=repairs, optional=False)
+    if not repairs and not staged.authorities:
+        preflight.check_leaders(app.reader, source)
+    settings = _read_settings(app, source, notes)
+    if settings.policy.ca_validity_s and not staged.authorities:
+        notes.summary.append(f"the new CAs are valid for {ago(settings.policy.ca_validity_s)}")
+    rollout = _with_settings(rollout, settings, found, _find_reissued(found, source, authorities), notes)
+    pods = clients.PodRestarts()
+    if drops_first:
+        notes.summary.append("once the API is available, the remaining nodes and the pods follow")
+    else:
+        if Authority.CLUSTER in authorities:
+            rollout = _with_own_kubeconfig(app, rollout, source, notes, wanted=options.kubeconfig)
+        pods = _look_at_clients(app, source, authorities, options, notes)
+    restarts = RestartPodsParams(restart=options.restart_pods, workloads=pods.rollouts)
+    plan = planner.replace_authorities(rollout, authorities, phases, restarts, create=not staged.authorities)
+    preflight.check_restarts(app.reader, plan)
     lines = [
-        f"{'continue with the' if staged.authorities else 'create'} new authorities: {', '.join(authorities)}",
+        f"{'continue with the' if staged.authorities else 'create'} new CAs: {', '.join(authorities)}",
         f"hosts: {names([*rollout.servers, *rollout.workers])}",
         *(f"{number}. {_PHASES[phase]}" for number, phase in enumerate(phases, start=1)),
     ]
-    plan = planner.replace_authorities(
-        rollout, authorities, phases, restart_pods=options.restart_pods, create=not staged.authorities
-    )
-    return PreparedRun(plan, (*lines, *summary), tuple(warnings))
+    return PreparedRun(plan, (*lines, *notes.summary), tuple(notes.warnings), pods.left)
 
 
-_PHASES = {
-    Phase.TRUST: "trust old and new side by side; control planes and kubelets restart",
-    Phase.SWITCH: "give each component its new certificate; they restart",
-    Phase.PODS: "give pods their new tokens and authorities",
-    Phase.DROP: "trust only the new authorities; control planes and kubelets restart",
-}
+def _choose_phases(
+    app: Connection, found: Survey, source: HostCertificates, rollout: planner.Rollout, *, keep_old: bool
+) -> tuple[Phase, ...]:
+    """Return the phases of this run. If hosts lose the old CAs before the pods restart, that is a run of its own."""
+    staged = source.replacement
+    invalid = not all(file.first.is_valid(app.clock.wall()) for file in source.signers)
+    if rollout.at_once and not invalid and Phase.DROP not in staged.began:
+        raise Refused(
+            "no API server is ready",
+            remedy="if certificates have expired or are not valid yet: orchestrator certificates renew",
+        )
+    phases = planner.phases_left(staged.began, at_once=rollout.at_once, keep_old=keep_old)
+    if Phase.DROP not in phases:
+        return phases
+    if keep_old:
+        raise Refused("the old CAs are not valid, or are being removed", remedy="leave --keep-old out")
+    if not found.listed and not rollout.at_once:
+        raise Refused(f"{source.node}: admin.conf cannot list the nodes", remedy="orchestrator certificates renew")
+    if phases[0] is Phase.DROP:
+        # Whether a pod comes back can only be judged with the API, and when all nodes work again.
+        hosts = (found.hosts[node] for node in (*rollout.servers, *rollout.workers))
+        dropped = Phase.DROP in staged.began and not any(replacement_changes(h, staged, Phase.DROP) for h in hosts)
+        if not (dropped and found.listed):
+            return (Phase.DROP,)
+    return phases
 
 
-def _replaceable(source: HostCertificates) -> tuple[Authority, ...]:
-    """Return all authorities, but that of an etcd which kubeadm does not run."""
-    return tuple(authority for authority in Authority if authority is not Authority.ETCD or "etcd" in source.flags)
-
-
-def _refuse_unusual(found: Survey, source: HostCertificates, authorities: Sequence[Authority]) -> None:
-    """Raise unless the authorities are kubeadm's own, in kubeadm's files, and sign nothing that is out of reach."""
-    for authority in authorities:
-        if why := next(_obstacles(found, source, authority), ""):
-            usual = [each for each in _replaceable(source) if not any(_obstacles(found, source, each))]
-            others = f"replace the others: --only {','.join(usual)}\n" if usual else ""
-            raise Refused(
-                f"the authority {authority} cannot be replaced: {why}",
-                remedy=f"{others}by hand: https://kubernetes.io/docs/tasks/tls/manual-rotation-of-ca-certificates/",
-            )
-
-
-def _obstacles(found: Survey, source: HostCertificates, authority: Authority) -> Iterator[str]:
-    for host in found.control_planes:
-        for _, component, flag, usual in (row for row in _FLAGS if row[0] is authority):
-            if component not in host.flags:
-                yield f"{component} is no static pod on {host.node}"
-            elif (value := host.flags[component].get(flag)) not in usual:
-                yield f"--{flag} of {component} on {host.node} is {value or 'missing'}, not {usual[0]}"
-    if authority.key not in source.keys:
-        yield f"{source.node} has no {authority.key}: the authority is an external one"
-    if authority is not Authority.SERVICE_ACCOUNTS:
-        yield from _other_uses(found, source, authority)
-
-
-def _other_uses(found: Survey, source: HostCertificates, authority: Authority) -> Iterator[str]:
-    file = source.file(authority.public)
-    if not file or len(file.chain) > 1 or not file.first.is_issued_by(file.first):
-        yield f"{authority.public} on {source.node} is not one self-signed certificate"
-        return
-    for host in found.hosts.values():
-        reached = (host.is_control_plane, bool(host.kubelet_name) and authority is Authority.CLUSTER)
-        for leaf in (leaf for leaf in host.leaves if leaf.first.is_issued_by(file.first)):
-            service = "etcd" in leaf.users and "etcd" not in host.flags
-            if leaf.users and (service or not leaf.key or not any(reached)):
-                yield f"it has also issued {leaf.path} on {host.node}, which kubeadm does not manage"
-    etcd_trusts = source.file(source.flags["kube-apiserver"].get("etcd-cafile", ""))
-    if "etcd" not in source.flags and etcd_trusts and file.first.is_among(etcd_trusts.chain):
-        yield "an external etcd uses it, too"
+def _find_reissued(found: Survey, source: HostCertificates, authorities: Collection[Authority]) -> dict[str, list[str]]:
+    """Return the paths of the certificates from the old CAs, for each control plane node."""
+    old = [clients.old_ca(source, each) for each in authorities if each is not Authority.SERVICE_ACCOUNTS]
+    return {
+        host.node: [file.path for file in host.leaves if any(map(file.first.is_issued_by, old))]
+        for host in found.control_planes
+    }
 
 
 def _with_own_kubeconfig(
-    app: Connection,
-    rollout: planner.Rollout,
-    source: HostCertificates,
-    summary: list[str],
-    warnings: list[str],
-    *,
-    wanted: bool,
+    app: Connection, rollout: planner.Rollout, source: HostCertificates, notes: _Notes, *, wanted: bool
 ) -> planner.Rollout:
     """Add the steps for the operator's kubeconfig, or a warning if the operator will be locked out."""
-    own, staged = _own_kubeconfig(app), source.replacement
-    old = staged.certificate(Authority.CLUSTER, "old") if staged.authorities else _cluster_authority(source)
+    own, old = _own_kubeconfig(app), clients.old_ca(source, Authority.CLUSTER)
     client = own.client if own.client and own.client.is_issued_by(old) else None
     if not old.is_among(own.authority.certificates) and not client:
         return rollout
     if wanted and own.authority.is_writable and (not client or own.can_take_key):
-        what = f"the new authority{f', and a new certificate of {client.name}' if client else ''}"
-        summary.append(f"{own.authority.path} gets {what}; a copy is kept")
+        what = f"the new CA{f', and a new certificate of {client.name}' if client else ''}"
+        notes.summary.append(f"{own.authority.path} gets {what}; a copy is kept")
         return replace(rollout, kubeconfig=_kubeconfig_params(app, client))
-    warnings.append(f"your kubeconfig stays as it is: afterwards, fetch /etc/kubernetes/admin.conf of {source.node}")
+    notes.warnings.append(f"your kubeconfig stays as it is: afterwards, fetch {ADMIN_CONF} from {source.node}")
     return rollout
 
 
@@ -248,35 +278,43 @@ def _look_at_clients(
     app: Connection,
     source: HostCertificates,
     authorities: Sequence[Authority],
-    summary: list[str],
-    warnings: list[str],
-    *,
-    restart_pods: bool,
-) -> None:
-    """Say which pods restart, and who is locked out when the old authorities go."""
-    if {Authority.CLUSTER, Authority.SERVICE_ACCOUNTS}.isdisjoint(authorities):
-        return
-    asked = (queries.TOKENS, queries.PODS, queries.PEOPLE)
-    secrets, pods, people = (sections(app.reader.ask(source.node, query)) for query in asked)
-    if broken := secrets.text("broken") or pods.text("broken") or people.text("broken"):
-        raise Refused(
-            f"{source.node}: admin.conf cannot read the cluster: {broken}", remedy="orchestrator certificates renew"
-        )
-    tokens = parse_tokens(secrets)
-    stale = find_stale_pods(pods, source.replacement.began.get(Phase.PODS, ""), tokens)
-    if stale.controllers and restart_pods:
-        summary.append(f"rollouts, one after another: {names(stale.controllers, 10)}")
-    if staying := [*(() if restart_pods else stale.controllers), *stale.others]:
-        warnings.append(f"not restarted, and cut off from the API if they read ca.crt only once: {names(staying, 10)}")
-    if tokens and Authority.SERVICE_ACCOUNTS in authorities:
-        warnings.append(f"copies of the tokens in these Secrets stop working: {names(list(tokens), 10)}")
+    options: ReplacementOptions,
+    notes: _Notes,
+) -> clients.PodRestarts:
+    """Decide which pods restart, and say who loses access when the old CAs are removed."""
+    began = source.replacement.began
+    pods = clients.plan_pod_restarts(
+        app, source, authorities, restart=options.restart_pods, delete_emptydir_data=options.delete_emptydir_data
+    )
+    removes_ca = Authority.CLUSTER in authorities and not options.keep_old and Phase.DROP not in began
+    if removes_ca and preflight.STALE_PODS not in options.accept:
+        _refuse_cutting_off(pods, can_pause=Phase.SWITCH not in began)
+    if pods.rollouts:
+        when = "when you finish" if options.keep_old else "one after another"
+        notes.summary.append(f"rollouts, {when}: {names(pods.rollouts, 10)}")
+    if pods.left:
+        notes.warnings.append(clients.describe_left(pods.left, old_is_trusted=Phase.DROP not in began))
+    notes.warnings += [*pods.warnings, *clients.warn_of_copies(app, source, authorities)]
     if Authority.CLUSTER in authorities:
-        subjects = {line for line in people.text("people").splitlines() if line}
-        bound = sorted(subject for subject in subjects if not subject.partition(" ")[2].startswith(_BUILT_IN))
-        who = f"; roles are bound to {names(bound, 10)}" if bound else ""
-        warnings.append(f"all other kubeconfigs of this cluster stop working{who}")
-    if Phase.SWITCH not in source.replacement.began:
-        warnings.append("--keep-old stops while both are trusted, so that you can hand out new credentials first")
+        notes.warnings.append(clients.warn_of_users(app, source))
+    if not began and not options.keep_old:
+        notes.warnings.append("--keep-old stops while both CAs are trusted, which gives you time to update clients")
+    return pods
+
+
+def _refuse_cutting_off(pods: clients.PodRestarts, *, can_pause: bool) -> None:
+    """Raise if a workload that others depend on would keep only the old CA."""
+    if workloads := pods.infrastructure_in_doubt:
+        lines = [f"  {name}: {pods.left[name]}" for name in workloads]
+        pause = "pause while both CAs work: orchestrator certificates replace-ca --keep-old\n" if can_pause else ""
+        raise Refused(
+            "\n".join(
+                ["these system workloads cannot be rolled out safely, and would lose access to the API:", *lines]
+            ),
+            remedy=f"{pause}restart them yourself: kubectl -n NAMESPACE rollout restart KIND/NAME\n"
+            "or, to leave them running with the old CA:",
+            with_flags=[f"--accept {preflight.STALE_PODS}"],
+        )
 
 
 # ---- both ------------------------------------------------------------------------------------------------------------
@@ -288,7 +326,7 @@ def _source(found: Survey) -> HostCertificates:
         if any(host.rancher == distribution.program for host in found.hosts.values()):
             raise Refused(
                 f"{distribution.name} manages its certificates itself",
-                remedy=f"{distribution.renewal}\nnew authorities: {distribution.program} certificate rotate-ca",
+                remedy=f"{distribution.renewal}\nnew CAs: {distribution.program} certificate rotate-ca",
             )
     if not found.control_planes:
         _refuse_unreached(found, [name for name in found.unreached if found.nodes[name].control_plane])
@@ -299,13 +337,6 @@ def _source(found: Survey) -> HostCertificates:
             remedy="use the tool that issued them; `orchestrator certificates` lists the files and who uses them",
         )
     return max(found.control_planes, key=lambda host: (len(host.replacement.began), len(host.signers)))
-
-
-def _cluster_authority(source: HostCertificates) -> PemCertificate:
-    file: CertificateFile | None = source.file(Authority.CLUSTER.public)
-    if file is None:
-        raise Refused(f"{source.node} has no {Authority.CLUSTER.public}", remedy="copy it from another node")
-    return file.first
 
 
 def _refuse_unreached(found: Survey, needed: Sequence[str]) -> None:
@@ -329,15 +360,27 @@ def left_out(found: Survey) -> Iterator[str]:
 
 
 def _rollout(
-    app: Connection, found: Survey, source: HostCertificates, kind: str, *, detour: bool
-) -> tuple[planner.Rollout, list[str]]:
-    """Return how the hosts take turns, and what that means for the API."""
-    _refuse_wrong_clocks(app, found)
+    app: Connection,
+    found: Survey,
+    source: HostCertificates,
+    kind: str,
+    options: Options,
+    notes: _Notes,
+    *,
+    restarts_servers: bool,
+) -> planner.Rollout:
+    """Return how the hosts take turns, and note what that means for the API. Refuse while etcd is out of space."""
     planes = {host.node: host for host in found.control_planes}
-    serving = run_all(planes, lambda node: not planes[node].has_ended() and serves(app.reader, node))
+    serving = run_all(planes, lambda node: not planes[node].has_invalid_server() and serves(app.reader, node))
     at_once, now = not any(serving.values()), app.clock.wall()
-    locked_out = {n for n, host in found.hosts.items() if any(f.first.ends <= now for f in host.leaves if f.users)}
-    leader = "" if at_once or len(planes) < 2 else _etcd_leader(app, [node for node in planes if serving[node]])
+    locked_out = {n for n, host in found.hosts.items() if any(not f.is_valid(now) for f in host.leaves if f.users)}
+    etcd = preflight.read_etcd(app.reader, sorted(planes, key=lambda node: not serving[node]))
+    # Nothing delays the repair of invalid certificates: `etcd disarm` may need them itself.
+    needed = [f for host in found.hosts.values() for f in host.files if f.users and not f.is_self_signed]
+    urgent = not all(file.is_valid(now) for file in needed)
+    notes.warnings += preflight.check_alarms(etcd, accepted=urgent or preflight.ETCD_ALARM in options.accept)
+    leaders = [node for node in planes if serving[node] and node in leading_nodes(etcd)]
+    leader = leaders[0] if leaders and len(planes) > 1 else ""
     rollout = planner.Rollout(
         runs.plan_name(kind, now),
         source.node,
@@ -346,25 +389,71 @@ def _rollout(
         min(planes),
         leader=leader,
         at_once=at_once,
-        detour=detour,
+        detour=options.detour,
         service=source.service_address,
         unready=frozenset(n for n, node in found.nodes.items() if found.listed and not node.ready) - locked_out,
     )
-    if at_once:
-        return rollout, ["no API server works, so all control planes restart at once"]
-    if len(planes) < 3 and (len(planes) == 1 or "etcd" in source.flags):
-        return rollout, [f"with {count(len(planes), 'control plane')}, the API is away during each restart"]
-    way = "; iptables sends new connections to another one meanwhile" if detour else ""
-    return rollout, [f"control planes restart one after another{way}"]
+    if restarts_servers:
+        notes.summary.append(_describe_downtime(rollout, stacked="etcd" in source.flags))
+    return rollout
 
 
-def _etcd_leader(app: Connection, control_planes: Sequence[str]) -> str:
-    """Return the control plane whose member leads; "" if that is not known."""
-    try:
-        members = read_members(app.reader, control_planes)
-    except (FactUnreadable, HostError):
-        return ""
-    return min(leading_nodes(members) & set(control_planes), default="")
+def _describe_downtime(rollout: planner.Rollout, *, stacked: bool) -> str:
+    servers = len(rollout.servers)
+    if rollout.at_once:
+        return "no API server works, so all control plane nodes restart at once"
+    if servers == 1 or (servers == 2 and stacked):
+        return f"with {count(servers, 'control plane node')}, the API is down during each restart"
+    detour = "; iptables sends new connections to another one meanwhile" if rollout.detour else ""
+    return f"control plane nodes restart one after another{detour}"
+
+
+def _can_ask_api(app: Connection, host: HostCertificates) -> bool:
+    """Return whether a control plane node has a working API server, and an admin.conf that is still valid."""
+    admin = host.file(ADMIN_CONF)
+    if host.has_invalid_server() or (admin and not admin.is_valid(host.clock)):
+        return False
+    return serves(app.reader, host.node)
+
+
+def _read_settings(app: Connection, source: HostCertificates, notes: _Notes) -> CertificateSettings:
+    """Read kubeadm's ClusterConfiguration. If that fails, warn and return the defaults."""
+    why = "the API is not available"
+    if _can_ask_api(app, source):
+        try:
+            return parse_settings(read_through(app, source.node).kubeadm_configuration())
+        except (ApiError, FactUnreadable) as err:
+            why = str(err)
+    notes.warnings.append(
+        f"the certSANs, validity period and key algorithm in kubeadm-config are not applied: {why}\n"
+        "if you have set any, run this once it can be read: orchestrator certificates renew"
+    )
+    return CertificateSettings()
+
+
+def _with_settings(
+    rollout: planner.Rollout,
+    settings: CertificateSettings,
+    found: Survey,
+    issued: Mapping[str, Collection[str]],
+    notes: _Notes,
+) -> planner.Rollout:
+    """Apply kubeadm's settings. `issued` has the paths of the certificates that the run issues on each node."""
+    policy = settings.policy
+    if policy.validity_s:
+        notes.summary.append(f"new certificates are valid for {ago(policy.validity_s)} (certificateValidityPeriod)")
+    if policy.algorithm:
+        notes.summary.append(f"new keys are {policy.algorithm} (encryptionAlgorithm)")
+    if settings.invalid_names:
+        notes.warnings.append(f"ignored in kubeadm-config, not a DNS name or address: {names(settings.invalid_names)}")
+    added = {}
+    for node, paths in issued.items():
+        host = found.hosts[node]
+        added[node] = {path: new for path, new in missing_names(host, settings).items() if path in paths}
+        notes.summary += [
+            f"{node}: add to {host.short_path(path)}: {', '.join(new)}" for path, new in added[node].items()
+        ]
+    return replace(rollout, policy=policy, added_names=added)
 
 
 def _refuse_wrong_clocks(app: Connection, found: Survey) -> None:
@@ -379,7 +468,7 @@ def _refuse_wrong_clocks(app: Connection, found: Survey) -> None:
     if wrong := [node for node, off in run_all(suspects, is_off).items() if off]:
         raise Refused(
             f"the clocks of {names(wrong)} and of this machine differ by more than {BACKDATE_S / 2:g} s",
-            remedy="set the wrong clock (timedatectl); it may be the only reason why certificates seem to have ended",
+            remedy="set the wrong clock (timedatectl); it may be the only reason why certificates seem to be invalid",
         )
 
 

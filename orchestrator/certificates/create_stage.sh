@@ -4,8 +4,8 @@ set -eu; umask 077
 if [ ! -d "$stage" ]; then
   rm -rf "$stage.part"; mkdir "$stage.part"
   while read -r name content; do printf '%s' "$content" | base64 -d > "$stage.part/$name"; done
-  sync "$stage.part"/*
+  sync -d "$stage.part"/* "$stage.part"
   mv "$stage.part" "$stage"
 fi
 [ -e "$stage/began-$1" ] || : > "$stage/began-$1"
-sync "$stage"
+sync -d "$stage" "${stage%/*}"

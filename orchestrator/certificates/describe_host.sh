@@ -64,14 +64,20 @@ list() {
     "$rancher_data"/agent/*.crt; do echo "$file $rancher"; done
 }
 
+# `resolve DIRECTORY`: Kubespray's certificates have two paths, because `pki` is a link.
+resolve() { [ ! -d "$1" ] || head directory "$1" "$(readlink -f "$1")"; }
+
 head clock "$(date +%s)"
+head pki "$pki"
+for path in "$pki" /etc/kubernetes/pki; do resolve "$path"; resolve "$path/etcd"; done
 if find_rancher; then head rancher "$rancher"; fi
 list | while read -r file user; do describe "$file" "$user"; done
 for name in etcd kube-apiserver kube-controller-manager; do
   [ -f "$pods/$name.yaml" ] || continue
-  head manifest "$name"
-  tr -d "\"'\r" < "$pods/$name.yaml" | sed -n 's/^ *- *--//p' |
-    grep -E '^([a-z-]*file|advertise-address|secure-port|service-cluster-ip-range)=' | body
+  flags=$(tr -d "\"'\r" < "$pods/$name.yaml" | sed -n 's/^ *- *--//p' |
+    grep -E '^([a-z-]*file|[a-z-]*advertise-[a-z-]*|secure-port|service-cluster-ip-range)=')
+  head manifest "$name"; printf '%s' "$flags" | body
+  echo "$flags" | sed -n 's#^[a-z-]*file=\(/.*\)/[^/]*$#\1#p' | sort -u | while read -r path; do resolve "$path"; done
 done
 for file in "$pki/ca.key" "$pki/etcd/ca.key" "$pki/front-proxy-ca.key" "$pki/sa.key"; do
   [ ! -f "$file" ] || head key "$file" "$(digest "$file")"

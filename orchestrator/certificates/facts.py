@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import ipaddress
+import posixpath
 import re
-import warnings
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -15,22 +15,24 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from orchestrator.cluster.facts.sections import Sections, sections
-from orchestrator.errors import FactUnreadable
+from orchestrator.errors import FactUnreadable, Refused
+from orchestrator.kube.pem import load_certificates
 
-PKI = "/etc/kubernetes/pki"
 ADMIN_CONF = "/etc/kubernetes/admin.conf"
 CONTROLLER_MANAGER = "/etc/kubernetes/manifests/kube-controller-manager.yaml"
 #: As in places.sh.
 STAGE_DIRECTORY, KEPT_DIRECTORY = "/etc/kubernetes/next-authorities", "/etc/kubernetes/tmp"
 #: The certificate with which the controller manager signs while `ca.crt` has two.
 #: Source: `pkg/controller/certificates/signer/ca_provider.go`: "expected 1 certificate"; kubernetes/kubeadm#1350.
-SIGNER = f"{PKI}/ca-signer.crt"
+SIGNER = "ca-signer.crt"
 SIGNER_FLAG = "cluster-signing-cert-file"
 #: Source: client-go `util/certificate`, `jitteryDuration`: a kubelet renews after 70 to 90 % of the lifetime.
 ROTATED_AFTER = 0.9
 NODE_PREFIX = "system:node:"
-
-_BLOCK = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
+#: Source: minikube, `vmpath.GuestKubernetesCertsDir`; `bootstrapper/certs.go`, `SetupCerts`: each `minikube start`
+#: copies these files there from ~/.minikube, where all profiles share the CAs.
+MINIKUBE_PKI = "/var/lib/minikube/certs"
+MINIKUBE_FILES = ("ca.crt", "apiserver.crt", "proxy-client-ca.crt", "proxy-client.crt")
 
 
 class Authority(StrEnum):
@@ -43,13 +45,13 @@ class Authority(StrEnum):
 
     @property
     def key(self) -> str:
-        """The file of the private key."""
+        """The file of the private key, relative to the certificate directory."""
         stem = {"cluster": "ca", "etcd": "etcd/ca", "front-proxy": "front-proxy-ca", "service-accounts": "sa"}[self]
-        return f"{PKI}/{stem}.key"
+        return f"{stem}.key"
 
     @property
     def public(self) -> str:
-        """The file of the certificate, or of the public key."""
+        """The file of the certificate, or of the public key, relative to the certificate directory."""
         return self.key.removesuffix("key") + ("pub" if self is Authority.SERVICE_ACCOUNTS else "crt")
 
 
@@ -93,6 +95,16 @@ class PemCertificate:
         usages = (e.value for e in self.parsed.extensions if isinstance(e.value, x509.ExtendedKeyUsage))
         return any(ExtendedKeyUsageOID.SERVER_AUTH in usage for usage in usages)
 
+    @property
+    def alternative_names(self) -> tuple[str, ...]:
+        """The DNS names, in lower case, and the IP addresses for which the certificate is valid."""
+        found = (e.value for e in self.parsed.extensions if isinstance(e.value, x509.SubjectAlternativeName))
+        return tuple(str(name.value).lower() for name in next(found, ()))
+
+    def is_valid(self, now: float) -> bool:
+        """Return whether the certificate is neither expired nor dated in the future."""
+        return self.begins <= now < self.ends
+
     def used_up(self, now: float) -> float:
         """Return the part of the lifetime that is over."""
         return (now - self.begins) / max(1.0, self.ends - self.begins)
@@ -100,12 +112,10 @@ class PemCertificate:
 
 def parse_certificates(text: str) -> tuple[PemCertificate, ...]:
     """Return the certificates in PEM text; none if one of them is damaged."""
-    with warnings.catch_warnings():
-        warnings.filterwarnings("ignore", "Parsed a .*serial number")  # older kubeadm gave its authorities the number 0
-        try:
-            return tuple(_certificate(x509.load_pem_x509_certificate(pem.encode())) for pem in _BLOCK.findall(text))
-        except (ValueError, x509.InvalidVersion, x509.DuplicateExtension):
-            return ()
+    try:
+        return tuple(map(_certificate, load_certificates(text.encode())))
+    except (ValueError, x509.DuplicateExtension):
+        return ()
 
 
 def _certificate(parsed: x509.Certificate) -> PemCertificate:
@@ -138,6 +148,11 @@ class CertificateFile:
     def first(self) -> PemCertificate:
         """The certificate itself, or the first authority."""
         return self.chain[0]
+
+    def is_valid(self, now: float) -> bool:
+        """Return whether the certificate is valid; of a list of CAs, whether any is."""
+        candidates = self.chain if self.first.is_authority else self.chain[:1]
+        return any(certificate.is_valid(now) for certificate in candidates)
 
     @property
     def rotates(self) -> bool:
@@ -180,6 +195,8 @@ class HostCertificates:
 
     node: str
     clock: float
+    pki: str  # the certificate directory
+    directories: Mapping[str, str]  # directory of certificates -> its path without symbolic links
     files: tuple[CertificateFile, ...]
     damaged: tuple[str, ...]  # files that should have a certificate
     flags: Mapping[str, Mapping[str, str]]  # static pod -> its flags for files and addresses
@@ -227,16 +244,46 @@ class HostCertificates:
 
     def file(self, path: str) -> CertificateFile | None:
         """Return the certificates in a file; of a kubeconfig, the client's."""
-        return next((file for file in reversed(self.files) if file.path == path), None)
+        return next((file for file in reversed(self.files) if self.is_same_file(file.path, path)), None)
+
+    def ca(self, authority: Authority) -> PemCertificate:
+        """Return the CA that signs. Raise Refused if its file is missing."""
+        path = self.in_pki(authority.public)
+        if file := self.file(path):
+            return file.first
+        raise Refused(f"{self.node} has no {path}", remedy="copy it from another control plane node")
+
+    def in_pki(self, name: str) -> str:
+        """Return the path of a file in the certificate directory."""
+        return f"{self.pki}/{name}"
+
+    def is_same_file(self, one: str, other: str) -> bool:
+        """Return whether two paths are equal, or differ only by a link to the directory."""
+
+        def resolved(path: str) -> tuple[str, str]:
+            directory, name = posixpath.split(path)
+            return self.directories.get(directory, directory), name
+
+        return resolved(one) == resolved(other)
+
+    def is_copied_by_minikube(self, path: str) -> bool:
+        """Return whether `minikube start` overwrites the file."""
+        return self.pki == MINIKUBE_PKI and path in map(self.in_pki, MINIKUBE_FILES)
+
+    def short_path(self, path: str) -> str:
+        """Return a path without the directories in which everybody looks for it."""
+        for directory in (self.pki, "/etc/kubernetes", "/var/lib/kubelet/pki"):
+            path = path.removeprefix(f"{directory}/")
+        return path
 
     def trusts(self, authorities: Sequence[PemCertificate]) -> bool:
         """Return whether one of these authorities is trusted on this host."""
         return any(c.is_among(authorities) for file in self.files if file.first.is_authority for c in file.chain)
 
-    def has_ended(self) -> bool:
-        """Return whether a certificate has ended that the API server or etcd needs."""
+    def has_invalid_server(self) -> bool:
+        """Return whether a certificate that the API server or etcd needs has expired, or is not valid yet."""
         vital = (file for file in self.files if {"etcd", "kube-apiserver"} & set(file.users))
-        return any(max(c.ends for c in (f.chain if f.first.is_authority else f.chain[:1])) <= self.clock for f in vital)
+        return not all(file.is_valid(self.clock) for file in vital)
 
 
 def parse_replacement(answer: Sections) -> StagedReplacement:
@@ -251,7 +298,7 @@ def parse_replacement(answer: Sections) -> StagedReplacement:
 def parse_host_certificates(node: str, text: str) -> HostCertificates:
     """Parse the answer to `CERTIFICATES`."""
     answer = sections(text)
-    if "clock" not in answer:
+    if "pki" not in answer:
         raise FactUnreadable(f"{node}: the list of certificates cannot be read", remedy="orchestrator hosts check")
     uses = [section.words for section in answer.get("uses", ())]
     files, damaged = [], []
@@ -269,6 +316,8 @@ def parse_host_certificates(node: str, text: str) -> HostCertificates:
     return HostCertificates(
         node,
         float(answer["clock"][0].words[0]),
+        answer["pki"][0].words[0],
+        {section.words[0]: section.words[1] for section in answer.get("directory", ())},
         tuple(files),
         tuple(damaged),
         flags,
@@ -304,6 +353,8 @@ class FileChange:
 
 def is_due(file: CertificateFile, now: float) -> bool:
     """Return whether `renew` renews a certificate. A kubelet restarts only if its own certificates need it."""
+    if not file.is_valid(now):
+        return True
     if file.rotates:
         return file.first.used_up(now) > ROTATED_AFTER
     return not file.is_self_signed or file.first.used_up(now) > 1 / 2
@@ -332,7 +383,7 @@ def replacement_changes(host: HostCertificates, replacement: StagedReplacement, 
     """Return what a phase still has to change on a host, in the order in which the files are replaced."""
     changes = []
     for file in host.files:
-        if file.first.is_authority and file.path != SIGNER:
+        if file.first.is_authority and file.path != host.in_pki(SIGNER):
             wanted = with_trust(file.chain, replacement, phase)
             if wanted != "".join(certificate.pem for certificate in file.chain):
                 changes.append(FileChange(file.path, Edit.EMBED if file.embedded else Edit.PUT, wanted))
@@ -351,9 +402,10 @@ def _key_changes(
 ) -> Iterator[FileChange]:
     trusted = "".join(replacement.trusted(authority, phase))
     if authority is Authority.SERVICE_ACCOUNTS and host.token_keys != trusted:
-        yield FileChange(authority.public, Edit.PUT, trusted)
-    if phase is not Phase.TRUST and host.keys.get(authority.key) != replacement.keys[f"{authority}.key"]:
-        yield FileChange(authority.key, Edit.COPY, f"{STAGE_DIRECTORY}/{authority}.key")
+        yield FileChange(host.in_pki(authority.public), Edit.PUT, trusted)
+    key = host.in_pki(authority.key)
+    if phase is not Phase.TRUST and host.keys.get(key) != replacement.keys[f"{authority}.key"]:
+        yield FileChange(key, Edit.COPY, f"{STAGE_DIRECTORY}/{authority}.key")
 
 
 def _certificate_changes(
@@ -370,9 +422,10 @@ def _signer_changes(host: HostCertificates, replacement: StagedReplacement, phas
     named = host.flags.get("kube-controller-manager", {}).get(SIGNER_FLAG)
     if not named or Authority.CLUSTER not in replacement.authorities:
         return
-    signing, file = replacement.trusted(Authority.CLUSTER, phase)[0], host.file(SIGNER)
+    signing, file = replacement.trusted(Authority.CLUSTER, phase)[0], host.file(host.in_pki(SIGNER))
     if phase is not Phase.DROP and (not file or file.first.pem != signing):
-        yield FileChange(SIGNER, Edit.PUT, signing)
-    wanted = Authority.CLUSTER.public if phase is Phase.DROP else SIGNER
+        yield FileChange(host.in_pki(SIGNER), Edit.PUT, signing)
+    # The flag keeps its directory: a link to it may not exist in the container.
+    wanted = posixpath.join(posixpath.dirname(named), Authority.CLUSTER.public if phase is Phase.DROP else SIGNER)
     if named != wanted:
         yield FileChange(CONTROLLER_MANAGER, Edit.POINT, wanted)

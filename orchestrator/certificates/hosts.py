@@ -144,7 +144,7 @@ def _refuse_other_cluster(app: Connection, found: Survey) -> None:
     with contextlib.suppress(ApiError):
         known = parse_certificates(app.session.identities.authority.decode(errors="replace"))
     for first in found.control_planes[:1]:
-        if not known and (file := first.file(Authority.CLUSTER.public)):
+        if not known and (file := first.file(first.in_pki(Authority.CLUSTER.public))):
             known, whose = file.chain, first.node
     for host in found.control_planes:  # during a replacement, the cluster has two
         both = parse_certificates("".join(host.replacement.public.get(f"cluster.{age}", "") for age in ("old", "new")))

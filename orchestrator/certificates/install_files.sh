@@ -15,10 +15,11 @@ while read -r mode path content; do
   [ "$mode" != remove ] || continue
   printf '%s' "$content" | base64 -d > "$new"
   if [ -e "$path" ]; then chown --reference="$path" "$new"; chmod --reference="$path" "$new"; else chmod "$mode" "$new"; fi
-  sync "$new"
+  sync -d "$new"
 done
 : > "$pending"
 for path in $files; do
   new=$(new_of "$path")
   if [ -e "$new" ]; then mv "$new" "$path"; else rm -f "$path"; fi
+  sync -d "${path%/*}"
 done

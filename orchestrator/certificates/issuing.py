@@ -6,6 +6,8 @@ Source: kubeadm 1.36, `phases/certs/renewal/readwriter.go`.
 
 from __future__ import annotations
 
+import ipaddress
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
@@ -15,15 +17,17 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes, PublicKeyTypes
 
+from orchestrator.certificates.configuration import CA_VALIDITY_S, DAY_S, YEAR_S, IssuingPolicy, KeyAlgorithm
 from orchestrator.certificates.facts import Authority, PemCertificate
 from orchestrator.errors import Refused
 
-#: Source: kubeadm's constants: `CertificateValidityPeriod`, `CACertificateValidityPeriod`, `CertificateBackdate`.
-DAY_S = 86400.0
-YEAR_S, AUTHORITY_S, BACKDATE_S = 365 * DAY_S, 3650 * DAY_S, 300.0
+#: Source: kubeadm's constants: `CertificateBackdate`.
+BACKDATE_S = 300.0
 
 PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
 _PEM = serialization.Encoding.PEM
+_RSA_BITS = {KeyAlgorithm.RSA_2048: 2048, KeyAlgorithm.RSA_3072: 3072, KeyAlgorithm.RSA_4096: 4096}
+_CURVES = {KeyAlgorithm.ECDSA_P256: ec.SECP256R1(), KeyAlgorithm.ECDSA_P384: ec.SECP384R1()}
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,21 +37,32 @@ class Issuer:
     certificate: PemCertificate
     key: PrivateKey = field(repr=False)
 
-    def reissue(self, old: PemCertificate, now: float, *, ends: float | None = None) -> tuple[bytes, bytes]:
-        """Return a certificate with the names and usages of `old`, and its new key.
+    def reissue(
+        self,
+        old: PemCertificate,
+        now: float,
+        policy: IssuingPolicy,
+        *,
+        names: Sequence[str] = (),
+        ends: float | None = None,
+    ) -> tuple[bytes, bytes]:
+        """Return a certificate with the names and usages of `old` and with these `names`, and its new key.
 
-        Without `ends`, it is valid for a year, or as long as `old` was if that is longer. It never outlives the issuer.
+        Unless `ends` or the policy say otherwise, it is valid for a year, or as long as `old` was if that is longer. It
+        never outlives the issuer.
         """
-        key = new_key(old.parsed.public_key())
-        ends = ends or now + max(YEAR_S, (old.ends - old.begins) // DAY_S * DAY_S)
-        return self.certify(old.parsed, key.public_key(), now, ends), private_pem(key)
+        key = new_key(old.parsed.public_key(), policy.algorithm)
+        validity_s = policy.validity_s or max(YEAR_S, (old.ends - old.begins) // DAY_S * DAY_S)
+        return self.certify(old.parsed, key.public_key(), now, ends or now + validity_s, names), private_pem(key)
 
-    def certify(self, like: x509.Certificate, key: CertificatePublicKeyTypes, now: float, ends: float) -> bytes:
-        """Return a certificate for a key, with the subject and the extensions of `like`."""
+    def certify(
+        self, like: x509.Certificate, key: CertificatePublicKeyTypes, now: float, ends: float, names: Sequence[str] = ()
+    ) -> bytes:
+        """Return a certificate for a key, with the subject and the extensions of `like`, and with more names."""
         own = self.certificate.parsed
         builder = _builder(like.subject, own.subject, key, now, min(ends, self.certificate.ends))
         same_key = key == like.public_key()
-        for extension in like.extensions:
+        for extension in _with_names(like, names):
             if isinstance(extension.value, x509.SubjectKeyIdentifier) and not same_key:
                 continue
             if not isinstance(extension.value, x509.AuthorityKeyIdentifier):
@@ -73,8 +88,12 @@ def load_issuer(certificate: PemCertificate, key_pem: bytes, where: str) -> Issu
     return Issuer(certificate, key)
 
 
-def new_key(like: PublicKeyTypes) -> PrivateKey:
-    """Return a new key of the same kind and size."""
+def new_key(like: PublicKeyTypes, algorithm: KeyAlgorithm | None) -> PrivateKey:
+    """Return a new key of this algorithm, or else of the same kind and size."""
+    if algorithm in _CURVES:
+        return ec.generate_private_key(_CURVES[algorithm])
+    if algorithm:
+        return rsa.generate_private_key(65537, _RSA_BITS[algorithm])
     if isinstance(like, ec.EllipticCurvePublicKey):
         return ec.generate_private_key(like.curve)
     return rsa.generate_private_key(65537, max(2048, like.key_size if isinstance(like, rsa.RSAPublicKey) else 0))
@@ -85,13 +104,13 @@ def private_pem(key: PrivateKey) -> bytes:
     return key.private_bytes(_PEM, serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption())
 
 
-def next_authority(authority: Authority, old: Issuer, now: float) -> dict[str, bytes]:
+def next_authority(authority: Authority, old: Issuer, now: float, policy: IssuingPolicy) -> dict[str, bytes]:
     """Return the files of the stage for an authority.
 
     The old authority of the cluster also certifies the new one. Servers show that certificate until the old authority
     goes, so that clients which know only the old one still trust them. Source: RFC 4210, 4.4, "NewWithOld".
     """
-    key = new_key(old.key.public_key())
+    key = new_key(old.key.public_key(), policy.algorithm)
     # Clients that find an issuer by its name alone can tell the two apart.
     common_name = f"{old.certificate.name.partition('@')[0][:50]}@{now:.0f}"
     others = [part for part in old.certificate.parsed.subject if part.oid != x509.NameOID.COMMON_NAME]
@@ -102,24 +121,43 @@ def next_authority(authority: Authority, old: Issuer, now: float) -> dict[str, b
         decipher_only=False,
     )  # fmt: skip
     new = (
-        _builder(name, name, key.public_key(), now, now + AUTHORITY_S)
+        _builder(name, name, key.public_key(), now, now + (policy.ca_validity_s or CA_VALIDITY_S))
         .add_extension(usage, critical=True)
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .sign(key, hashes.SHA256())
     )
     files = {"old": old.certificate.pem.encode(), "new": new.public_bytes(_PEM), "key": private_pem(key)}
-    if authority is Authority.CLUSTER and now < old.certificate.ends:
+    if authority is Authority.CLUSTER and old.certificate.is_valid(now):
         files["cross"] = old.certify(new, key.public_key(), now, old.certificate.ends)
     return {f"{authority}.{which}": content for which, content in files.items()}
 
 
-def next_token_key(old: str) -> dict[str, bytes]:
+def next_token_key(old: str, policy: IssuingPolicy) -> dict[str, bytes]:
     """Return the files of the stage for the service accounts. `old` has their public keys."""
-    key = new_key(serialization.load_pem_public_key(old.encode()))
+    key = new_key(serialization.load_pem_public_key(old.encode()), policy.algorithm)
     new = key.public_key().public_bytes(_PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
     files = {"old": old.encode(), "new": new, "key": private_pem(key)}
     return {f"{Authority.SERVICE_ACCOUNTS}.{which}": content for which, content in files.items()}
+
+
+def _with_names(like: x509.Certificate, added: Sequence[str]) -> list[x509.Extension[x509.ExtensionType]]:
+    """Return the extensions of a certificate, with more subject alternative names."""
+    extensions = {extension.oid: extension for extension in like.extensions}
+    if added:
+        oid = x509.SubjectAlternativeName.oid
+        old = extensions.get(oid)
+        kept = list(old.value) if old else []
+        names = x509.SubjectAlternativeName(dict.fromkeys([*kept, *map(_general_name, added)]))
+        extensions[oid] = x509.Extension(oid, bool(old and old.critical), names)
+    return list(extensions.values())
+
+
+def _general_name(name: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ipaddress.ip_address(name))
+    except ValueError:
+        return x509.DNSName(name)
 
 
 def _builder(

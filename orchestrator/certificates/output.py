@@ -9,7 +9,6 @@ from orchestrator.certificates.facts import SIGNER, CertificateFile, PemCertific
 from orchestrator.certificates.hosts import Survey
 from orchestrator.certificates.own_kubeconfig import OwnKubeconfig
 from orchestrator.certificates.schema import CertificateList
-from orchestrator.certificates.steps import short_path
 from orchestrator.output import bodies
 from orchestrator.output.prometheus import gauge
 from orchestrator.output.text import ago, columns, count, day
@@ -22,6 +21,7 @@ class ListedCertificate:
     """A row of the list."""
 
     node: str | None  # None for this machine
+    name: str  # the file's path without its usual directory
     file: CertificateFile
     certificate: PemCertificate
     due: bool
@@ -31,14 +31,15 @@ def listed(found: Survey, own: OwnKubeconfig, context: str, now: float, within_s
     """Return the certificates of all hosts, and the operator's own. An authority is listed once for each host."""
 
     def row(node: str | None, file: CertificateFile, certificate: PemCertificate) -> ListedCertificate:
-        due = certificate.ends <= now + within_s and (not file.rotates or is_due(file, now))
-        return ListedCertificate(node, file, certificate, due)
+        expires = certificate.ends <= now + within_s and (not file.rotates or is_due(file, now))
+        name = found.hosts[node].short_path(file.path) if node else file.path
+        return ListedCertificate(node, name, file, certificate, due=expires or now < certificate.begins)
 
     rows = []
     for node, host in sorted(found.hosts.items(), key=lambda item: (not item[1].is_control_plane, item[0])):
         of_host = [row(node, file, file.first) for file in host.leaves]
         authorities: dict[str, ListedCertificate] = {}
-        for file in (file for file in host.files if file.first.is_authority and file.path != SIGNER):
+        for file in (file for file in host.files if file.first.is_authority and file.path != host.in_pki(SIGNER)):
             for certificate in file.chain:
                 authorities.setdefault(certificate.fingerprint, row(node, file, certificate))
         rows += sorted([*of_host, *authorities.values()], key=lambda r: (day(r.certificate.ends), r.file.path))
@@ -62,28 +63,40 @@ def table(rows: Sequence[ListedCertificate], now: float) -> str:
     """Return the answer in a line, and the table."""
     if not rows:
         return "no certificate was found"
-    first = min(rows, key=lambda row: row.certificate.ends)
-    ended = sum(row.certificate.ends <= now for row in rows)
-    answer = (
-        f"the first to end is {_name(first)}: {day(first.certificate.ends)}, in {ago(first.certificate.ends - now)}"
-    )
-    if ended:
-        answer = f"{ended} of {count(len(rows), 'certificate')} ended, the first on {day(first.certificate.ends)}"
     cells = (
         (
             row.node or "this machine",
-            short_path(row.file.path).removesuffix("-current.pem"),
+            row.name.removesuffix("-current.pem"),
             day(row.certificate.ends),
-            ago(row.certificate.ends - now) if row.certificate.ends > now else "ENDED",
+            _time_left(row.certificate, now),
             _users(row),
         )
         for row in rows
     )
-    return "\n".join([answer, "", *columns(("NODE", "CERTIFICATE", "ENDS", "LEFT", "USED BY"), cells)])
+    return "\n".join([_summary(rows, now), "", *columns(("NODE", "CERTIFICATE", "EXPIRES", "LEFT", "USED BY"), cells)])
+
+
+def _summary(rows: Sequence[ListedCertificate], now: float) -> str:
+    first = min(rows, key=lambda row: row.certificate.ends)
+    total, expiry = count(len(rows), "certificate"), day(first.certificate.ends)
+    lines = []
+    if expired := sum(row.certificate.ends <= now for row in rows):
+        lines.append(f"{expired} of {total} expired, the first on {expiry}")
+    if future := [row.certificate.begins for row in rows if now < row.certificate.begins]:
+        lines.append(f"{len(future)} of {total} not valid yet, the last until {bodies.utc(max(future))}")
+    return (
+        "\n".join(lines) or f"the first to expire is {_name(first)}: {expiry}, in {ago(first.certificate.ends - now)}"
+    )
+
+
+def _time_left(certificate: PemCertificate, now: float) -> str:
+    if now < certificate.begins:
+        return "NOT YET VALID"
+    return ago(certificate.ends - now) if now < certificate.ends else "EXPIRED"
 
 
 def _name(row: ListedCertificate) -> str:
-    return f"{short_path(row.file.path)} on {row.node or 'this machine'}"
+    return f"{row.name} on {row.node or 'this machine'}"
 
 
 def _users(row: ListedCertificate) -> str:
@@ -93,12 +106,14 @@ def _users(row: ListedCertificate) -> str:
     return f"{users} (rotates)" if row.file.rotates else users or row.certificate.name
 
 
-def complaints(rows: Sequence[ListedCertificate], check: str | None) -> Iterator[str]:
+def complaints(rows: Sequence[ListedCertificate], check: str | None, now: float) -> Iterator[str]:
     """Yield what `--check` has found, and the way out."""
     due = sorted((row for row in rows if row.due), key=lambda row: row.certificate.ends)
     if due:
         if check is not None:
             yield f"due within {check}: {count(len(due), 'certificate')}, the first is {_name(due[0])}"
+        if any(now < row.certificate.begins for row in due):
+            yield "check this machine's clock first; if it is right, the certificates were issued with a fast clock"
         command = "replace-ca" if any(row.certificate.is_authority for row in due) else "renew"
         yield f"remedy: orchestrator certificates {command}"
 
@@ -113,6 +128,7 @@ def document(found: Survey, rows: Sequence[ListedCertificate]) -> CertificateLis
             "issuer": row.certificate.issuer,
             "authority": row.certificate.is_authority,
             "usedBy": list(row.file.users),
+            "begins": bodies.utc(row.certificate.begins),
             "ends": bodies.utc(row.certificate.ends),
             "rotates": row.file.rotates,
             "due": row.due,

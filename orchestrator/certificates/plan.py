@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from msgspec.structs import replace
@@ -14,6 +14,7 @@ from orchestrator.certificates.cluster_steps import (
     RenewTokensParams,
     RestartPodsParams,
 )
+from orchestrator.certificates.configuration import IssuingPolicy
 from orchestrator.certificates.facts import Authority, Phase
 from orchestrator.certificates.steps import (
     BeginPhaseParams,
@@ -47,10 +48,13 @@ class Rollout:
     service: str = ""  # the address of the Service `kubernetes`
     unready: frozenset[str] = frozenset()  # nodes that are not Ready for another reason than their certificates
     kubeconfig: UpdateKubeconfigParams | None = None  # None if the operator's kubeconfig stays as it is
+    policy: IssuingPolicy = field(default_factory=IssuingPolicy)
+    #: Node -> path of a certificate -> the names that it gains.
+    added_names: Mapping[str, Mapping[str, tuple[str, ...]]] = field(default_factory=dict)
 
 
-def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]]) -> Plan:
-    """Renew certificates on the nodes that have some to renew."""
+def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]], *, verify: bool = True) -> Plan:
+    """Renew certificates on the nodes that have some to renew. With `verify`, wait until they are Ready."""
     build = _builder(rollout)
     nodes = [node for node in (*rollout.servers, *rollout.workers) if renewals.get(node)]
     planes = [node for node in nodes if node in rollout.servers]
@@ -58,7 +62,7 @@ def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]]) -> Plan
     _change_hosts(build, rollout, files, spared=[rollout.leader])
     if planes and rollout.kubeconfig:
         build.add(planes[0], rollout.kubeconfig, FILES_S)
-    if nodes:
+    if nodes and verify:
         _wait_for_nodes(build, rollout, nodes)
     _tidy(build)
     return build.plan(RENEW, "renew certificates")
@@ -74,9 +78,14 @@ def phases_left(began: Collection[str], *, at_once: bool, keep_old: bool) -> tup
 
 
 def replace_authorities(
-    rollout: Rollout, authorities: Sequence[Authority], phases: Sequence[Phase], *, restart_pods: bool, create: bool
+    rollout: Rollout,
+    authorities: Sequence[Authority],
+    phases: Sequence[Phase],
+    pods: RestartPodsParams,
+    *,
+    create: bool,
 ) -> Plan:
-    """Take the cluster through these phases. With `create`, the first one creates the new authorities."""
+    """Take the cluster through these phases. With `create`, the first one creates the new CAs."""
     build, source, planes = _builder(rollout), rollout.source, list(rollout.servers)
     others = [node for node in rollout.servers if node != source]
     # Kubelets ask for new tokens when they start. Source: `pkg/kubelet/token`: their tokens are only in memory.
@@ -90,7 +99,7 @@ def replace_authorities(
             if Authority.SERVICE_ACCOUNTS in authorities:
                 build.add(source, RenewTokensParams(), GATE_S)
             if for_pods:
-                build.add(source, RestartPodsParams(restart=restart_pods), None)
+                build.add(source, pods, None)
             continue
         # The leader of etcd comes last each time. Source: etcd, `longestConnected`: a leader that stops hands over to
         # the member that restarted first.
@@ -107,12 +116,12 @@ def replace_authorities(
         for node in (*others, source):
             build.add(node, FinishReplacementParams(), FILES_S)
     _tidy(build)
-    return build.plan(REPLACE, "replace authorities")
+    return build.plan(REPLACE, "replace CAs")
 
 
 def _builder(rollout: Rollout) -> PlanBuilder:
     return PlanBuilder(
-        plan=rollout.name, source=rollout.source, lock=rollout.lock, without_api=True,
+        plan=rollout.name, source=rollout.source, lock=rollout.lock, without_api=True, policy=rollout.policy,
         control_planes=tuple(sorted(rollout.servers)),
     )  # fmt: skip
 
@@ -133,7 +142,8 @@ def _change_hosts(
         return RestartReadersParams(peers=peers, detour=rollout.detour, service=rollout.service, spare_etcd=spare_etcd)
 
     def lane(node: str) -> list[Step[Any]]:
-        return [build.step(node, files[node], FILES_S), build.step(node, restart(node), RESTART_S)]
+        write = replace(files[node], added_names=tuple(rollout.added_names.get(node, {}).items()))
+        return [build.step(node, write, FILES_S), build.step(node, restart(node), RESTART_S)]
 
     planes, workers = [n for n in files if n in rollout.servers], [n for n in files if n not in rollout.servers]
     for group, most in ((planes, len(planes)), (workers, WORKER_WAVES)):

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
+from orchestrator.certificates.facts import Phase
 from orchestrator.cluster.facts.sections import Sections
 
 
@@ -16,6 +17,11 @@ class StalePods:
     others: tuple[str, ...]  # `NAMESPACE/NAME` of the pods that no rollout replaces
 
 
+def cutoff_of(began: Mapping[str, str]) -> str:
+    """Return since when new containers trust the new CAs, by the beginnings of the phases; "" if they do not yet."""
+    return began.get(Phase.SWITCH) or began.get(Phase.PODS, "")
+
+
 def find_stale_pods(answer: Sections, since: str, token_secrets: Collection[str]) -> StalePods:
     """Return the stale pods in an answer to `PODS`. `since` is in RFC 3339, and "" for all pods."""
     # Source: client-go `rest.InClusterConfig` reads ca.crt once; kubelets renew the files of running pods.
@@ -25,11 +31,11 @@ def find_stale_pods(answer: Sections, since: str, token_secrets: Collection[str]
 
     deployments = {f"{namespace}/ReplicaSet/{name}": owner for namespace, name, owner in rows("replicasets")}
     rolling = {f"{namespace}/{name}" for namespace, name, held in rows("controllers") if not held}
+    clock = answer["clock"][0].words[0]
     controllers, others = set(), []
     for namespace, name, owner, created, started, volumes in rows("pods"):
         mounted = (v == "token" or f"{namespace}/{v.removeprefix('secret:')}" in token_secrets for v in volumes.split())
-        # A node's clock may be behind, so a pod that the API server created later is never stale.
-        if any(mounted) and any(not since or max(created, start) < since for start in started.split()):
+        if any(mounted) and any(not since or _last_start(created, start, clock) < since for start in started.split()):
             controller = f"{namespace}/{deployments.get(f'{namespace}/{owner}', owner)}"
             if controller in rolling:
                 controllers.add(controller)
@@ -41,6 +47,14 @@ def find_stale_pods(answer: Sections, since: str, token_secrets: Collection[str]
         return "/DaemonSet/" not in controller, not controller.startswith("kube-system/"), controller
 
     return StalePods(tuple(sorted(controllers, key=order)), tuple(others))
+
+
+def _last_start(created: str, started: str, clock: str) -> str:
+    """Return when a container last started; "" if that is not known.
+
+    Its node's clock may be behind, so the pod's creation counts too. Future times are from a clock that was fast.
+    """
+    return max((time for time in (created, started) if time <= clock), default="")
 
 
 def parse_tokens(answer: Sections) -> dict[str, tuple[str, ...]]:

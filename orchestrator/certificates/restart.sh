@@ -16,7 +16,7 @@ finish() {
 # The processes of all static pods but kubeadm's own that read a kubeconfig or a certificate, such as kube-vip.
 # Source: see processes.sh.
 other_static_pods() {
-  grep -l -s -E '/etc/kubernetes/(pki|[a-z-]*\.conf)' "$pods"/* | while read -r file; do
+  grep -l -s -E -e '/etc/kubernetes/(pki|[a-z-]*\.conf)' -e "$pki" "$pods"/* | while read -r file; do
     name=$(tr -d "\"'\r" < "$file" | sed -n 's/^  name: *//p' | sed 1q)
     case $name in '' | etcd | kube-apiserver | kube-controller-manager | kube-scheduler) continue ;; esac
     for pod in /var/log/pods/*_"$name"-*_*; do

@@ -14,9 +14,10 @@ class CertificateShape(Shape):
     issuer: str  # The common name of the authority that signed it.
     authority: bool  # It is a certificate authority.
     used_by: list[str]  # The components whose flags or settings name the file.
-    ends: str  # When it ends.
+    begins: str  # When it becomes valid.
+    ends: str  # When it expires.
     rotates: bool  # The kubelet renews it by itself.
-    due: bool  # It has ended, or ends within `--check`. One that rotates is due only if the kubelet is late.
+    due: bool  # It is not valid now, or expires within `--check`; if it rotates, only when the kubelet is late.
 
 
 class CertificateList(Document):

@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 from orchestrator.certificates import issuing, queries
+from orchestrator.certificates.configuration import IssuingPolicy
 from orchestrator.certificates.contents import embedded_key, new_contents
 from orchestrator.certificates.facts import (
     ADMIN_CONF,
@@ -50,10 +51,10 @@ OVERTAKEN = Blocked(
     "another run has continued or finished this replacement", "see what is left: orchestrator certificates"
 )
 _GOALS = {
-    Phase.TRUST: "trust the old and the new authorities",
-    Phase.SWITCH: "certificates and keys of the new authorities",
-    Phase.PODS: "new tokens and authorities for pods",
-    Phase.DROP: "trust only the new authorities",
+    Phase.TRUST: "trust the old and the new CAs",
+    Phase.SWITCH: "certificates and keys from the new CAs",
+    Phase.PODS: "new tokens and CAs for pods",
+    Phase.DROP: "trust only the new CAs",
 }
 
 
@@ -64,6 +65,7 @@ class CertificateParams(Params, frozen=True, kw_only=True):
 
     source: str = ""  # the control plane that has the authorities, and whose API server is asked
     phase: Phase | None = None  # None in a renewal
+    policy: IssuingPolicy = IssuingPolicy()
 
 
 def read_host(view: ClusterReader, node: str) -> HostCertificates:
@@ -137,7 +139,7 @@ class BeginPhase:
         phase, create = step.params.phase or Phase.TRUST, step.params.create
         if not now["same"]:
             return Blocked(
-                f"{step.node} has other new authorities than {step.params.source}",
+                f"{step.node} has different new CAs than {step.params.source}",
                 f"if no run has used them, on {step.node}: rm -r {STAGE_DIRECTORY}",
             )
         if phase in now["began"]:
@@ -152,7 +154,7 @@ class BeginPhase:
         if not now["staged"]:
             if not step.params.create:
                 raise Refused(OVERTAKEN.why, remedy=OVERTAKEN.remedy)
-            files = self._create(hands, source, step.params.create, run.clock.wall())
+            files = self._create(hands, step.params, run.clock.wall())
         elif not now["began"]:
             staged = read_replacement(hands, source)
             files = {name: text.encode() for name, text in staged.public.items()}
@@ -160,13 +162,15 @@ class BeginPhase:
         lines = (f"{name} {base64.b64encode(content).decode()}" for name, content in files.items())
         run_script(hands, step.node, "create_stage.sh", str(step.params.phase), lines=lines)
 
-    def _create(self, hands: ClusterWriter, source: str, create: Sequence[Authority], now: float) -> dict[str, bytes]:
+    def _create(self, hands: ClusterWriter, params: BeginPhaseParams, now: float) -> dict[str, bytes]:
+        source = read_host(hands, params.source)
         files: dict[str, bytes] = {}
-        for authority in create:
+        for authority in params.create:
             if authority is Authority.SERVICE_ACCOUNTS:
-                files |= issuing.next_token_key(read_host(hands, source).token_keys)
+                files |= issuing.next_token_key(source.token_keys, params.policy)
             else:
-                files |= issuing.next_authority(authority, _issuer(hands, source, authority.public), now)
+                old = _issuer(hands, source.node, source.in_pki(authority.public))
+                files |= issuing.next_authority(authority, old, now, params.policy)
         return files
 
 
@@ -185,6 +189,7 @@ class WriteFilesParams(CertificateParams, frozen=True, kw_only=True):
     CONFIRMED = True
 
     renewals: tuple[Renewal, ...] = ()
+    added_names: tuple[tuple[str, tuple[str, ...]], ...] = ()  # paths, each with the names that its certificate gains
 
 
 class WriteFiles:
@@ -193,15 +198,16 @@ class WriteFiles:
     params = WriteFilesParams
 
     def probe(self, view: ClusterReader, step: Step[WriteFilesParams]) -> Facts:
-        changes = self._changes(view, step, read_host(view, step.node))
-        return {"files": changes and list(dict.fromkeys(change.path for change in changes))}
+        host = read_host(view, step.node)
+        changes = self._changes(view, step, host)
+        return {"files": changes and list(dict.fromkeys(host.short_path(change.path) for change in changes))}
 
     def decide(self, now: Facts, step: Step[WriteFilesParams], past: Past) -> Decision:
         """Done when no file is left to change."""
         if now["files"] is None:
             return OVERTAKEN if past else Needed(_GOALS[step.params.phase or Phase.TRUST])
         if now["files"]:
-            return Needed(names([short_path(path) for path in now["files"]], 20), again=True)
+            return Needed(names(now["files"], 20), again=True)
         return Done(_GOALS[step.params.phase] if step.params.phase else f"{len(step.params.renewals)} renewed")
 
     def apply(self, hands: ClusterWriter, step: Step[WriteFilesParams], now: Facts, run: StepContext) -> None:
@@ -210,7 +216,10 @@ class WriteFiles:
         cross = read_replacement(hands, source).public.get("cluster.cross", "") if phase is Phase.SWITCH else ""
 
         def issue(file: CertificateFile, authority: str) -> tuple[bytes, bytes]:
-            certificate, key = issuer(authority).reissue(file.first, run.clock.wall())
+            # kubeadm's settings do not apply to the certificates that the controller manager signs for kubelets.
+            policy = IssuingPolicy() if file.rotates else step.params.policy
+            added = dict(step.params.added_names).get(file.path, ())
+            certificate, key = issuer(authority).reissue(file.first, run.clock.wall(), policy, names=added)
             if phase is None:
                 return certificate + "".join(link.pem for link in file.chain[1:]).encode(), key
             shown = cross if authority == Authority.CLUSTER and file.first.is_of_server else ""
@@ -236,19 +245,11 @@ class WriteFiles:
         if phase := step.params.phase:
             replacement = read_replacement(view, step.params.source)
             return replacement_changes(host, replacement, phase) if _is_current(replacement, phase) else None
-        there = {(file.path, file.first.fingerprint) for file in host.leaves}
         return [
-            FileChange(renewal.path, Edit.ISSUE if renewal.authority else Edit.REMOVE, renewal.authority)
+            FileChange(file.path, Edit.ISSUE if renewal.authority else Edit.REMOVE, renewal.authority)
             for renewal in step.params.renewals
-            if (renewal.path, renewal.fingerprint) in there
+            if (file := host.file(renewal.path)) and file.first.fingerprint == renewal.fingerprint
         ]
-
-
-def short_path(path: str) -> str:
-    """Return a path without the directories in which everybody looks for it."""
-    for directory in ("/etc/kubernetes/pki/", "/etc/kubernetes/", "/var/lib/kubelet/pki/"):
-        path = path.removeprefix(directory)
-    return path
 
 
 class RestartReadersParams(CertificateParams, frozen=True, kw_only=True):
@@ -348,7 +349,7 @@ class UpdateKubeconfig:
     def decide(self, now: Facts, step: Step[UpdateKubeconfigParams], past: Past) -> Decision:
         """Done when the context has the authorities of the phase, and no longer the old certificate."""
         if now["trust"] or now["login"] or (step.params.phase and not past):
-            return Needed(f"{', '.join(now['paths'])} on this machine; a copy is kept beside it")
+            return Needed(f"{', '.join(now['paths'])} on this machine; a backup is kept next to it")
         return Done(f"context {step.params.context}")
 
     def apply(self, hands: ClusterWriter, step: Step[UpdateKubeconfigParams], now: Facts, run: StepContext) -> None:
@@ -360,9 +361,10 @@ class UpdateKubeconfig:
             if admin and admin.embedded and admin.first.name == own.client.name == ADMIN:
                 certificate, key = admin.first.pem.encode(), embedded_key(_read_file(hands, step.node, ADMIN_CONF))
             else:  # another user stays who they are, and for no longer than before
-                issuer = _issuer(hands, params.source, Authority.CLUSTER if params.phase else Authority.CLUSTER.public)
+                in_use = read_host(hands, params.source).in_pki(Authority.CLUSTER.public)
+                issuer = _issuer(hands, params.source, Authority.CLUSTER if params.phase else in_use)
                 ends = own.client.ends if params.phase and own.client.ends > run.clock.wall() else None
-                certificate, key = issuer.reissue(own.client, run.clock.wall(), ends=ends)
+                certificate, key = issuer.reissue(own.client, run.clock.wall(), params.policy, ends=ends)
             shared = own.key == own.certificate
             new |= {own.certificate: certificate + key} if shared else {own.key: key, own.certificate: certificate}
         run.guard()

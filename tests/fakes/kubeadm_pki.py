@@ -17,11 +17,13 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from orchestrator.certificates import queries
-from orchestrator.certificates.facts import CONTROLLER_MANAGER, PKI, STAGE_DIRECTORY, parse_certificates
+from orchestrator.certificates.facts import CONTROLLER_MANAGER, STAGE_DIRECTORY, parse_certificates
 from orchestrator.certificates.issuing import private_pem
+from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.queries import CLOCK, LOOK
 from orchestrator.cluster.inventory import node_at, save_nodes
 from orchestrator.cluster.protocols import JobStatus
+from orchestrator.cluster.unfinished.facts import STATES
 from orchestrator.engine.host import Completed
 from orchestrator.errors import ApiUnauthorized, HostUnreachable
 from orchestrator.etcd.queries import ETCD
@@ -30,9 +32,12 @@ from orchestrator.shell import script
 from orchestrator.steps.hooks import CLEAR
 from tests.fakes.crash import Crash
 from tests.fakes.lease import FakeLeases
+from tests.fakes.pki_workloads import Workload, list_objects, listed_rows
 from tests.fakes.time import FakeClock
+from tests.fakes.unfinished import states_answer
 
 DAY_S = 86400
+PKI = "/etc/kubernetes/pki"
 MANIFESTS = "/etc/kubernetes/manifests"
 KUBELET = "/var/lib/kubelet/pki"
 CLIENT = f"{KUBELET}/kubelet-client-current.pem"
@@ -55,7 +60,7 @@ _FLAGS = {
 class Pair:
     """A key with its certificate. Without an issuer, it is an authority. `days` are from today."""
 
-    def __init__(self, name, issuer=None, *, days=(-165, 200), server=False, authority=None, key=None):
+    def __init__(self, name, issuer=None, *, days=(-165, 200), server=False, authority=None, key=None, address=""):
         self.private = key or ec.generate_private_key(ec.SECP256R1())
         self.subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
         signer = issuer or self
@@ -64,7 +69,7 @@ class Pair:
         is_authority = issuer is None if authority is None else authority
         builder = builder.add_extension(x509.BasicConstraints(is_authority, None), critical=True)
         if server:
-            names = [x509.DNSName("api.example"), x509.IPAddress(ipaddress.ip_address("198.18.0.9"))]
+            names = [x509.DNSName("api.example"), x509.IPAddress(ipaddress.ip_address(address or "198.18.0.9"))]
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
             builder = builder.add_extension(x509.ExtendedKeyUsage([x509.OID_SERVER_AUTH]), critical=False)
         self.pem = builder.sign(signer.private, hashes.SHA256()).public_bytes(_PEM)
@@ -109,6 +114,7 @@ class PkiHost:
         self.cluster, self.name, self.files = cluster, name, files
         self.loaded = dict(files)
         self.pending, self.peer, self.off, self.rancher, self.ahead_s = False, "", False, "", 0
+        self.stopped, self.kubectl, self.lacks = False, "/usr/bin/kubectl", ()  # `lacks` has binaries
 
     def certificates(self, path):
         content = self.files[path]
@@ -128,8 +134,18 @@ class PkiHost:
                 answer += section(f"staged {name}", content)
         return answer
 
+    def describe_directories(self):
+        pki = self.cluster.pki
+        answer = section(f"pki {pki}")
+        for path in self.cluster.pki_paths:
+            answer += section(f"directory {path} {pki}")
+            if f"{pki}/etcd/ca.crt" in self.files:
+                answer += section(f"directory {path}/etcd {pki}/etcd")
+        return answer
+
     def describe(self):
         answer = self.describe_stage() + section(f"clock {self.cluster.clock.wall() + self.ahead_s:.0f}")
+        answer += self.describe_directories()
         answer += section(f"rancher {self.rancher}") if self.rancher else ""
         for path, content in sorted(self.files.items()):
             stem, _, kind = path.rpartition(".")
@@ -146,7 +162,9 @@ class PkiHost:
             elif kind == "yaml":
                 name, flags = stem.rpartition("/")[2], re.findall("- --(.*)", content.decode())
                 answer += section(f"manifest {name}", "\n".join(flags))
-                answer += "".join(section(f"uses {name} {flag.partition('=')[2]}") for flag in flags)
+                answer += "".join(
+                    section(f"uses {name} {self.cluster.resolve(flag.partition('=')[2])}") for flag in flags
+                )
             elif path.endswith(("ca.key", "sa.key")):
                 answer += section(f"key {path} {hashlib.sha256(content).hexdigest()}")
             elif kind == "pub":
@@ -182,19 +200,21 @@ class PkiHost:
         self.files.setdefault(f"{STAGE_DIRECTORY}/began-{phase}", self.cluster.time().encode())
 
     def remove_stage(self, lines):
-        self.files = {p: c for p, c in self.files.items() if not p.startswith((STAGE_DIRECTORY, f"{PKI}/ca-signer"))}
+        staged = (STAGE_DIRECTORY, f"{self.cluster.pki}/ca-signer")
+        self.files = {path: content for path, content in self.files.items() if not path.startswith(staged)}
 
     def note_peer(self, lines, peer):
         self.peer = peer
 
     def publish(self, lines):
-        self.cluster.published = self.files[f"{PKI}/ca.crt"]
+        self.cluster.published = self.files[f"{self.cluster.pki}/ca.crt"]
 
     def patch(self, lines, namespace, name, patch):
         if name.startswith("secret/"):
             [self.cluster.token_key] = json.loads(patch)["metadata"]["annotations"].values()
         elif not self.cluster.stuck:
-            self.cluster.pod_started = self.cluster.time()
+            self.cluster.workloads[f"{namespace}/{name}"].started = self.cluster.time()
+            self.cluster.rollouts.append(f"{namespace}/{name}")
 
     def restart(self):
         if f"{KUBELET}/kubelet.crt" not in self.files:
@@ -202,10 +222,8 @@ class PkiHost:
         self.pending, self.loaded = False, dict(self.files)
 
     def serves(self):
-        return (
-            f"{PKI}/apiserver.crt" in self.loaded
-            and parse_certificates(self.loaded[f"{PKI}/apiserver.crt"].decode())[0].ends > self.cluster.clock.wall()
-        )
+        server = parse_certificates(self.loaded.get(f"{self.cluster.pki}/apiserver.crt", b"").decode())
+        return bool(server) and server[0].is_valid(self.cluster.clock.wall())
 
 
 def self_signed(node, days):
@@ -213,35 +231,53 @@ def self_signed(node, days):
 
 
 class PkiCluster:
-    """Control planes `cp-N` and the worker `node-1`, with a Deployment and a Secret that have tokens."""
+    """Control planes `cp-N` and the worker `node-1`, with a Deployment and a Secret that have tokens.
 
-    def __init__(self, planes=2, *, days=(-165, 200), authority_days=(-3000, 650)):
+    The certificates are in `pki`. The manifests name them through `link`, if there is one.
+    """
+
+    def __init__(self, planes=2, *, days=(-165, 200), authority_days=(-3000, 650), pki=PKI, link=""):
+        self.pki, self.pki_paths = pki, [pki, link] if link else [pki]
         self.clock = FakeClock(time.time())
         self.leases = FakeLeases(self.clock)
         self.authority, etcd, proxy = (Pair(name, days=authority_days) for name in ("kubernetes", "etcd", "proxy"))
         self.admin, accounts = Pair("kubernetes-admin", self.authority, days=days), Pair("sa")
-        shared = self.authority.files(f"{PKI}/ca") | etcd.files(f"{PKI}/etcd/ca") | proxy.files(f"{PKI}/front-proxy-ca")
+        shared = self.authority.files(f"{pki}/ca") | etcd.files(f"{pki}/etcd/ca") | proxy.files(f"{pki}/front-proxy-ca")
         public = accounts.private.public_key().public_bytes(_PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
-        shared |= {f"{PKI}/sa.key": accounts.key, f"{PKI}/sa.pub": public}
+        shared |= {f"{pki}/sa.key": accounts.key, f"{pki}/sa.pub": public}
         self.hosts = {}
         for number, name in enumerate([*(f"cp-{n + 1}" for n in range(planes)), "node-1"], start=1):
             kubelet = Pair(f"system:node:{name}", self.authority, days=days)
-            files = {f"{PKI}/ca.crt": self.authority.pem, CLIENT: kubelet.pem + kubelet.key, **self_signed(name, days)}
+            files = {f"{pki}/ca.crt": self.authority.pem, CLIENT: kubelet.pem + kubelet.key, **self_signed(name, days)}
             files["/etc/kubernetes/kubelet.conf"] = kubeconfig_text(self.authority.pem)
             if name != "node-1":
                 files |= shared | {"/etc/kubernetes/admin.conf": kubeconfig_text(self.authority.pem, self.admin)}
-                files |= Pair("kube-apiserver", self.authority, days=days, server=True).files(f"{PKI}/apiserver")
-                files |= Pair(name, etcd, days=days, server=True).files(f"{PKI}/etcd/server")
-                files |= Pair("front-proxy-client", proxy, days=days).files(f"{PKI}/front-proxy-client")
+                address = f"198.18.0.{number}"
+                server = Pair("kube-apiserver", self.authority, days=days, server=True, address=address)
+                files |= server.files(f"{pki}/apiserver")
+                files |= Pair(name, etcd, days=days, server=True).files(f"{pki}/etcd/server")
+                files |= Pair("front-proxy-client", proxy, days=days).files(f"{pki}/front-proxy-client")
                 for pod, flags in _FLAGS.items():
-                    lines = [f"    - --{flag}={PKI}/{file}\n" for flag, file in flags.items()]
-                    lines += [f"    - --advertise-address=198.18.0.{number}\n"] * (pod == "kube-apiserver")
+                    lines = [f"    - --{flag}={link or pki}/{file}\n" for flag, file in flags.items()]
+                    lines += [f"    - --advertise-address={address}\n"] * (pod == "kube-apiserver")
                     files[f"{MANIFESTS}/{pod}.yaml"] = "".join(lines).encode()
             self.hosts[name] = PkiHost(self, name, files)
-        self.published, self.token_key, self.pod_started, self.stuck = self.authority.pem, "", self.time(), False
+        self.published, self.token_key, self.stuck = self.authority.pem, "", False
+        self.workloads, self.rollouts = {}, []
+        self.add_workload("shop/Deployment/web")
+        self.configuration = ""  # kubeadm's ClusterConfiguration
+        self.scheduler_stopped = ""  # when it last renewed its lease, if it no longer does
+        self.copies = {}  # `NAMESPACE/KIND/NAME` of a Secret or ConfigMap -> its certificates
+        self.alarm, self.forbidden = False, False  # etcd is out of space; admin.conf has lost its permissions
         self.left = set()  # hosts, and the plans whose commands left files there
         self.changes, self.arguments, self.after_change = [], [], lambda: None
         self.clock.sleep(5)
+
+    def add_workload(self, name, **fields):
+        self.workloads[name] = Workload(*name.split("/"), self.time(), **fields)
+
+    def resolve(self, path):
+        return re.sub(f"^{self.pki_paths[-1]}/", f"{self.pki}/", path)
 
     def time(self):
         return f"{datetime.fromtimestamp(self.clock.wall(), UTC):%FT%TZ}"
@@ -260,10 +296,10 @@ class PkiCluster:
     def broken_links(self):
         """Who would be refused by whom now: by what runs, and by what a restart of any host would read."""
         states = [(host.name, files) for host in self.hosts.values() for files in (host.files, host.loaded)]
-        shown = {"ca": (CLIENT, f"{PKI}/apiserver.crt"), "etcd/ca": (f"{PKI}/etcd/server.crt",)}
+        shown = {"ca": (CLIENT, f"{self.pki}/apiserver.crt"), "etcd/ca": (f"{self.pki}/etcd/server.crt",)}
         broken = set()
         for authority, paths in shown.items():
-            trusts = {(name, files.get(f"{PKI}/{authority}.crt")) for name, files in states}
+            trusts = {(name, files.get(f"{self.pki}/{authority}.crt")) for name, files in states}
             leaves = {(name, path, files.get(path)) for name, files in states for path in paths}
             for name, path, leaf in (each for each in leaves if each[2]):
                 certificate = parse_certificates(leaf.decode())[0]
@@ -272,37 +308,70 @@ class PkiCluster:
                         broken.add(f"{other} refuses {path} of {name}")
         for name, files in states:
             for signer in re.findall(rb"signing-cert-file=(\S+)", files.get(CONTROLLER_MANAGER, b"")):
-                key = serialization.load_pem_private_key(files[f"{PKI}/ca.key"], None).public_key()
-                if [c.parsed.public_key() for c in parse_certificates(files[signer.decode()].decode())] != [key]:
+                key = serialization.load_pem_private_key(files[f"{self.pki}/ca.key"], None).public_key()
+                if [
+                    c.parsed.public_key() for c in parse_certificates(files[self.resolve(signer.decode())].decode())
+                ] != [key]:
                     broken.add(f"the controller manager of {name} cannot sign")
         return broken
 
-    def answer(self, host, query):
-        """What the API server of a host answers."""
-        if not host.serves():
-            return section("broken", "connection refused")
-        beat = f"{self.clock.now()}"
+    def etcd(self):
+        """The answer to `ETCD`, which only tells of an alarm."""
+        if not self.alarm:
+            return ""
+        alarms = {"alarms": [{"memberID": 1, "alarm": 1}]}
+        return section("members", json.dumps({"members": [{"ID": 1}]})) + section("alarms", json.dumps(alarms))
+
+    def nodes(self):
         role = {"node-role.kubernetes.io/control-plane": ""}
-        nodes = [
+        return [
             {
                 "metadata": {"name": name, "labels": role if name != "node-1" else {}},
                 "status": {"conditions": [{"type": "Ready", "status": "True"}]},
             }
             for name in self.hosts
         ]
-        pods = f"shop|web-1-a|ReplicaSet/web-1|{self.pod_started}|{self.pod_started} |token "
+
+    def request(self, host, method, url, body):
+        """The answer to `REQUEST`."""
+        if not host.serves():
+            return section("failed", "The connection to the server was refused")
+        if method == "POST":
+            app = json.loads(body.read_text())["metadata"]["labels"]["app"]
+            [refusal] = [each.refusal for each in self.workloads.values() if each.name == app]
+            return section("failed", f"Error from server (Forbidden): {refusal}") if refusal else section("body", "{}")
+        if url.endswith("/kubeadm-config"):
+            return section("body", json.dumps({"metadata": {}, "data": {"ClusterConfiguration": self.configuration}}))
+        items = self.nodes() if url.startswith("/api/v1/nodes") else list_objects(self.workloads.values(), url)
+        return section("body", json.dumps({"metadata": {}, "items": items}))
+
+    def list_copies(self):
+        answer = ""
+        held = [(name, each) for name, pem in self.copies.items() for each in parse_certificates(pem.decode())]
+        for number, (name, certificate) in enumerate(held):
+            answer += section(f"certificate {number} {''.join(certificate.pem.splitlines()[1:-1])}")
+            answer += section(f"copy {number} {name}")
+        return answer
+
+    def answer(self, host, query):
+        """What the API server of a host answers."""
+        if not host.serves():
+            return section("broken", "connection refused")
+        if self.forbidden and query is not queries.SERVES:
+            return section("broken", "Error from server (Forbidden): leases is forbidden")
+        beat, rows = datetime.fromtimestamp(self.clock.wall(), UTC).isoformat(), listed_rows(self.workloads.values())
+        unpublished = "cluster-info" if self.published != host.files[f"{self.pki}/ca.crt"] else ""
         return {
             queries.SERVES: section("serves"),
-            queries.NODES: section("nodes", json.dumps({"metadata": {}, "items": nodes})),
+            queries.NODES: section("nodes", json.dumps({"metadata": {}, "items": self.nodes()})),
             queries.HEARTBEATS: section("kubelets", "\n".join(f"{name} {beat}" for name in self.hosts))
-            + section("leaders", f"kube-scheduler {beat}")
+            + section("leaders", f"kube-scheduler {self.scheduler_stopped or beat}")
             + section("ready", "\n".join(f"{name} True" for name in self.hosts)),
-            queries.PUBLISHED: section("unpublished", "cluster-info" * (self.published != host.files[f"{PKI}/ca.crt"])),
+            queries.PUBLISHED: section("unpublished", unpublished),
             queries.TOKENS: section("tokens", f"shop/ci filled {self.token_key}"),
+            queries.COPIES: self.list_copies(),
             queries.PEOPLE: section("people", "User alice\nGroup system:nodes"),
-            queries.PODS: section("pods", pods)
-            + section("replicasets", "shop|web-1|Deployment/web")
-            + section("controllers", "shop|Deployment/web|")
+            queries.PODS: "".join(section(name, "\n".join(lines)) for name, lines in rows.items())
             + section(f"clock {self.time()}"),
         }[query]
 
@@ -329,7 +398,10 @@ class PkiHands:
             raise HostUnreachable(f"{node}: no route to host", remedy="turn it on")
         return host
 
-    def ask(self, node, query):
+    def layout(self, node):
+        return HostLayout(pki=self._cluster.pki, kubectl=self.host(node).kubectl)
+
+    def ask(self, node, query, *words, stdin=None):
         host = self.host(node)
         planes = [name for name in self._cluster.hosts if name != "node-1"]
         own = {
@@ -337,7 +409,15 @@ class PkiHands:
             queries.STAGE: host.describe_stage,
             queries.PENDING: lambda: section("pending") * host.pending,
             queries.MEMBERS: lambda: section("members", "\n".join(f"https://{name}:2380 {name}" for name in planes)),
-            ETCD: lambda: "",
+            queries.HOST_CHECK: lambda: (
+                "".join(section(f"missing {word}") for word in words if word in host.lacks)
+                + section("kubelet", "loaded")
+            ),
+            queries.REQUEST: lambda: self._cluster.request(host, *words, stdin),
+            STATES: lambda: states_answer(
+                stopped=host.stopped, replacing_ca=bool(host.describe_stage()), files=host.files
+            ),
+            ETCD: self._cluster.etcd,
             LOOK: lambda: section("left", "\n".join(plan for at, plan in self._cluster.left if at == host.name)),
             CLOCK: lambda: section("clock", f"{self._cluster.clock.wall() + host.ahead_s}"),
         }

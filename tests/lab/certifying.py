@@ -18,7 +18,7 @@ from lab.upgrades.access import Api
 from lab.upgrades.answers import Answers, parse
 from lab.upgrades.askers import ApiClient
 from tests.lab.real import lab, until
-from tests.lab.upgrading import events
+from tests.lab.upgrading import ended, events, seen
 
 RENEW = ("certificates", "renew", "--yes", "--ssh", "--log-format", "json")
 REPLACE = ("certificates", "replace-ca", "--yes", "--ssh", "--log-format", "json")
@@ -50,6 +50,15 @@ def with_own_kubeconfig(command):
 def share_kubeconfig(site):
     """The lab's own kubectl gets what the operator has now."""
     shutil.copy(site.command.kubeconfig, site.real.cluster.kubeconfig)
+
+
+def run(site, *words):
+    """Run a command to its end, and return what it printed."""
+    try:
+        return ended(site.command, site.command.start(*words))
+    finally:
+        seen(site.command)
+        share_kubeconfig(site)
 
 
 def by_file(command):

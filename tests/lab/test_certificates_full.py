@@ -8,8 +8,8 @@ import pytest
 from lab import progress
 from lab.state import Shape
 from tests.lab import certifying
-from tests.lab.certifying import RENEW, REPLACE, asked, by_file, runs_a_new_pod, share_kubeconfig, status_for
-from tests.lab.upgrading import ended, own_cluster, seen
+from tests.lab.certifying import RENEW, REPLACE, asked, by_file, run, runs_a_new_pod, share_kubeconfig, status_for
+from tests.lab.upgrading import own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
@@ -30,14 +30,6 @@ def cluster_of(name, shape, home):
     with own_cluster(name, home, shape=shape) as site:
         certifying.with_own_kubeconfig(site.command)
         yield site
-
-
-def run(site, *words):
-    try:
-        return ended(site.command, site.command.start(*words))
-    finally:
-        seen(site.command)
-        share_kubeconfig(site)
 
 
 def assert_only_new_authorities(site, old_kubeconfig, before):
@@ -166,8 +158,8 @@ def test_beside_an_etcd_that_is_a_service_all_is_listed_and_only_kubeadms_certif
         of_etcd = {place: each for place, each in before.items() if "etcd" in each["usedBy"]}
         assert {node for node, _ in of_etcd} == {"certs-mixed-etcd"}
         assert of_etcd.items() <= by_file(site.command).items()
-        assert "did not issue them" in said
-        assert "new authorities: cluster, front-proxy, service-accounts" in plan
+        assert "not issued by kubeadm's CAs" in said
+        assert "new CAs: cluster, front-proxy, service-accounts" in plan
 
 
 def test_without_kubeadm_the_certificates_of_services_are_listed_and_not_renewed(tmp_path):

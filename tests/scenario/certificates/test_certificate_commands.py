@@ -2,86 +2,27 @@
 
 import json
 import stat
-from functools import partial
-from types import SimpleNamespace
 
 import pytest
 from cryptography import x509
 
-from orchestrator.certificates.facts import ADMIN_CONF, CONTROLLER_MANAGER, PKI, parse_certificates
-from orchestrator.cli.main import main
+from orchestrator.certificates.facts import ADMIN_CONF, CONTROLLER_MANAGER, parse_certificates
 from tests.fakes.crash import Crash
 from tests.fakes.kubeadm_pki import (
     CLIENT,
     DAY_S,
-    KUBELET,
     MANIFESTS,
+    PKI,
     Pair,
-    PkiApp,
     PkiCluster,
-    embedded,
     encoded,
     kubeconfig_text,
 )
 from tests.fakes.matrix import sample
+from tests.scenario.certificates.checks import RENEW, REPLACE, assert_replaced, days_left, files_of, restarts
 
 SERVER, AUTHORITY = f"{PKI}/apiserver.crt", f"{PKI}/ca.crt"
-RENEW, REPLACE = ("certificates", "renew", "--yes"), ("certificates", "replace-ca", "--yes")
 ENDED = (-400, -35)
-
-
-@pytest.fixture
-def operate(tmp_path, monkeypatch, capsys):
-    """Returns the command line of somebody who has a copy of a cluster's admin.conf."""
-    path = tmp_path / "config"
-    for name, value in {"KUBECONFIG": path, "XDG_STATE_HOME": tmp_path / "state", "HOME": tmp_path}.items():
-        monkeypatch.setenv(name, str(value))
-
-    def on(cluster):
-        path.write_bytes(cluster.hosts["cp-1"].files[ADMIN_CONF])
-
-        def run(*words, code=0):
-            with pytest.raises(SystemExit) as end:
-                main(list(map(str, words)), make_app=partial(PkiApp, cluster))
-            said = capsys.readouterr()
-            assert end.value.code == code, said.err
-            return SimpleNamespace(out=said.out, err=said.err)
-
-        run.kubeconfig = path
-        return run
-
-    return on
-
-
-def days_left(cluster, node, path):
-    return round((cluster.hosts[node].certificates(path)[0].ends - cluster.clock.wall()) / DAY_S)
-
-
-def restarts(cluster):
-    return [node for node, what in cluster.changes if what == "restart"]
-
-
-def own(run, field):
-    return parse_certificates(embedded(run.kubeconfig.read_bytes(), field).decode())
-
-
-def assert_replaced(cluster, run, before):
-    [new] = cluster.hosts["cp-1"].certificates(AUTHORITY)
-    for name, host in cluster.hosts.items():
-        unchanged = {path for path, content in host.files.items() if content == before[name].get(path)}
-        assert host.files.keys() == before[name].keys()
-        assert unchanged == {path for path in host.files if path.startswith((MANIFESTS, f"{KUBELET}/kubelet."))}
-        assert host.certificates(AUTHORITY) == (new,)
-        assert [path for path, content in host.files.items() if host.loaded[path] != content] == []
-    assert len(cluster.hosts["cp-2"].certificates(SERVER)) == 1
-    assert (cluster.published.decode(), own(run, "certificate-authority")) == (new.pem, (new,))
-    assert own(run, "client-certificate")[0].is_issued_by(new)
-    assert cluster.token_key
-    assert cluster.broken_links() == set()
-
-
-def files_of(cluster):
-    return {name: dict(host.files) for name, host in cluster.hosts.items()}
 
 
 # ---- the list -------------------------------------------------------------------------------------------------------
@@ -132,6 +73,8 @@ def test_hosts_and_files_that_cannot_be_read_are_in_the_exit_code_and_the_metric
         ("renew", "--skip", "node-9"),
         ("renew", "--node", "a b"),
         ("replace-ca", "--only", "kubelet"),
+        ("renew", "--accept", "stale-pods"),
+        ("replace-ca", "--accept", "unverified"),
     ],
 )
 def test_bad_input_changes_nothing(operate, words):
@@ -294,14 +237,14 @@ def edited(path, old, new):
 @pytest.mark.parametrize(
     ("words", "change", "why"),
     [
-        (RENEW, without(f"{PKI}/ca.key"), "an external authority"),
+        (RENEW, without(f"{PKI}/ca.key"), "an external CA"),
         (RENEW, without(f"{MANIFESTS}/kube-apiserver.yaml"), "no host has a control plane of kubeadm"),
         (RENEW, lambda host: vars(host).update(rancher="k3s"), "systemctl restart k3s"),
         (RENEW, lambda host: vars(host).update(ahead_s=-900), "clocks"),
         (REPLACE, without(f"{PKI}/ca.key"), "--only etcd,front-proxy,service-accounts"),
         (REPLACE, edited(CONTROLLER_MANAGER, b"root-ca-file=/etc", b"root-ca-file=/opt"), "--root-ca-file"),
         (REPLACE, edited(AUTHORITY, b"-----BEGIN", Pair("other").pem + b"-----BEGIN"), "not one self-signed"),
-        ((*REPLACE, "--only", "etcd"), without(f"{MANIFESTS}/etcd.yaml"), "etcd is no static pod"),
+        ((*REPLACE, "--only", "etcd"), without(f"{MANIFESTS}/etcd.yaml"), "etcd is not a static pod"),
     ],
 )
 def test_what_cannot_be_done_is_refused_with_its_reason(operate, words, change, why):
@@ -321,7 +264,7 @@ def test_certificates_of_an_external_etcd_are_named_and_stay(operate):
     said = run(*RENEW).err
     run(*REPLACE)
 
-    assert "did not issue them: etcd/server.crt" in said
+    assert "not issued by kubeadm's CAs: etcd/server.crt" in said
     assert days_left(cluster, "cp-1", f"{PKI}/etcd/server.crt") == 200
 
 
@@ -330,14 +273,14 @@ def test_certificates_of_an_external_etcd_are_named_and_stay(operate):
 
 def test_nobody_refuses_anybody_at_any_moment_of_a_replacement_and_no_key_is_recorded(operate, tmp_path):
     cluster, broken = PkiCluster(), set()
-    run, before, started = operate(cluster), files_of(cluster), cluster.pod_started
+    run, before = operate(cluster), files_of(cluster)
     cluster.after_change = lambda: broken.update(cluster.broken_links())
 
     said = run(*REPLACE).err
 
     assert broken == set()
     assert_replaced(cluster, run, before)
-    assert cluster.pod_started > started
+    assert cluster.rollouts == ["shop/Deployment/web"]
     assert all(words in said for words in ("User alice", "shop/ci", "shop/Deployment/web"))
     assert "system:nodes" not in said
     records = "".join([said, *cluster.arguments, *(p.read_text() for p in tmp_path.glob("state/**/*") if p.is_file())])

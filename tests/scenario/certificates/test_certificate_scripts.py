@@ -6,9 +6,10 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.certificates import queries
-from orchestrator.certificates.facts import PKI, parse_host_certificates
+from orchestrator.certificates.facts import parse_host_certificates
+from orchestrator.cluster.facts.sections import sections
 from orchestrator.shell import script
-from tests.fakes.kubeadm_pki import CLIENT, KUBELET, Pair, PkiCluster, encoded
+from tests.fakes.kubeadm_pki import CLIENT, KUBELET, PKI, Pair, PkiCluster, encoded
 from tests.fakes.rootedhost import RootedHost
 
 UNITS = """
@@ -111,3 +112,25 @@ def test_a_stage_is_created_once_and_removed(host):
     assert (replacement.public, set(replacement.began)) == ({"etcd.new": "first\n"}, {"trust", "switch"})
     assert "secret" not in answer
     assert [path.name for path in host.path("/etc/kubernetes").rglob("*")] == ["pki"]
+
+
+def test_a_host_with_certificates_behind_a_link_tells_both_paths(host, monkeypatch):
+    fake = PkiCluster(1, pki="/etc/kubernetes/ssl", link=PKI).hosts["cp-1"]
+    for path, content in fake.files.items():
+        host.write(path, content.decode().replace("=/etc", f"={host.root}/etc"))
+    host.path(PKI).symlink_to("ssl")
+    monkeypatch.setenv("ORCHESTRATOR_HOST_PKI", str(host.path("/etc/kubernetes/ssl")))
+    with_unit(host, "kubelet", "--kubeconfig=ROOT/etc/kubernetes/kubelet.conf")
+
+    real, faked = (parse_host_certificates("cp-1", text) for text in (described(host), fake.describe()))
+
+    assert set(real.files) == set(faked.files)
+    assert replace(real, files=(), clock=0) == replace(faked, files=(), clock=0)
+
+
+def test_missing_binaries_and_a_masked_kubelet_are_reported(host):
+    host.program("systemctl", "echo masked")
+
+    answer = sections(host.run(queries.HOST_CHECK.script, "sh", "kubeadm").stdout.decode())
+
+    assert ([part.words for part in answer["missing"]], answer.text("kubelet")) == ([("kubeadm",)], "masked")

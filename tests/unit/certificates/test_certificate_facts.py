@@ -5,11 +5,10 @@ import base64
 import pytest
 
 from orchestrator.certificates import issuing
+from orchestrator.certificates.configuration import IssuingPolicy
 from orchestrator.certificates.facts import (
     ADMIN_CONF,
     CONTROLLER_MANAGER,
-    PKI,
-    SIGNER,
     STAGE_DIRECTORY,
     Authority,
     Edit,
@@ -22,12 +21,12 @@ from orchestrator.certificates.facts import (
     replacement_changes,
     with_trust,
 )
-from orchestrator.certificates.pods import find_stale_pods, parse_tokens
+from orchestrator.certificates.pods import cutoff_of, find_stale_pods, parse_tokens
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.errors import FactUnreadable, Refused
-from tests.fakes.kubeadm_pki import CLIENT, DAY_S, KUBELET, MANIFESTS, Pair, PkiCluster, section
+from tests.fakes.kubeadm_pki import CLIENT, DAY_S, KUBELET, MANIFESTS, PKI, Pair, PkiCluster, section
 
-SERVER, AUTHORITY = f"{PKI}/apiserver.crt", f"{PKI}/ca.crt"
+SERVER, AUTHORITY, SIGNER = f"{PKI}/apiserver.crt", f"{PKI}/ca.crt", f"{PKI}/ca-signer.crt"
 
 
 def read(cluster, node="cp-1"):
@@ -43,10 +42,10 @@ def staged(cluster, *authorities):
     host, now, files = read(cluster), cluster.clock.wall(), {}
     for authority in authorities:
         if authority is Authority.SERVICE_ACCOUNTS:
-            files |= issuing.next_token_key(host.token_keys)
+            files |= issuing.next_token_key(host.token_keys, IssuingPolicy())
         else:
-            old = issuing.load_issuer(host.file(authority.public).first, cluster.hosts["cp-1"].files[authority.key], "")
-            files |= issuing.next_authority(authority, old, now)
+            old = issuing.load_issuer(host.ca(authority), cluster.hosts["cp-1"].files[host.in_pki(authority.key)], "")
+            files |= issuing.next_authority(authority, old, now, IssuingPolicy())
     cluster.hosts["cp-1"].files |= {f"{STAGE_DIRECTORY}/{name}": content for name, content in files.items()}
     return read(cluster).replacement
 
@@ -92,9 +91,28 @@ def test_an_authority_with_the_serial_number_zero_is_read_without_a_warning():
     assert authority.is_authority
 
 
-@pytest.mark.parametrize(("days", "ended"), [((-1, 1), False), ((-2, -1), True)])
-def test_a_control_plane_has_ended_with_the_certificates_of_its_servers(days, ended):
-    assert read(PkiCluster(1, days=days)).has_ended() is ended
+@pytest.mark.parametrize(("days", "invalid"), [((-1, 1), False), ((-2, -1), True), ((1, 2), True)])
+def test_a_server_is_invalid_before_and_after_the_validity_of_its_certificate(days, invalid):
+    assert read(PkiCluster(1, days=days)).has_invalid_server() is invalid
+
+
+def test_a_missing_ca_is_refused():
+    with pytest.raises(Refused, match=r"etcd/ca\.crt"):
+        read(PkiCluster(1), "node-1").ca(Authority.ETCD)
+
+
+def test_a_file_is_found_through_a_link_to_its_directory():
+    host = read(PkiCluster(1, pki="/etc/kubernetes/ssl", link=PKI))
+
+    assert host.short_path(host.file(f"{PKI}/etcd/server.crt").path) == "etcd/server.crt"
+    assert host.file("/etc/ssl/etcd/server.crt") is None
+
+
+@pytest.mark.parametrize(("pki", "copied"), [(PKI, []), ("/var/lib/minikube/certs", ["apiserver.crt", "ca.crt"])])
+def test_minikube_copies_its_own_ca_and_server_certificate_in(pki, copied):
+    host = read(PkiCluster(1, pki=pki))
+
+    assert [host.short_path(file.path) for file in host.files if host.is_copied_by_minikube(file.path)] == copied
 
 
 @pytest.mark.parametrize(
@@ -102,6 +120,7 @@ def test_a_control_plane_has_ended_with_the_certificates_of_its_servers(days, en
     [
         ((-100, 265), {SERVER}),
         ((-300, 65), {SERVER, f"{KUBELET}/kubelet.crt"}),
+        ((1, 366), {SERVER, f"{KUBELET}/kubelet.crt", CLIENT}),
         ((-340, 25), {SERVER, f"{KUBELET}/kubelet.crt", CLIENT}),
     ],
 )
@@ -180,6 +199,7 @@ shop|legacy||01|02 |secret:ci
 shop|db-0|StatefulSet/db|01|02 |token
 kube-system|dns-1-a|ReplicaSet/dns-1|01|02 06 |token
 net|cni-a|DaemonSet/cni|01|02 |token
+shop|from-the-future||99|99 |token
 """
 CONTROLLERS = """\
 shop|Deployment/web|
@@ -192,9 +212,17 @@ net|DaemonSet/cni|
 
 def test_pods_with_tokens_that_started_before_are_rolled_out_with_the_network_first():
     sets = "shop|web-1|Deployment/web\nshop|new-1|Deployment/new\nkube-system|dns-1|Deployment/dns"
-    answer = sections(section("pods", PODS) + section("replicasets", sets) + section("controllers", CONTROLLERS))
+    rows = section("pods", PODS) + section("replicasets", sets) + section("controllers", CONTROLLERS)
+    answer = sections(rows + section("clock 09"))
 
     stale = find_stale_pods(answer, "05", parse_tokens(sections(section("tokens", "shop/ci filled"))))
 
     assert stale.controllers == ("net/DaemonSet/cni", "kube-system/Deployment/dns", "shop/Deployment/web")
-    assert stale.others == ("shop/legacy", "shop/db-0")
+    assert stale.others == ("shop/legacy", "shop/db-0", "shop/from-the-future")
+
+
+@pytest.mark.parametrize(
+    ("began", "cutoff"), [({"trust": "01"}, ""), ({"switch": "02", "pods": "03"}, "02"), ({"pods": "03"}, "03")]
+)
+def test_containers_trust_the_new_ca_from_the_switch_on(began, cutoff):
+    assert cutoff_of(began) == cutoff

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.certificates.cluster_steps import AwaitHeartbeatsParams
+from orchestrator.certificates.cluster_steps import AwaitHeartbeatsParams, RestartPodsParams
 from orchestrator.certificates.facts import Authority, Phase
 from orchestrator.certificates.plan import Rollout, phases_left, renew, replace_authorities
 from orchestrator.certificates.steps import (
@@ -17,6 +17,7 @@ from orchestrator.certificates.steps import (
 SERVERS = {"cp-2": "b:6443", "cp-1": "a:6443"}
 OWN = UpdateKubeconfigParams(files=("config",), context="prod", fingerprint="f")
 ROLLOUT = Rollout("plan", "cp-1", SERVERS, tuple(f"n{n}" for n in range(25)), "cp-1", kubeconfig=OWN)
+PODS = RestartPodsParams(restart=True)
 ALL = dict.fromkeys((*SERVERS, *ROLLOUT.workers), (Renewal("a.crt", "f", "ca.crt"),))
 
 
@@ -46,7 +47,7 @@ def test_a_renewal_leaves_the_leader_of_etcd_running():
 def test_the_leader_of_etcd_changes_twice_in_a_replacement():
     rollout = replace(ROLLOUT, servers={"a": "a:1", "b": "b:1", "c": "c:1"}, workers=(), leader="c")
 
-    plan = replace_authorities(rollout, tuple(Authority), tuple(Phase), restart_pods=True, create=True)
+    plan = replace_authorities(rollout, tuple(Authority), tuple(Phase), PODS, create=True)
 
     stopped = [step.node for step in plan.steps_of(RestartReadersParams) if not step.params.spare_etcd]
     assert stopped == ["a", "b", "c", "b", "c", "a"]
@@ -84,7 +85,7 @@ def test_a_replacement_continues_with_the_phase_that_began_last(began, at_once, 
 
 
 def test_the_operator_keeps_the_old_certificate_until_the_new_authority_is_trusted():
-    plan = replace_authorities(ROLLOUT, tuple(Authority), tuple(Phase), restart_pods=True, create=True)
+    plan = replace_authorities(ROLLOUT, tuple(Authority), tuple(Phase), PODS, create=True)
 
     assert [step.params.fingerprint for step in plan.steps_of(UpdateKubeconfigParams)] == ["", "f", "f"]
     assert "publish begin begin tokens pods begin" in actions(plan)
@@ -92,7 +93,7 @@ def test_the_operator_keeps_the_old_certificate_until_the_new_authority_is_trust
 
 
 def test_the_stage_stays_while_nodes_may_be_unknown():
-    plan = replace_authorities(ROLLOUT, tuple(Authority), [Phase.DROP], restart_pods=True, create=True)
+    plan = replace_authorities(ROLLOUT, tuple(Authority), [Phase.DROP], PODS, create=True)
 
     assert actions(plan).replace(" host.tidy", "").endswith("gate publish")
 
@@ -100,6 +101,6 @@ def test_the_stage_stays_while_nodes_may_be_unknown():
 def test_a_new_authority_of_etcd_concerns_neither_workers_nor_pods():
     rollout = replace(ROLLOUT, servers={"cp-1": "a:6443"})
 
-    plan = replace_authorities(rollout, [Authority.ETCD], [Phase.SWITCH, Phase.PODS], restart_pods=True, create=False)
+    plan = replace_authorities(rollout, [Authority.ETCD], [Phase.SWITCH, Phase.PODS], PODS, create=False)
 
     assert actions(plan) == "begin write restart gate publish begin host.tidy"

@@ -1,0 +1,155 @@
+"""What a CA replacement means for the cluster's clients: which workloads are rolled out, and who loses access."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from orchestrator.certificates import queries
+from orchestrator.certificates.copies import find_copies
+from orchestrator.certificates.facts import Authority, HostCertificates, PemCertificate, Phase
+from orchestrator.certificates.host_api import read_through
+from orchestrator.certificates.pods import StalePods, cutoff_of, find_stale_pods, parse_tokens
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.sections import Query, Sections, sections
+from orchestrator.errors import Refused
+from orchestrator.forecast.lookup import application
+from orchestrator.forecast.replacements import DoubtKind
+from orchestrator.forecast.survey import survey_replacements
+from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.text import names
+
+#: Source: kubeadm's and Kubernetes' own bindings.
+_BUILT_IN = ("system:", "kubeadm:", "kube-apiserver")
+_NO_ROLLOUT = "no rollout replaces this pod"
+_NOT_ASKED = "--no-restart-pods"
+
+
+@dataclass(frozen=True, slots=True)
+class PodRestarts:
+    """The workloads and pods with credentials of a service account."""
+
+    rollouts: tuple[str, ...] = ()  # `NAMESPACE/KIND/NAME`, in their order
+    #: Those that are not restarted and do not know the new CAs, each with the reason.
+    left: Mapping[str, str] = field(default_factory=dict)
+    in_doubt: tuple[str, ...] = ()  # the workloads in `left` that may lose data or not come back
+    warnings: tuple[str, ...] = ()
+
+    @property
+    def infrastructure_in_doubt(self) -> list[str]:
+        """The workloads in doubt that other pods probably need, such as the network plugin."""
+        return [name for name in self.in_doubt if name.startswith("kube-system/") or "/DaemonSet/" in name]
+
+
+def plan_pod_restarts(
+    app: Connection,
+    source: HostCertificates,
+    authorities: Collection[Authority],
+    *,
+    restart: bool,
+    delete_emptydir_data: bool,
+) -> PodRestarts:
+    """Decide which workloads are rolled out: only those whose pods come back with their data."""
+    if {Authority.CLUSTER, Authority.SERVICE_ACCOUNTS}.isdisjoint(authorities):
+        return PodRestarts()
+    began, tokens = source.replacement.began, parse_tokens(_ask(app, source, queries.TOKENS))
+    pods = _ask(app, source, queries.PODS)
+    stale = find_stale_pods(pods, began.get(Phase.PODS, ""), tokens)
+    unaware = find_stale_pods(pods, cutoff_of(began), tokens)
+    warnings = []
+    if tokens and Authority.SERVICE_ACCOUNTS in authorities:
+        warnings.append(f"copies of the tokens in these Secrets stop working: {names(list(tokens), 10)}")
+    if restart:
+        reasons, notes = _find_doubts(app, source, stale, delete_emptydir_data=delete_emptydir_data)
+        warnings += notes
+    else:
+        reasons = dict.fromkeys(stale.controllers, _NOT_ASKED)
+    left = {name: reasons[name] for name in unaware.controllers if name in reasons}
+    return PodRestarts(
+        rollouts=tuple(name for name in stale.controllers if name not in reasons),
+        left=left | dict.fromkeys(unaware.others, _NO_ROLLOUT),
+        in_doubt=tuple(left) if restart else (),
+        warnings=tuple(warnings),
+    )
+
+
+def _find_doubts(
+    app: Connection, source: HostCertificates, stale: StalePods, *, delete_emptydir_data: bool
+) -> tuple[dict[str, str], tuple[str, ...]]:
+    """Return the reason for each workload that must not be rolled out, and what could not be checked."""
+    api, workloads = read_through(app, source.node), set(stale.controllers)
+    pods = [pod for pod in api.pods() if _name_of(application(pod)) in workloads]
+    forecast = survey_replacements(api, pods, app.clock.wall(), rollout=True)
+    if delete_emptydir_data:
+        forecast = forecast.accepting(DoubtKind.EMPTY_DIR)
+    reasons = {}
+    for workload, doubt in forecast.by_application().items():
+        hint = " (--delete-emptydir-data allows that)" if doubt.kind is DoubtKind.EMPTY_DIR else ""
+        reasons[_name_of(workload)] = f"{doubt.why}{hint}"
+    return reasons, forecast.notes
+
+
+def _name_of(workload: ApplicationKey) -> str:
+    return f"{workload.namespace}/{workload.kind}/{workload.name}"
+
+
+def describe_left(left: Mapping[str, str], *, old_is_trusted: bool) -> str:
+    """Return the list of what is not restarted, what happens to it, and what the operator can do."""
+    by_reason: dict[str, list[str]] = {}
+    for name, reason in left.items():
+        by_reason.setdefault(reason, []).append(name)
+    lines = ["these workloads and pods are not restarted:"]
+    for reason, listed in by_reason.items():
+        lines += [f"  {reason}:", *(f"    {name}" for name in listed)]
+    when = "once the old CAs are removed" if old_is_trusted else "now"
+    return "\n".join(
+        [
+            *lines,
+            f"They keep running. Those that read ca.crt or their token only at startup cannot use the API {when}.",
+            "To restart one on its node, with its data, run there: crictl stop CONTAINER",
+            "Or deal with the reason first, then: kubectl -n NAMESPACE delete pod POD",
+        ]
+    )
+
+
+def warn_of_copies(app: Connection, source: HostCertificates, authorities: Sequence[Authority]) -> Iterator[str]:
+    """Yield a warning for each CA of which Secrets or ConfigMaps have a copy, or a certificate."""
+    with_certificate = [authority for authority in authorities if authority is not Authority.SERVICE_ACCOUNTS]
+    if not with_certificate:
+        return
+    answer = sections(app.reader.ask(source.node, queries.COPIES))
+    for part in answer.get("unread", ()):
+        yield f"{part.words[0]}s could not be searched for copies of the old CAs and their certificates"
+    staged = source.replacement
+    for authority in with_certificate:
+        new = staged.certificate(authority, "new") if staged.authorities else None
+        if copies := find_copies(answer, old_ca(source, authority), new):
+            listed = "".join(f"\n  {name}" for name in copies)
+            yield (
+                f"these contain the old {authority} CA or a certificate from it, and stop working with it:{listed}\n"
+                f"Update them from {source.pki} on {source.node} once the new CA signs."
+            )
+
+
+def warn_of_users(app: Connection, source: HostCertificates) -> str:
+    """Return the warning about other kubeconfigs, with the users and groups that have roles."""
+    subjects = set(_ask(app, source, queries.PEOPLE).text("people").splitlines()) - {""}
+    bound = sorted(subject for subject in subjects if not subject.partition(" ")[2].startswith(_BUILT_IN))
+    who = f"; roles are bound to {names(bound, 10)}" if bound else ""
+    return f"all other kubeconfigs of this cluster stop working, also those in CI{who}"
+
+
+def old_ca(source: HostCertificates, authority: Authority) -> PemCertificate:
+    """Return the CA that is being replaced, or else the one in use."""
+    if authority in source.replacement.authorities:
+        return source.replacement.certificate(authority, "old")
+    return source.ca(authority)
+
+
+def _ask(app: Connection, source: HostCertificates, query: Query) -> Sections:
+    answer = sections(app.reader.ask(source.node, query))
+    if broken := answer.text("broken"):
+        raise Refused(
+            f"{source.node}: admin.conf cannot read the cluster: {broken}", remedy="orchestrator certificates renew"
+        )
+    return answer
