@@ -89,6 +89,7 @@ class Run(NamedTuple):
 
     undo: str = "drain.plan:undo"  # (run, plan, past) -> the plan that undoes a run so far; "" if none can
     maintenance: bool = False  # takes nodes out of service one after another, so applications are watched
+    undoes_hosts: bool = False  # the release of such maintenance also puts back what was installed on hosts
     knows_all_nodes: bool = False  # such a run recorded the hosts of all nodes
     changes_authority: bool = False  # the run gives the kubeconfig another certificate authority than it began with
     shows_progress: bool = True  # False if its steps are commands, which show their own
@@ -100,6 +101,11 @@ class Run(NamedTuple):
     #: `shown` tells whether somebody reads it.
     result: str = ""
     released: str = ""  # (app, outcome) -> the result of a release, as one word and as text
+
+    @property
+    def keeps_versions(self) -> bool:
+        """A release only puts nodes back into service. What the run installed stays."""
+        return self.maintenance and not self.undoes_hosts
 
 
 @dataclass(kw_only=True)

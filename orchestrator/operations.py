@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any
 
@@ -26,6 +26,7 @@ from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.protocols import EvictionAnswer
 from orchestrator.output.console import stopping_text
 from orchestrator.playbook.lock import PlaybookLock
+from orchestrator.steps.release import undoes_everything, would_undo
 
 DONE = 0
 WORK_NEEDED = 3
@@ -39,6 +40,7 @@ class RunOutcome:
     plan: Plan
     run: str  # the ID of the run; "" if there was nothing to do
     previews: tuple[Preview, ...]  # the decision about each step before the run
+    kept_open: str = ""  # the run that a release left as it was, because there was nothing that it could undo
 
 
 class App(Connection):
@@ -122,8 +124,13 @@ class App(Connection):
                     journal.mark("released")
         return RunOutcome(DONE, known.plan, known.run, ())
 
-    def release(self, name: str, *, on_preview: Callable[[tuple[Preview, ...]], None]) -> RunOutcome:
-        """Undo a run. A release that stopped before its end continues."""
+    def release(
+        self, name: str, *, on_preview: Callable[[tuple[Preview, ...]], None], abandon: bool = False
+    ) -> RunOutcome:
+        """Undo a run. A release that stopped before its end continues.
+
+        If the run's changes stay and nothing is undone, the run can still be resumed, unless it is to be abandoned.
+        """
         place = runs.directory(runs.resolve(name))
         known = read(place)
         self.use_cluster_of_run(known)
@@ -135,6 +142,10 @@ class App(Connection):
         with runs.open_journal(known.run, self.clock.wall) as journal:
             self._dead_run = known.run if dead else None
             outcome = self.perform(plan, on_preview=on_preview)
+            idle = all(isinstance(each.decision, Done) for each in outcome.previews)
+            changes_stay = bool(known.past) and not undoes_everything(known.plan.kind, plan)
+            if idle and changes_stay and not known.ended and not abandon:
+                return replace(outcome, kept_open=known.run)
             if self.settings.dry_run is DryRun.NONE:
                 journal.mark("released")
         return outcome
@@ -165,6 +176,7 @@ class App(Connection):
                         resumed=resumed,
                         closed=self._closed(plan, journal),
                         unattended=lambda run: run == self._dead_run or runs.owner_process_dead(run),
+                        would_undo=would_undo,
                     )
             except OrchestratorError as err:
                 way_back = run_kind(plan.kind).way_back

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import replace
 from typing import Any
 
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import Workers
-from orchestrator.engine.plan import Past, Plan
 from orchestrator.engine.runner import Action, Tools
-from orchestrator.errors import Refused
-from orchestrator.features import features, load, run_kind
-from orchestrator.steps.package_holds import hold_again
+from orchestrator.features import features
+from orchestrator.steps.release import undo
+
+__all__ = ["actions", "undo"]
 
 
 class _Actions(Mapping[str, "Action[Any, Any]"]):
@@ -40,11 +39,3 @@ def actions(
 ) -> Mapping[str, Action[Any, Any]]:
     """Return the actions of one process, by name. Some keep durations and answers between steps."""
     return _Actions(Tools(clock, make_workers, quiet))
-
-
-def undo(run: str, plan: Plan, past: Past) -> Plan:
-    """Return the plan that undoes `run`, as far as it came."""
-    if not run_kind(plan.kind).undo:
-        raise Refused(f"run {run} cannot be undone: {plan.title}", remedy=f"finish it: orchestrator resume {run}")
-    undone: Plan = load(run_kind(plan.kind).undo)(run, plan, past)
-    return replace(undone, waves=(*undone.waves, *hold_again(run, plan, past)))

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from orchestrator.errors import OrchestratorError
+from orchestrator.features import run_kind
 from orchestrator.text import without_passwords
 
 if TYPE_CHECKING:
@@ -196,15 +197,18 @@ class CommandLine:
 
         For `resume` and `release`, this is the command that started the run.
         """
+        from orchestrator.engine import runs  # noqa: PLC0415  not for help
+
         origin = self._origin()
         command = origin or self.typed
         added = parse(self.root, (*command.path, *_split(flags))) if command else None
         run = self.app.origin.run if self.app and self.app.origin else ""
-        release = self.complete(f"orchestrator release {run}")
+        kind = run_kind(runs.kind_of(run))
+        release = self.complete(f"orchestrator release {run}{' --abandon' if kind.keeps_versions else ''}")
         if command is None or added is None:  # runs of 0.1.0 did not record their command
             return f"{release}, then start it again with {' '.join(flags)}" if run and not origin else ""
         line = command.with_options([*self._connection(command), *added.arguments]).text(self._program(command))
-        return f"{release} && {line}" if origin else line
+        return f"{release} && {line}" if origin and kind.undo else line
 
     def complete(self, text: str) -> str:
         """Add flags to the commands in a text, so that they go to the same cluster as this command."""

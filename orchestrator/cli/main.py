@@ -144,18 +144,14 @@ def _bare_dry_run(argument: str) -> str:
 def explain(err: OrchestratorError) -> str:
     """Return an error as text: what is wrong, where, and what to do."""
     from orchestrator.engine import runs  # noqa: PLC0415  not for help
-    from orchestrator.features import run_kind  # noqa: PLC0415
     from orchestrator.output.console import place  # noqa: PLC0415
 
     label = "paused: " if isinstance(err, Paused) else "" if isinstance(err, Interrupted) else "error: "
     lines = [f"{label}{err}"]
     lines += [f"  {place(note)}" for note in getattr(err, "__notes__", ())]
     lines += [f"remedy: {line}" for line in _remedy(err)]
-    both = (("go on:  ", f"orchestrator resume {err.run}"), ("go back:", f"orchestrator release {err.run}"))
-    ways = both if not err.run or run_kind(runs.kind_of(err.run)).undo else both[:1]
-    named = [way for _, way in ways if any(line.startswith(f"remedy: {way}") for line in lines)]
     is_step, _ = runs.playbook_step()  # the playbook continues and undoes its commands
-    last = [f"{label} {way}" for label, way in ways if err.run and not is_step and way not in named]
+    last = _next_lines(err.run, lines) if err.run and not is_step else []
     again = command_line.retry_command(err)
     return "\n".join(
         [
@@ -165,6 +161,17 @@ def explain(err: OrchestratorError) -> str:
             "",
         ]
     )
+
+
+def _next_lines(run: str, shown: Sequence[str]) -> list[str]:
+    """Return the lines that continue and undo a run, unless a remedy already begins with their command."""
+    from orchestrator.steps import release  # noqa: PLC0415  not for help
+
+    def is_shown(command: str) -> bool:
+        remedy = f"remedy: {command.partition('    #')[0]}"
+        return any(line.startswith(remedy) and " && " not in line for line in shown)
+
+    return release.aligned((label, command) for label, command in release.next_commands(run) if not is_shown(command))
 
 
 def _remedy(err: OrchestratorError) -> list[str]:

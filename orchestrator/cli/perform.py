@@ -23,6 +23,7 @@ from orchestrator.kube.selectors import parse_selector
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output import previews as plans
 from orchestrator.output.text import count
+from orchestrator.steps.release import aligned, next_commands
 
 #: Results that read well after "would be", such as `drained`.
 _PARTICIPLE = re.compile(r"\w+(ed|built)\b")
@@ -94,7 +95,7 @@ def run_plan(app: App, plan: Plan, *, short: str = "", metadata: Mapping[str, An
             tell(short)
             if stopped := runs.resumable(plan.kind, app.session.server):
                 tell(f"run {stopped} has not finished. A new run leaves the cordons of that run in place\n")
-                tell(f"go on:   orchestrator resume {stopped}\ngo back: orchestrator release {stopped}\n")
+                tell("".join(f"{line}\n" for line in aligned(next_commands(stopped))))
 
     return app.perform(plan, on_preview=show_plan, metadata=metadata)
 
@@ -118,9 +119,17 @@ def run_plan_or_clean_up(
     return outcome
 
 
-def release_run(app: App, run: str, output: Output) -> None:
+def release_run(app: App, run: str, output: Output, *, abandon: bool = False) -> None:
     """Release a run, show the result, and exit with its code."""
-    outcome = app.release(run, on_preview=lambda previews: _show_plan(app, previews))
+    outcome = app.release(run, on_preview=lambda previews: _show_plan(app, previews), abandon=abandon)
+    if kept := outcome.kept_open:
+        lines = [
+            f"nothing was undone: `release` cannot take back what run {kept} changed",
+            f"go on:   orchestrator resume {kept}",
+            f"give up: orchestrator release {kept} --abandon",
+        ]
+        finish(app, outcome, output, "not released", table="\n".join(lines))
+        return
     released = run_kind(runs.kind_of(outcome.plan.of_run)).released
     done, table = load(released)(app, outcome) if released else ("as it was found", "")
     finish(app, outcome, output, done, table=table)

@@ -69,8 +69,9 @@ class RunResult(Document):
     #: `cordoned`, `uncordoned`, `drained`, `upgraded`, `rolled back`, `updated` (of `os-upgrade`), `rebooted`, `backed
     #: up`, `defragmented`, `cared for` (of `etcd disarm`), `restored`, `restored in part` (of `resources restore`),
     #: `confirmed` (of `etcd restore --confirm`), `rebuilt` (of `etcd restore --onto`), `added`, `removed`, `evacuated`
-    #: (of `node lost`) or `returned` (of `node found`). After `release`, it is `as it was found`, or `ended` for a
-    #: `resources restore`. After `resume`, it is `finished`. If a dry run found something to do, it is `needed`.
+    #: (of `node lost`) or `returned` (of `node found`). After `release`, it is `as it was found`, `ended` for a
+    #: `resources restore`, or `not released` if the run's changes stay and nothing was undone. After `resume`, it is
+    #: `finished`. If a dry run found something to do, it is `needed`.
     #: `cluster` has `stopped` and `started`, `certificates` has `renewed` and `switched to the new authorities`.
     outcome: str
     dry_run: str | None = None  # `none`, `client` or `server`. `resume` leaves it out.

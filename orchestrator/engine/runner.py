@@ -172,15 +172,17 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
     start_thread: Callable[[Callable[[], None]], None] = in_thread,
     closed: Callable[[Lane], str] = lambda _: "",
     unattended: Callable[[str], bool] = runs.owner_process_dead,
+    would_undo: Callable[[str], bool] = lambda _: True,
 ) -> None:
     """Carry out the steps of `plan` that the journal does not mark as finished.
 
     `closed` returns why no work may start on a node now, or "". Work on nodes that are out of service goes on.
-    `unattended` returns whether the process of a run is known to have ended: its lock is taken over at once. The first
-    failure is raised. Its notes name the step, and the failures of other steps.
+    `unattended` returns whether the process of a run is known to have ended: its lock is taken over at once.
+    `would_undo` returns whether the release of a run is worth suggesting. The first failure is raised. Its notes name
+    the step, and the failures of other steps.
     """
     plan = with_typed_params(plan, actions)
-    run = _Run(plan, hands, actions, journal, clock, sink, stop, resumed, closed)
+    run = _Run(plan, hands, actions, journal, clock, sink, stop, resumed, closed, would_undo)
     began, refused = clock.now(), resumed
     run.emit(
         "run.started", title=plan.title, nodes=list(plan.nodes()), resumed=resumed, waves=len(plan.waves),
@@ -238,6 +240,7 @@ class _Run(Generic[H]):
     stop: Stop
     resumed: bool
     closed: Callable[[Lane], str]
+    would_undo: Callable[[str], bool]
     lease: Lease = field(init=False)
     failures: list[_Failure] = field(default_factory=list)
 
@@ -271,7 +274,7 @@ class _Run(Generic[H]):
             level="warning" if interrupted else "error",
             **({"node": step.node, "step": step.id} if step else {}),
             why=describe_error(err),
-            remedies=[f"orchestrator resume {run}", f"orchestrator release {run}"],
+            remedies=[f"orchestrator resume {run}", *([f"orchestrator release {run}"] if self.would_undo(run) else [])],
         )
 
     # ---- waves and lanes --------------------------------------------------------------------------------------
@@ -455,10 +458,8 @@ class _Run(Generic[H]):
 
     def _interrupted(self, why: str) -> Interrupted:
         run = self.journal.run
-        return Interrupted(
-            f"run {run}: {why}",
-            remedy=f"continue with `orchestrator resume {run}`, or undo: `orchestrator release {run}`",
-        )
+        undo = f", or undo: `orchestrator release {run}`" if self.would_undo(run) else ""
+        return Interrupted(f"run {run}: {why}", remedy=f"continue with `orchestrator resume {run}`{undo}")
 
 
 @dataclass(frozen=True, slots=True)

@@ -149,7 +149,7 @@ class ReleaseCommand:
 
     def apply(self, hands: ClusterWriter, step: Step[ReleaseParams], now: Facts, run: StepContext) -> None:
         run.guard()
-        argv = own_command("release", now["open"], "--yes")
+        argv = own_command("release", now["open"], "--yes", "--abandon")  # the playbook is given up as a whole
         code = _wait(argv, {**os.environ, ON_END: "", runs.PLAYBOOK_RUN: run.run}, run, {"stdout": sys.stderr})
         check_exit(code, f"release {now['open']}", run)
 

@@ -97,11 +97,21 @@ def resume(run: RunId, quiet: Quiet = False, *, common: Common) -> None:
 
 
 @command("orchestrator release drain-20261124-0159-7f3a", changes=True)
-def release(run: RunId, *, common: Common) -> None:
-    """Undo what a stopped run changed. Only nodes that it cordoned are uncordoned."""
+def release(
+    run: RunId,
+    abandon: Annotated[
+        bool, typer.Option("--abandon", help="Close the run even if nothing can be undone. It cannot be resumed then.")
+    ] = False,
+    *,
+    common: Common,
+) -> None:
+    """Undo what a stopped run changed. Only nodes that it cordoned are uncordoned.
+
+    If the run's changes stay and there is nothing to undo, the run stays open, so that it can still be resumed.
+    """
     run = engine_runs.resolve(name_last(run, releases=False)[0])
     app = application(common, live=run_kind(engine_runs.kind_of(run)).shows_progress)
-    perform.release_run(app, run, common.output)
+    perform.release_run(app, run, common.output, abandon=abandon)
 
 
 def name_last(run: str, *, releases: bool = True, log: Callable[[str], None] = say) -> tuple[str, str]:

@@ -10,6 +10,7 @@ from orchestrator.kube.replicas import BUDGET
 from orchestrator.output.console import verb
 from orchestrator.output.text import count
 from orchestrator.runs.schema import RunCommand, RunDetails, RunNode, RunShortage, RunStep, RunWait
+from orchestrator.steps.release import next_commands
 from orchestrator.text import names
 
 #: Names of pods in a line.
@@ -93,8 +94,8 @@ def shortages(found: Sequence[RunShortage]) -> tuple[list[tuple[str, str, str, s
 def remedies(run: RunDetails) -> list[tuple[str, str]]:
     """Return what to do about a run that is not finished: label and text, as the error of the command has them."""
     said = [("remedy", line) for line in run.remedy.splitlines() if line.strip()]
-    ways = [("go on", f"orchestrator resume {run.id}"), ("go back", f"orchestrator release {run.id}")]
-    return [*said, *(way for way in ways if run.id and run.state in _OPEN and way[1] not in run.remedy)]
+    ways = next_commands(run.id) if run.id and run.state in _OPEN else []
+    return [*said, *((label, line) for label, line in ways if line.partition("    #")[0] not in run.remedy)]
 
 
 def step_name(step: RunStep) -> str:

@@ -1,0 +1,71 @@
+"""The plan that undoes a run, and whether `release` is worth offering for it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from orchestrator.engine import journal, runs
+from orchestrator.engine.journal import Contents
+from orchestrator.engine.plan import Past, Plan
+from orchestrator.errors import OrchestratorError, Refused
+from orchestrator.features import Run, load, run_kind
+from orchestrator.steps.package_holds import hold_again
+
+_CORDON, _RETURN = "node.cordon", "node.return"
+
+
+def undo(run: str, plan: Plan, past: Past) -> Plan:
+    """Return the plan that undoes `run`, as far as it came."""
+    if not run_kind(plan.kind).undo:
+        raise Refused(f"run {run} cannot be undone: {plan.title}", remedy=f"finish it: orchestrator resume {run}")
+    undone: Plan = load(run_kind(plan.kind).undo)(run, plan, past)
+    return replace(undone, waves=(*undone.waves, *hold_again(run, plan, past)))
+
+
+def undoes_everything(kind: str, release: Plan) -> bool:
+    """Return whether this plan covers all changes of a run. If none of its steps is needed, the run left nothing."""
+    declared = run_kind(kind)
+    if declared.keeps_versions:
+        return False
+    # The default undo only knows about cordons, so it has no steps for other work.
+    return declared.undo != Run().undo or bool(release.waves)
+
+
+def would_undo(run: str) -> bool:
+    """Return whether the release of a run has anything to do, according to the run's journal."""
+    try:
+        known = journal.read(runs.directory(run))
+    except OrchestratorError:
+        return bool(run_kind(runs.kind_of(run)).undo)
+    try:
+        release = undo(run, known.plan, known.past)
+    except OrchestratorError:
+        return False
+    except KeyError:  # the journal lacks a fact. That must not hide the error that is being reported
+        return True
+    changed = {step.node for step in release.steps()}
+    if run_kind(known.plan.kind).keeps_versions:
+        changed -= _back_in_service(known)
+    return bool(changed)
+
+
+def _back_in_service(run: Contents) -> set[str]:
+    """Return the nodes that the run cordoned, and has uncordoned since."""
+    last = {step.node: step for step in run.plan.steps() if step.id in run.past and step.action in (_CORDON, _RETURN)}
+    return {node for node, step in last.items() if step.action == _RETURN and step.id in run.done}
+
+
+def next_commands(run: str) -> list[tuple[str, str]]:
+    """Return a label and a command for each thing that can be done with a run that stopped."""
+    commands = [("go on", f"orchestrator resume {run}")]
+    if not would_undo(run):
+        return commands
+    if run_kind(runs.kind_of(run)).keeps_versions:
+        return [*commands, ("give up", f"orchestrator release {run}    # uncordons nodes; keeps their versions")]
+    return [*commands, ("go back", f"orchestrator release {run}")]
+
+
+def aligned(commands: Iterable[tuple[str, str]]) -> list[str]:
+    """Return labels and commands as lines."""
+    return [f"{label + ':':<8} {command}" for label, command in commands]

@@ -1,0 +1,91 @@
+"""`release` is only offered if it undoes something, and never costs a run that it cannot undo."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from orchestrator.cli.main import explain, main
+from orchestrator.drain.cordon import CordonParams, RestoreCordonStateParams
+from orchestrator.engine import runs
+from orchestrator.engine.journal import Journal, read
+from orchestrator.engine.plan import PlanBuilder
+from orchestrator.errors import GoalNotReached
+from orchestrator.steps.hooks import TidyParams
+from tests.fakes.power import PowerApp, PowerCluster
+from tests.fakes.time import FakeClock
+
+CORDON = CordonParams(owner="ann@laptop", reason="maintenance")
+RETURN = RestoreCordonStateParams(cordon="1/worker-1/node.cordon", owner="ann@laptop")
+HOST_WORK = TidyParams()
+
+
+@pytest.fixture
+def cli(tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    cluster = PowerCluster(FakeClock())
+
+    def run(*words):
+        with pytest.raises(SystemExit) as end:
+            main(words, make_app=lambda *args, **kwargs: PowerApp(cluster, None, *args, **kwargs))
+        return SimpleNamespace(code=end.value.code, out=capsys.readouterr().out)
+
+    return run
+
+
+def failed_run(kind, *steps):
+    """Write the journal of a run on one node whose last step failed. Return the run, and its error as printed."""
+    build, run = PlanBuilder(), f"{kind}-20270114-0200-7f3a"
+    build.wave([build.step("worker-1", params, 60.0) for params in steps])
+    plan, err = build.plan(kind, kind), GoalNotReached("late", remedy="fix the cause")
+    *finished, last = plan.steps()
+    with Journal.create(runs.directory(run), run, plan, meta={}, wall=lambda: 0.0) as journal:
+        for step in plan.steps():
+            journal.started(step.id, {"unschedulable": False})
+        for step in finished:
+            journal.finished(step.id, "changed")
+        journal.failed(err, last.id)
+    err.run = run
+    return run, explain(err)
+
+
+@pytest.mark.parametrize(
+    ("kind", "steps", "label"),
+    [
+        ("drain", (CORDON, HOST_WORK), "go back"),
+        ("reboot", (CORDON, HOST_WORK), "give up"),
+        ("reboot", (CORDON, RETURN, HOST_WORK), None),
+        ("upgrade", (HOST_WORK,), None),
+        ("defrag", (HOST_WORK,), None),
+        ("certificates-renew", (HOST_WORK,), None),
+        ("release", (HOST_WORK,), None),
+    ],
+)
+def test_release_is_offered_only_if_it_undoes_something(cli, kind, steps, label):
+    run, error = failed_run(kind, *steps)
+
+    for text in (error, cli("runs", "show", run).out):
+        offers = [line.partition(":")[0] for line in text.splitlines() if f"orchestrator release {run}" in line]
+        assert offers == ([label] if label else [])
+        assert f"orchestrator resume {run}" in text
+
+
+@pytest.mark.parametrize(
+    ("kind", "steps"), [("upgrade", (HOST_WORK,)), ("reboot", (CORDON, RETURN, HOST_WORK)), ("defrag", (HOST_WORK,))]
+)
+def test_release_that_undoes_nothing_keeps_the_run_open_until_it_is_abandoned(cli, kind, steps):
+    run, _ = failed_run(kind, *steps)
+
+    kept = cli("release", run)
+
+    assert (kept.code, runs.last().id, runs.last().open) == (0, run, True)
+    [abandon] = [line.partition("orchestrator ")[2] for line in kept.out.splitlines() if "--abandon" in line]
+    assert cli(*abandon.split()).code == 0
+    assert read(runs.directory(run)).state == "released"
+
+
+def test_drain_whose_node_was_uncordoned_by_hand_is_released(cli):
+    run, _ = failed_run("drain", CORDON, HOST_WORK)
+
+    assert cli("release", run).code == 0
+
+    assert read(runs.directory(run)).state == "released"
