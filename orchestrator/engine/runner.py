@@ -38,6 +38,9 @@ H_contra = TypeVar("H_contra", contravariant=True)
 LANES = 16
 #: Longest pause without a check for requests to stop and for a lost lock.
 CHECK_S = 0.5
+#: A step that only waits reports the same reason again after this long. The console drops a reason that follows
+#: another too closely, and would otherwise show the outdated one for the rest of the wait.
+REPEAT_S = 10.0
 
 
 #: Why a step may run that an earlier step decides about.
@@ -393,7 +396,8 @@ class _Run(Generic[H]):
     def _reach_goal(self, step: Step[Any], action: Action[H, H], now: Facts, began: float) -> Decision:
         """Apply the step, then probe until the step is Done. Apply again if `decide` says so."""
         deadline = None if step.timeout_s is None else began + step.timeout_s
-        guard = partial(self._guard, deadline, finish_first=not getattr(action, "only_waits", False))
+        only_waits = getattr(action, "only_waits", False)
+        guard = partial(self._guard, deadline, finish_first=not only_waits)
         context = StepContext(
             self.journal.run, step, deadline, self.clock, partial(self.emit_step, step), guard,
             before=self.journal.past[step.id],
@@ -402,17 +406,18 @@ class _Run(Generic[H]):
             terminated=lambda: self.stop.terminated,
         )  # fmt: skip
         self._apply(action, now, context)
-        last_why = ""
+        last_why, reported_at = "", began
 
         def check() -> Decision:
-            nonlocal last_why
+            nonlocal last_why, reported_at
             guard()
             now = action.probe(self.hands, step)
             decision = action.decide(now, step, self.journal.past)
             if isinstance(decision, Blocked):
                 raise Refused(decision.why, remedy=decision.remedy)
-            if isinstance(decision, Needed) and decision.why != last_why:
-                last_why = decision.why
+            overdue = only_waits and self.clock.now() - reported_at >= REPEAT_S
+            if isinstance(decision, Needed) and (decision.why != last_why or overdue):
+                last_why, reported_at = decision.why, self.clock.now()
                 self.emit_step(step, "step.waiting", why=last_why)
             if isinstance(decision, Needed) and decision.again and (deadline is None or self.clock.now() < deadline):
                 self._apply(action, now, context)

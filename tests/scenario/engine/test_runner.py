@@ -4,6 +4,8 @@ import errno
 import json
 import os
 import threading
+from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -22,6 +24,7 @@ from orchestrator.errors import (
     Locked,
     Refused,
 )
+from orchestrator.output.pace import Pace
 from tests.fakes.deeds import DEEDS, Deed, Room, RoomHands, RoomView, plan
 from tests.fakes.lease import FakeLeases
 from tests.fakes.sink import Recorder
@@ -444,6 +447,30 @@ def test_the_second_request_to_stop_leaves_a_wait_at_once(bench):
 
     assert bench.clock.now() <= 2 * runner.CHECK_S
     assert bench.outcomes() == {}
+
+
+def test_reason_that_follows_another_at_once_still_reaches_the_console(bench):
+    class Gate(Deed):
+        only_waits = True
+
+        def decide(self, now, step, past):
+            decision = super().decide(now, step, past)
+            return Needed("refused" if bench.clock.now() < 2 else "informer-sync") if past and late() else decision
+
+    def late():
+        return bench.clock.now() < 30
+
+    pace, shown = Pace(bench.clock), []
+
+    def show(event):
+        if event.name == "step.waiting" and pace.shown(replace(event, name="gate.waiting")):
+            shown.append(event.fields["why"])
+
+    bench.deeds, bench.sink = {"deed.do": Gate()}, SimpleNamespace(emit=show)
+
+    bench.start(plan(["a: sweep"], timeout_s=60.0))
+
+    assert shown == ["refused", "informer-sync"]
 
 
 def test_a_wait_that_ends_on_request_says_what_it_waited_for(bench):
