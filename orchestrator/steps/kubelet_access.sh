@@ -2,8 +2,9 @@
 # it. Source: kubeadm since 1.33.12, 1.34.8, 1.35.5 and 1.36.1, `AllowAPIServerToAccessKubeletAPI`: the certificate
 # `apiserver-kubelet-client` names no group any more. A ClusterRoleBinding replaces the group, and only `kubeadm init` and
 # `kubeadm upgrade apply` create that.
+. ./cluster/facts/layout.sh
 kubelet_access() {
-  certificate=/etc/kubernetes/pki/apiserver-kubelet-client.crt
+  certificate=$pki/apiserver-kubelet-client.crt
   [ -f "$certificate" ] && [ -f /etc/kubernetes/admin.conf ] || return 0
   ! openssl x509 -in "$certificate" -noout -subject 2> /dev/null | grep -q 'O *= *[a-z]' || return 0
   kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=10s create clusterrolebinding \

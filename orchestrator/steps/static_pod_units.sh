@@ -18,7 +18,8 @@ hold() (
   file=$(hold_of "$1"); umask 022; mkdir -p -- "$(drop_ins "$1")"
   printf '%s\n' "# orchestrator keeps this unit down until $plan is resumed or released." '[Unit]' \
     "ConditionPathExists=!$file" > "$file.new"
-  mv -- "$file.new" "$file"; rm -f -- "$file.gone"; sync
+  sync -d -- "$file.new"; mv -- "$file.new" "$file"; rm -f -- "$file.gone"
+  sync -d -- "$(drop_ins "$1")" /etc/systemd/system
   systemctl daemon-reload
   systemctl stop --no-block --job-mode=ignore-requirements -- "$(unit_of "$1")"
 )
