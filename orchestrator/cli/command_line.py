@@ -58,7 +58,7 @@ _PROGRAM = re.compile(r"(?<![\w./=-])(?:KUBECONFIG=(?:'[^']*'|\S)+ )?(?:kubectl 
 _KUBECTL = re.compile(
     r"(?<![\w./=-])(?<!microk8s )(?:KUBECONFIG=(?:'[^']*'|\S)+ )?kubectl"
     r"(?= (?:-n \S+ )?(?:api-resources|(?:apply|replace) -|"
-    r"(?:annotate|delete|describe|edit|exec|get|label|scale|uncordon|wait) \S))"
+    r"(?:annotate|delete|describe|edit|exec|get|label|rollout|scale|uncordon|wait) \S))"
 )
 #: The arguments of a command in a text. They end at the end of the line, a closing backtick, or punctuation.
 REST = re.compile(r"""(?:'[^'\n]*'|"[^"\n]*"|(?!\.(?:\s|$)|[,:]\s|\s+(?:#|&&|\||\())[^`'";)\n])*""")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import re
 import sys
 from datetime import UTC, datetime
 from getpass import getpass
@@ -19,11 +18,9 @@ from orchestrator.engine.json_lines import JsonLines
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.features import run_kind
+from orchestrator.kube.durations import parse_duration
 from orchestrator.operations import App
 from orchestrator.output.console import Lines, notice
-
-_DURATION = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h)")
-_UNIT_S = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 
 
 def application(common: Common, *, quiet: bool = False, live: bool = True, **settings: Any) -> App:
@@ -112,13 +109,10 @@ def confirm(plan: Plan) -> bool:
 
 def duration(text: str, flag: str) -> float:
     """Return the seconds of a Go duration, such as `90s`, `1m30s` or `0`."""
-    # Source: Go `time.ParseDuration`, as kubectl's `--timeout` takes it: a number without a unit is refused.
-    if text == "0":
-        return 0.0
-    parts = _DURATION.findall(text)
-    if not parts or "".join(n + u for n, u in parts) != text:
+    seconds = parse_duration(text)
+    if seconds is None:
         raise BadUsage(f"{flag}={text} is not a duration", remedy=f"give a unit, such as {flag}=90s or {flag}=5m")
-    return sum(float(n) * _UNIT_S[u] for n, u in parts)
+    return seconds
 
 
 def split(values: list[str] | None) -> tuple[str, ...]:

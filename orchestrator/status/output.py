@@ -8,9 +8,9 @@ from typing import TypeVar
 
 from orchestrator.cluster.facts.reboot import RebootNeed
 from orchestrator.drain.moves.pods import way_back
-from orchestrator.drain.placement import CLUSTER_STOPPED, OUT_OF_SERVICE, NodeCordon
+from orchestrator.drain.placement import OUT_OF_SERVICE, NodeCordon
 from orchestrator.drain.unmanaged import Consequence, Unmanaged, UnmanagedResult
-from orchestrator.kube.model import Pod
+from orchestrator.kube.model import CLUSTER_STOPPED, Pod
 from orchestrator.kube.server_info import Credentials
 from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import Application

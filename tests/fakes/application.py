@@ -17,7 +17,7 @@ class SiteApp(App):
     def __init__(self, site, *args, **kwargs):
         super().__init__(*args, **kwargs)
         self.clock = site.clock
-        self.session = SimpleNamespace(server=SERVER, authority=site.authority)
+        self.session = SimpleNamespace(server=SERVER, authority=site.authority, choice=None)
         self.view = self.hands = site.view()
         self.machines = self.view.machines
 

@@ -11,15 +11,13 @@ from enum import StrEnum
 from orchestrator.cluster.facts.emulation import Trial, running_trial
 from orchestrator.cluster.facts.kubeadm import parse_manifest
 from orchestrator.cluster.facts.sections import Sections, define, sections
-from orchestrator.kube.model import Node
+from orchestrator.kube.model import CLUSTER_STOPPED, Node
 from orchestrator.kube.versions import minor
 from orchestrator.shell import script
 from orchestrator.text import names
 
 STATES = define("unfinished-states", script(__file__, "describe_states.sh"), 30.0)
 
-#: The taint that `cluster stop` puts on all nodes.
-STOPPED_TAINT = "kube-orchestrator.io/stopped"
 END_TRIAL = (
     "orchestrator upgrade finish      # keep the new version",
     "orchestrator upgrade rollback    # go back, and keep all data",
@@ -122,7 +120,7 @@ def states_of_nodes(nodes: Iterable[Node]) -> tuple[Unfinished, ...]:
 
     Nodes that are not Ready do not count. `cluster start --without` leaves their taint, and they may never return.
     """
-    tainted = tuple(n.name for n in nodes if n.ready and any(taint.key == STOPPED_TAINT for taint in n.taints))
+    tainted = tuple(n.name for n in nodes if n.ready and any(taint.key == CLUSTER_STOPPED for taint in n.taints))
     text = "a cluster stop or start has not finished, and nodes accept no pods"
     return (Unfinished(State.PARTLY_STOPPED, text, _START, tainted),) if tainted else ()
 
