@@ -2,7 +2,7 @@
 # A kubelet that has started the same static pod several times in ten minutes waits up to five minutes before the next
 # start. If its log says so, it is restarted, which clears that; containers keep running. Source: kubelet 1.37,
 # `doBackOff`, by the pod's UID, which is the hash of its manifest; seen after a dozen restores in a row.
-. ./steps/etcd_data.sh; . ./steps/kubelet_access.sh
+. ./steps/etcd_data.sh; . ./steps/kubelet_access.sh; . ./cluster/facts/pod_logs.sh
 for name in "$@"; do
   if ! static_among "$name"; then let_go "$name"
   elif [ ! -f "$pods/$name.yaml" ]; then mv -- "$aside/$name.yaml" "$pods/$name.yaml"; fi
@@ -18,7 +18,10 @@ for name in "$@"; do
   until alive "$name"; do
     n=$((n + 1))
     if static_among "$name"; then
-      [ "$n" -lt 360 ] || { echo "$name does not start: see the kubelet's log" >&2; exit 6; }
+      if [ "$n" -ge 360 ]; then
+        said=$(last_log_line "$name")
+        echo "$name does not start: ${said:-journalctl -u kubelet}" >&2; exit 6
+      fi
       if [ -z "$again" ] && [ "$((n % 20))" = 0 ] && backs_off "$name"; then again=no; systemctl restart kubelet; fi
     elif [ "$n" -ge 360 ] || [ "$(property "$(unit_of "$name")" ActiveState)" = failed ]; then
       echo "$name does not start: journalctl -u $(unit_of "$name")" >&2; exit 6

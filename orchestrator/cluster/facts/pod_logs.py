@@ -1,0 +1,65 @@
+"""Quote the logs of static pods that crash or do not become ready. Pure."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+
+from orchestrator.cluster.facts.sections import Sections, define
+from orchestrator.kube.klog import log_message
+from orchestrator.shell import script
+from orchestrator.text import shorten, without_passwords
+
+#: The end of the log of each control plane component that has a manifest and no process.
+CRASHES = define("crashes", script(__file__, "crashes.sh"), 30.0)
+#: The most characters of a quoted line.
+QUOTED = 300
+
+#: Source: the CRI's log format is `TIME STREAM TAG MESSAGE`. Docker writes JSON with the message in `log`.
+_CRI_PREFIX = re.compile(r"^\S+ std(?:out|err) [FP] ?")
+#: Source: klog's header begins with the severity and the date. etcd logs JSON, with `level` first.
+_ERROR = re.compile(r'[EF]\d{4} |Error: |panic: |fatal error: |\{"level":"(?:fatal|panic)"')
+#: Source: kube-apiserver, `storage/cacher`: the cache of a resource whose objects cannot be decrypted or decoded logs
+#: this and tries again. Meanwhile only the check `informer-sync` fails.
+_UNREADABLE = re.compile(r"cacher \([^)]*\): unexpected ListAndWatch error: (.*?)(?:; reinitializing.*)?$")
+_LOGGED = re.compile(r'[IWEF]\d{4} |\{"level":')
+
+
+def crashes(parts: Sections) -> list[str]:
+    """Describe each section `crashed` of an answer by the last words of that component. Without a log, by nothing."""
+    quotes = ((section.words[0], _last_words(section.text)) for section in parts.get("crashed", ()))
+    return [f"{component} exited: {quote}" for component, quote in quotes if quote]
+
+
+def unreadable_objects(parts: Sections) -> list[str]:
+    """Return why a running API server cannot read objects from etcd, according to the section `server-log`."""
+    matches = (_UNREADABLE.search(line) for line in reversed(_messages(parts.text("server-log"))))
+    match = next(filter(None, matches), None)
+    return [_quoted(match[1])] if match else []
+
+
+def _last_words(log: str) -> str:
+    """Return the last line of a log, or the error before it if only a stack trace or a usage text follows."""
+    lines = _messages(log)
+    entries = [line for line in lines if _ERROR.match(line) or _LOGGED.match(line)]
+    line = entries[-1] if entries and _ERROR.match(entries[-1]) else "".join(lines[-1:])
+    if fields := _json_fields(line):
+        line = ": ".join(str(fields[key]) for key in ("msg", "error", "err") if key in fields)
+    return _quoted(log_message(line))
+
+
+def _messages(log: str) -> list[str]:
+    lines = (str(_json_fields(line).get("log") or _CRI_PREFIX.sub("", line)).strip() for line in log.splitlines())
+    return [line for line in lines if line]
+
+
+def _json_fields(line: str) -> dict[str, object]:
+    with contextlib.suppress(ValueError):
+        if isinstance(fields := json.loads(line), dict):
+            return fields
+    return {}
+
+
+def _quoted(message: str) -> str:
+    return shorten(without_passwords(message), QUOTED)

@@ -1,0 +1,79 @@
+"""What is quoted from the log of a static pod. The scripts read a directory that stands for a host."""
+
+import json
+import os
+
+import pytest
+
+from orchestrator.cluster.facts import pod_logs
+from orchestrator.cluster.facts.sections import sections
+from tests.fakes import scripts
+from tests.fakes.rootedhost import RootedHost
+
+STARTING = "I0114 02:00:01.000001       1 options.go:249] external host was not specified"
+FAILED = 'E0114 02:00:01.000002       1 run.go:72] "command failed" err="open /etc/keys.yaml: no such file"'
+UNREADABLE = (
+    "E0114 02:00:02.000003       1 cacher.go:482] cacher (secrets): unexpected ListAndWatch error: "
+    "failed to list *core.Secret: no matching key was found; reinitializing..."
+)
+ETCD_FATAL = json.dumps({"level": "fatal", "ts": "02:00", "msg": "no WAL", "error": "locked"}, separators=(",", ":"))
+
+
+def cri(*lines):
+    return "".join(f"2027-01-14T02:00:01.1Z stderr F {line}\n" for line in lines)
+
+
+def answer(heading, log):
+    return sections(f"@@{heading}\n" + "".join(f" {line}\n" for line in log.splitlines()))
+
+
+@pytest.mark.parametrize(
+    ("log", "quoted"),
+    [
+        (cri(STARTING, FAILED, ""), "open /etc/keys.yaml: no such file"),
+        (cri("Error: unknown flag: --colour", "", "Usage:", "  etcd [flags]"), "Error: unknown flag: --colour"),
+        (cri(STARTING, "panic: no space", "goroutine 1 [running]:", "\tmain.go:31 +0x13"), "panic: no space"),
+        (cri(FAILED, STARTING), "external host was not specified"),
+        (cri("exec format error"), "exec format error"),
+        (cri("7"), "7"),
+        (cri(ETCD_FATAL), "no WAL: locked"),
+        (json.dumps({"log": f"{FAILED}\n", "stream": "stderr"}), "open /etc/keys.yaml: no such file"),
+        (cri("Error: cannot reach https://me:secret@etcd"), "Error: cannot reach https://me:***@etcd"),
+    ],
+)
+def test_crash_is_described_by_the_last_words_in_the_log(log, quoted):
+    assert pod_logs.crashes(answer("crashed etcd", log)) == [f"etcd exited: {quoted}"]
+
+
+def test_component_that_has_not_started_yet_is_not_a_crash():
+    assert pod_logs.crashes(answer("crashed etcd", "")) == []
+
+
+@pytest.mark.parametrize(
+    ("log", "causes"),
+    [(cri(UNREADABLE, STARTING), ["failed to list *core.Secret: no matching key was found"]), (cri(FAILED), [])],
+)
+def test_objects_that_the_api_server_cannot_read_are_quoted(log, causes):
+    assert pod_logs.unreadable_objects(answer("server-log", log)) == causes
+
+
+def test_only_the_newest_recent_log_of_a_component_with_a_manifest_is_read(tmp_path):
+    host = RootedHost(tmp_path / "host")
+    for name in ("kube-apiserver", "kube-scheduler"):
+        host.write(f"/etc/kubernetes/manifests/{name}.yaml")
+
+    def log(name, file, line, age_s):
+        path = host.write(f"/pods/kube-system_{name}-cp-1_{file}/{name}/0.log", cri(STARTING, line))
+        os.utime(path, (path.stat().st_mtime - age_s,) * 2)
+
+    def run(script):
+        own = script.replace("/var/log/pods", str(host.path("/pods"))).replace("/proc/", f"{host.root}/proc/")
+        return host.run(own).stdout.decode()
+
+    log("kube-apiserver", "a", "Error: new", 0)
+    log("kube-apiserver", "b", "Error: before the manifest changed", 60)
+    log("kube-scheduler", "a", "Error: yesterday", 86400)
+    log("etcd", "a", "Error: stopped on purpose", 0)
+
+    assert pod_logs.crashes(sections(run(pod_logs.CRASHES.script))) == ["kube-apiserver exited: Error: new"]
+    assert run(scripts.whole("cluster/facts/pod_logs.sh") + "last_log_line kube-apiserver") == "Error: new\n"
