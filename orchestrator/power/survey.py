@@ -165,7 +165,7 @@ def _waiting_text(problems: Mapping[str, str], silent: Mapping[str, str]) -> str
 
 def _not_there(problems: Mapping[str, str], *, everyone: bool) -> HostUnreachable:
     flags = " ".join(f"--without {name}" for name in sorted(problems))
-    remedy = "power the hosts on, then: orchestrator cluster start" if everyone else f"mend that, or go on {flags}"
+    remedy = "power the hosts on, then: orchestrator cluster start" if everyone else f"fix that, or add {flags}"
     return HostUnreachable("\n".join(problems[name] for name in sorted(problems)), remedy=remedy)
 
 
