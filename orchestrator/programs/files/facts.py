@@ -51,6 +51,14 @@ def version_in(path: str, program: str) -> Version | None:
     return found[-1] if found else None
 
 
+def qualified_image(name: str) -> str:
+    """Return an image's name with its registry. Source: containerd, `ParseDockerRef`: the default is docker.io."""
+    first, slash, _ = name.partition("/")
+    if not slash:
+        return f"docker.io/library/{name}"
+    return name if first == "localhost" or {".", ":"} & set(first) else f"docker.io/{name}"
+
+
 def architecture_in(path: str) -> str:
     """Return the last architecture that a path names, or ""."""
     found: list[str] = ["", *_ARCHITECTURE.findall(path)]

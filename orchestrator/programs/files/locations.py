@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import tarfile
+import threading
 from collections.abc import Callable, Iterable, Sequence
 from functools import cache
 from pathlib import Path
@@ -12,7 +13,7 @@ from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.versions import Version, parse
 from orchestrator.programs.files import mirror
 from orchestrator.programs.files.directory import ARCHIVES, FoundFile, read_archive, read_directory
-from orchestrator.programs.files.facts import ETCD, ImageArchive, ProgramFile
+from orchestrator.programs.files.facts import ETCD, ImageArchive, ProgramFile, qualified_image
 from orchestrator.programs.files.node_image import read_node_image
 
 FORMS = "a directory, an archive, a URL, or image:NODE-IMAGE"
@@ -26,6 +27,9 @@ class ReleaseFiles:
         self.shown = ", ".join(locations)
         self._found: list[FoundFile] = []
         self._mirrors: list[mirror.Mirror] = []
+        self._node_images: dict[str, set[str]] = {}  # image -> the architectures that were read, or tried
+        self._say = say
+        self._mutex = threading.Lock()
         self._verified = cache(FoundFile.verified)
         self._download = cache(mirror.Mirror.file)
         self._image_names = cache(_image_names)
@@ -35,7 +39,10 @@ class ReleaseFiles:
     def _add(self, location: str, say: Callable[[str], None]) -> None:
         path = Path(location).expanduser().absolute()
         if location.startswith("image:"):
-            self._found += read_node_image(location.removeprefix("image:"), say)
+            image = location.removeprefix("image:")
+            found = read_node_image(image, say)
+            self._found += found
+            self._node_images[image] = {file.architecture for file in found}
         elif location.lower().startswith(("http://", "https://")):
             server, _, name = location.rpartition("/")
             if name.endswith(ARCHIVES):
@@ -63,6 +70,7 @@ class ReleaseFiles:
 
     def program(self, name: str, version: Version, architecture: str) -> ProgramFile:
         """Return a verified program."""
+        self._read_node_images(architecture)
         fitting = [f for f in self._found if (f.name, f.architecture) == (name, architecture)]
         file = next((f for told in (version, None) for f in fitting if f.version == told), None)
         if file := file or self._from_mirror(name, version, architecture):
@@ -74,6 +82,7 @@ class ReleaseFiles:
 
     def images(self, version: Version, architecture: str) -> tuple[ImageArchive, ...]:
         """Return the verified image archives of a version of Kubernetes, and those of no certain version."""
+        self._read_node_images(architecture)
         files = [f for f in self._found if not f.name and f.version in (version, None)]
         files = [file for file in files if file.architecture in (architecture, "")]
         files += [f for name in mirror.IMAGES if (f := self._from_mirror(f"{name}.tar", version, architecture))]
@@ -84,6 +93,16 @@ class ReleaseFiles:
         """Return the image archives that a control plane or a worker needs."""
         return tuple(each for each in self.images(version, architecture) if control_plane or each.for_workers)
 
+    def _read_node_images(self, architecture: str) -> None:
+        """Read the node images again for a host's architecture, unless some location has its binaries already."""
+        with self._mutex:
+            if any(file.name == "kubelet" and file.architecture == architecture for file in self._found):
+                return
+            for image, read in self._node_images.items():
+                if architecture not in read:
+                    self._found += read_node_image(image, self._say, architecture)
+                    read.add(architecture)
+
     def _from_mirror(self, name: str, version: Version, architecture: str) -> FoundFile | None:
         return next((f for server in self._mirrors if (f := self._download(server, name, version, architecture))), None)
 
@@ -91,7 +110,6 @@ class ReleaseFiles:
 def _image_names(path: Path) -> tuple[str, ...]:
     """Return the names of the images in an archive, as containerd will have them; none if it is another archive."""
     # Source: Docker image specification 1.3, `manifest.json`: `docker save` and `ctr images export` write it.
-    # containerd, `ParseDockerRef`: a name without a registry is of docker.io.
     try:
         with tarfile.open(path) as tar:
             member = next((m for m in tar if m.name.removeprefix("./") == "manifest.json"), None)
@@ -100,11 +118,4 @@ def _image_names(path: Path) -> tuple[str, ...]:
             names = [str(name) for entry in entries for name in entry["RepoTags"] or ()]
     except (OSError, tarfile.TarError, EOFError, ValueError, KeyError, TypeError) as err:
         raise BadUsage(f"{path} is no archive of images: {err}", remedy="write it again with `docker save`") from err
-
-    def whole(name: str) -> str:
-        first, slash, _ = name.partition("/")
-        if not slash:
-            return f"docker.io/library/{name}"
-        return name if first == "localhost" or {".", ":"} & set(first) else f"docker.io/{name}"
-
-    return tuple(map(whole, names))
+    return tuple(map(qualified_image, names))

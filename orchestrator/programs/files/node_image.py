@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import shutil
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +15,7 @@ from orchestrator import child_process
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.programs.files.cache import cached, unpack
 from orchestrator.programs.files.directory import FoundFile, read_directory
+from orchestrator.programs.files.facts import qualified_image
 from orchestrator.shell import script
 
 _EXPORT = script(__file__, "export_node_image.sh")
@@ -25,8 +28,11 @@ def container_engine() -> str:
     return provider if provider in ("podman", "nerdctl", "finch", "nerdctl.lima") else "docker"
 
 
-def read_node_image(image: str, say: Callable[[str], None]) -> Iterator[FoundFile]:
-    """Find the programs and images of a node image. The engine verifies the image by its digests."""
+def read_node_image(image: str, say: Callable[[str], None], architecture: str = "") -> list[FoundFile]:
+    """Find the binaries and images of a node image, by default for this machine's architecture.
+
+    The engine verifies the image by its digests.
+    """
     engine = container_engine()
     if not image or image.startswith("-"):
         raise BadUsage(f'invalid --files "image:{image}"', remedy="name a node image: image:kindest/node:v1.37.2")
@@ -38,22 +44,35 @@ def read_node_image(image: str, say: Callable[[str], None]) -> Iterator[FoundFil
         done = child_process.run([engine, *words], stderr=subprocess.PIPE, stdin=subprocess.DEVNULL, **how)
         if done.returncode and what:
             said = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-            raise Refused(f"{image} {what}: {said}", remedy="kind's releases list the node images that exist")
+            remedy = "kind's releases list the node images that exist"
+            if architecture:
+                remedy = "use the release's binaries instead: --files https://dl.k8s.io/release"
+            raise Refused(f"{image} {what}: {said}", remedy=remedy)
         return "" if done.returncode else str((done.stdout or b"").decode().strip())
 
-    inspect = ("image", "inspect", "--format={{.Id}}", image)
-    if not (identity := run(*inspect)):
-        say(f"pulling {image}")
-        run("pull", "--quiet", image, what="cannot be pulled")
-        identity = run(*inspect, what="cannot be read")
+    inspect = ("image", "inspect", "--format={{.Id}}")
+    platform = [f"--platform=linux/{architecture}"] if architecture else []
+    identity = present = run(*inspect, image)
+    if platform or not present:
+        say(f"pulling {image} for {architecture}" if architecture else f"pulling {image}")
+        name = qualified_image(image)  # podman has no default registry
+        run("pull", "--quiet", *platform, name, what="cannot be pulled")
+        identity = run(*inspect, name, what="cannot be read")
+        if present and present != identity:
+            run("tag", present, name)  # the pull has moved the tag, and kind needs this machine's architecture
 
     def fill(into: Path) -> None:
         say(f"copying programs and images from {image}")
         archive = into.with_name("image.tar")
         with archive.open("wb") as output:
             # The engine would also write the archive to its log.
-            argv = ("run", "--rm", "--log-driver=none", "--network=none", "--entrypoint=sh", identity, "-c", _EXPORT)
-            run(*argv, what="is no node image of kind", stdout=output)
+            flags = ("--rm", "--log-driver=none", "--network=none", "--entrypoint=sh", *platform)
+            what = f"cannot run as {architecture} on this machine" if architecture else "is not a node image of kind"
+            run("run", *flags, identity, "-c", _EXPORT, what=what, stdout=output)
         unpack(archive, image, into)
 
-    return read_directory(cached(identity, fill), trusted=True, label=".")
+    # With containerd's image store, all architectures of an image have one ID.
+    key = hashlib.sha256(f"{identity} {architecture}".encode()).hexdigest() if architecture else identity
+    found = list(read_directory(cached(key, fill), trusted=True, label="."))
+    actual = next((file.architecture for file in found if file.name), "")
+    return [replace(file, architecture=actual) for file in found]  # the image archives do not show theirs

@@ -160,6 +160,38 @@ def test_a_location_that_is_none_is_a_mistake(location):
         files(location)
 
 
+# ---- node images ----------------------------------------------------------------------------------------------------
+
+#: podman on an arm64 machine. An image's ID is its architecture, and the file `tag` has the one that is tagged.
+ENGINE = """\
+cd "$(dirname "$0")"
+for last; do :; done
+case $1 in
+  image) cat tag ;;
+  pull) case $last in docker.io/*) ;; *) echo "short-name did not resolve" >&2; exit 125 ;; esac
+    case $* in *--platform=linux/amd64*) echo amd64 ;; *) echo arm64 ;; esac > tag ;;
+  tag) echo "$2" > tag ;;
+  run) case $* in *"--platform=linux/amd64 amd64 -c"*) cat amd64.tar ;; *) cat arm64.tar ;; esac ;;
+esac
+"""
+
+
+def test_node_image_is_read_for_the_hosts_architecture(root, monkeypatch):
+    for name, machine in {"amd64": 62, "arm64": 183}.items():
+        content = {"v1.37.2/kubelet": program(machine=machine), "v1.37.2/etcd.tar": image(f"localhost/etcd:{name}")}
+        put(root / f"{name}.tar", archive(content, "w"), checksum=False)
+    put(root / "podman", f"#!/bin/sh\n{ENGINE}".encode(), checksum=False)
+    (root / "podman").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{root}:/usr/bin:/bin")
+    monkeypatch.setenv("KIND_EXPERIMENTAL_PROVIDER", "podman")
+
+    found = files("image:kindest/node:v1.37.2")
+
+    assert Path(found.program("kubelet", NEW, "amd64").path).read_bytes() == program(machine=62)
+    assert [each.images for each in found.images(NEW, "amd64")] == [("localhost/etcd:amd64",)]
+    assert (root / "tag").read_text() == "arm64\n"
+
+
 # ---- mirrors --------------------------------------------------------------------------------------------------------
 
 
