@@ -8,6 +8,8 @@ from dataclasses import dataclass, field, replace
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.facts.services import API_SERVER, ETCD, ClusterServices
+from orchestrator.cluster.unfinished.check import refuse_unfinished
+from orchestrator.cluster.unfinished.facts import State
 from orchestrator.engine.plan import Plan, PlanBuilder
 from orchestrator.errors import Refused
 from orchestrator.etcd.quorum import leading_nodes
@@ -45,6 +47,11 @@ from orchestrator.upgrade.trial.output import WAYS_OUT
 from orchestrator.upgrade.trial.plan import FinishBuilder, TrialBuilder
 from orchestrator.upgrade.try_data.schema import TriedData
 
+_COMMANDS = {
+    TrialPhase.NONE: "upgrade apply",
+    TrialPhase.BEGIN: "upgrade apply --trial",
+    TrialPhase.FINISH: "upgrade finish",
+}
 _BUILDERS = {TrialPhase.NONE: planner.UpgradeBuilder, TrialPhase.BEGIN: TrialBuilder, TrialPhase.FINISH: FinishBuilder}
 
 
@@ -99,6 +106,8 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
         else select_hosts(known, options.nodes)
     )
     app.machines.add_nodes(nodes)
+    planes = [node.name for node in nodes if node.control_plane]
+    refuse_unfinished(view, _COMMANDS[options.trial], planes, nodes, as_findings=(State.TRIAL, State.STRAY_MANIFEST))
     reboots = options.hosts is not None and options.hosts.policy is not RebootPolicy.NEVER
     # Others who work on hosts change what the checks read.
     ready = check_hosts(app, selected, options.accept, say, rebooting=selected if reboots else (), all_answer=False)
@@ -166,6 +175,7 @@ def _prepare_kubeadm(
     situation = replace(
         kubeadm_cluster.situation(app, plan, survey, state, packages, files, path),
         readiness=ready, missing_minor=missing_minor, at_once=at_once, renews=options.renews,
+        skips_etcd=options.trial is TrialPhase.BEGIN,
     )  # fmt: skip
     findings = etcd.with_findings(
         app.reader, plan, all_checks.worst_first([*_findings(situation, options.trial), *keys.notes]), say

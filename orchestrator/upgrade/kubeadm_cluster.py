@@ -29,6 +29,7 @@ from orchestrator.programs.files.locations import ReleaseFiles
 from orchestrator.steps.stage_files import StageFilesParams
 from orchestrator.steps.static_pods import find_misplaced_data
 from orchestrator.upgrade import offers
+from orchestrator.upgrade.gate_rehearsal import rehearse_gates
 from orchestrator.upgrade.offers import NodePackages
 from orchestrator.upgrade.options import UpgradeOptions
 from orchestrator.upgrade.preflight import distribution
@@ -188,6 +189,7 @@ def situation(
         kubeadm_checks={name: errors for name, (errors, _, _) in checks.items()},
         needed_images={name: images for name, (_, images, _) in checks.items() if images},
         imported_images=frozenset(imported),
+        importing=frozenset(step.node for step in plan.steps_of(StageFilesParams) if step.params.images),
         unlisted_images={name: problem for name, (_, _, problem) in checks.items() if problem},
         manifest_diffs={name: diff for name, (diff, _) in diffs.items()},
         not_compared={name: problem for name, (_, problem) in diffs.items() if problem},
@@ -198,7 +200,12 @@ def situation(
         proxy=view.component_configuration("kube-proxy") if last else "",
         upgrading=state.selected,
     )
-    return replace(facts, membership=survey_membership(view, hosts_to_check_for_stale_members(facts)))
+    serving = [name for name in control_planes if not facts.api_problems[name]]  # the others are findings already
+    return replace(
+        facts,
+        membership=survey_membership(view, hosts_to_check_for_stale_members(facts)),
+        failing_gates=rehearse_gates(view, app.clock, serving) if path and serving else {},
+    )
 
 
 def _diff(view: ClusterReader, hosts: Mapping[str, HostFacts], patches: str, name: str) -> tuple[str, str]:

@@ -1,4 +1,4 @@
-. ./cluster/facts/look.sh; . ./cluster/facts/data_of.sh
+. ./cluster/facts/layout.sh; . ./cluster/facts/look.sh; . ./cluster/facts/data_of.sh
 for pid in $(pidof kube-proxy); do
   program=$(readlink "/proc/$pid/exe"); head proxy "$pid"; "/proc/$pid/root$program" --version 2>/dev/null | body
 done
@@ -10,10 +10,10 @@ ask sizes du -s -B1 "${data:-/var/lib/etcd}" /etc/kubernetes/tmp
 ask swap sh -c 'tail -n +2 /proc/swaps'
 ask cgroup stat -f -c %T /sys/fs/cgroup
 # Files whose contents the preflight checks read, as `HostFacts.files`.
-for file in /var/lib/kubelet/config.yaml /var/lib/kubelet/kubeadm-flags.env /etc/default/kubelet \
-  /etc/sysconfig/kubelet; do
+for file in "$kubelet_config" $kubelet_env_files; do
   if [ -f "$file" ]; then head file "$file"; body < "$file"; fi
 done
+for name in kubectl ctr; do command -v "$name" > /dev/null || head lacks "$name"; done
 ask images ctr --namespace k8s.io images ls -q
 # A kubeadm that is found before the package's, or a kubelet that a unit starts elsewhere, stays what it is.
 [ "$source" != files ] && found=$(command -v kubeadm) && [ -x /usr/bin/kubeadm ] &&

@@ -68,6 +68,7 @@ class HostFacts:
     proxy: Version | None = None  # the version of the running kube-proxy
     api_server: str = ""  # the URL of the API server that the kubelet uses
     job_plans: frozenset[str] = frozenset()  # the plans with files of commands in `/var/lib/orchestrator`
+    missing_binaries: frozenset[str] = frozenset()  # of those that `examine.sh` lists
     layout: HostLayout = field(default_factory=HostLayout)  # only an upgrade's survey fills this in
 
     @property
@@ -146,6 +147,7 @@ def parse_look(node: str, answer: str) -> HostFacts:
         certificates=kubeadm.parse_certificates(text("certificates")) if text("certificates") and not unread else (),
         certificates_unread=unread,
         proxy=_version(text("proxy")),
+        missing_binaries=frozenset(section.words[0] for section in parts.get("lacks", ())),
     )
 
 

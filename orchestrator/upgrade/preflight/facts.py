@@ -111,6 +111,10 @@ class Situation:
     readiness: tuple[Finding, ...] = ()  # what a boot would change on the hosts, and others who work there
     addons: str = ""  # the answer of `queries.ADDONS`; "" if no control plane is upgraded, or could be asked
     renews: bool = True
+    skips_etcd: bool = False  # kubeadm leaves etcd alone, as at the start of a trial
+    importing: frozenset[str] = frozenset()  # nodes that get images from `--files`
+    #: Control plane node, or `CLUSTER` -> the checks of later health gates that fail already.
+    failing_gates: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     #: Node -> seconds that its clock is ahead of this machine's.
     clocks: Mapping[str, float] = field(default_factory=dict)
     membership: MembershipSurvey = field(default_factory=MembershipSurvey)

@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from statistics import median_low
 
+from orchestrator.cluster.facts.emulation import running_trial
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import BACKUPS, SYSTEM_VERIFICATION, Certificate
 from orchestrator.cluster.facts.packages import CHANGE_REPOSITORY, KUBERNETES, SWITCHED_OFF, TRUSTED, AvailablePackages
@@ -29,6 +30,9 @@ MOST_NODES = 20
 CLOCK_WARNING_S, CLOCK_ERROR_S = 3.0, 10.0
 #: Time before the end of a certificate, and of a CA, which takes longer to replace.
 CERTIFICATE_ENDS_S, AUTHORITY_ENDS_S = 30 * 86400.0, 365 * 86400.0
+
+#: Source: Kubespray, `roles/kubernetes/node/templates/kubelet.env.v1beta1.j2`.
+KUBESPRAY_KUBELET_CONFIG = "/etc/kubernetes/kubelet-config.yaml"
 
 #: Where packages are downloaded to, and the command that deletes them.
 _CACHES = {"apt": ("/var/cache/apt/archives", "apt-get clean; "), "dnf": ("/var/cache/dnf", "dnf clean packages; ")}
@@ -183,6 +187,43 @@ def ready(situation: Situation) -> Iterator[Finding]:
     yield from (finding for finding in situation.readiness if finding.check != "UnfinishedPackages")
 
 
+def binaries(situation: Situation) -> Iterator[Finding]:
+    """Find hosts that lack a binary that the upgrade will call there."""
+    runtimes = {node.name: node.container_runtime for node in situation.nodes}
+    for host in situation.hosts.values() if situation.hops else ():
+        upgrades_static_pods = host.control_plane and host.node in situation.upgrading
+        if upgrades_static_pods and "kubectl" in host.missing_binaries:
+            text = "kubectl is not installed, and the upgrade needs it to read and change kubeadm's configuration"
+            remedy = f"install kubectl {host.server} on {host.node}: https://kubernetes.io/docs/tasks/tools/"
+            yield Finding("MissingBinary", Severity.FORBIDDEN, host.node, text, remedy)
+        pulls = upgrades_static_pods and runtimes.get(host.node, "").startswith("containerd://")  # else: Runtime
+        if "ctr" in host.missing_binaries and (pulls or host.node in situation.importing):
+            text = "containerd's ctr is not installed, and the upgrade needs it to list and import images"
+            remedy = f"install ctr on {host.node}, from the package or archive of its containerd"
+            yield Finding("MissingBinary", Severity.FORBIDDEN, host.node, text, remedy)
+
+
+def gates(situation: Situation) -> Iterator[Finding]:
+    """Report the checks of later health gates that fail already."""
+    for where, problems in situation.failing_gates.items():
+        text = f"the upgrade would stop at a health check that fails already: {'; '.join(problems)}"
+        remedy = "see: orchestrator status\nif the upgrade is meant to fix it: --accept HealthCheck"
+        yield Finding("HealthCheck", Severity.ERROR, where, text, remedy)
+
+
+def kubespray(situation: Situation) -> Iterator[Finding]:
+    """Warn that Kubespray's inventory does not learn of the upgrade."""
+    if situation.target and any(host.layout.kubelet_config == KUBESPRAY_KUBELET_CONFIG for host in situation.touched):
+        version = str(situation.target).removeprefix("v")
+        text = "Kubespray set up this cluster. Its next run installs the version in its inventory, even an older one"
+        remedy = (
+            f"afterwards, set kube_version: {version} in the inventory. Or upgrade with Kubespray, which also "
+            "upgrades the network plugin, CoreDNS and containerd:\n"
+            f"ansible-playbook upgrade-cluster.yml -b -i INVENTORY -e kube_version={version}"
+        )
+        yield Finding("Kubespray", Severity.WARNING, CLUSTER, text, remedy)
+
+
 def images(situation: Situation) -> Iterator[Finding]:
     """Find images that a control plane has yet to pull."""
     for name, wanted in sorted(situation.needed_images.items()):
@@ -293,12 +334,16 @@ def certificates(situation: Situation) -> Iterator[Finding]:
             remedy = f"on {host.node}: kubeadm certs check-expiration"
             yield Finding("CertificatesUnread", Severity.ERROR, host.node, text, remedy)
         # Source: kubeadm 1.36, `upgradeComponent`: certificates are renewed only with a changed manifest.
-        changes = host.node in situation.upgrading and any(hop.to != host.server for hop in situation.hops)
+        on_trial = running_trial(host.manifests.values()) is not None  # its end changes the manifests, too
+        changes = host.node in situation.upgrading and any(on_trial or hop.to != host.server for hop in situation.hops)
         for certificate in host.certificates:
             # A missing certificate has no end: only the first control plane has super-admin.conf.
             if not certificate.missing and certificate.ends is not None:
                 left_s = certificate.ends - situation.now
-                yield from _certificate(host.node, certificate, left_s, renewed=situation.renews and changes)
+                # Source: kubeadm 1.34, `renewCertsByComponent`: etcd's are renewed only if etcd is upgraded.
+                skipped = situation.skips_etcd and certificate.name.startswith("etcd-")
+                renewed = situation.renews and changes and not skipped
+                yield from _certificate(host.node, certificate, left_s, renewed=renewed)
 
 
 def _certificate(node: str, certificate: Certificate, left_s: float, *, renewed: bool) -> Iterator[Finding]:
@@ -333,4 +378,18 @@ def clocks(situation: Situation) -> Iterator[Finding]:
 
 
 #: The checks of this module, for `all_checks`.
-CHECKS = (known, repositories, keys, installed, ready, images, disks, kubeadm, certificates, clocks)
+CHECKS = (
+    known,
+    repositories,
+    keys,
+    installed,
+    ready,
+    binaries,
+    gates,
+    kubespray,
+    images,
+    disks,
+    kubeadm,
+    certificates,
+    clocks,
+)

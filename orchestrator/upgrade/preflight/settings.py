@@ -16,11 +16,10 @@ from orchestrator.upgrade.preflight import removed_apis
 from orchestrator.upgrade.preflight.facts import CLUSTER, Finding, Severity, Situation
 from orchestrator.upgrade.preflight.removed_apis import RemovedFeature, flag_name
 
+#: The file that kubeadm rewrites in each upgrade. A kubelet may read another one, which then stays as it is.
 KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
 #: kubeadm writes this file in each upgrade, and takes removed flags out.
 KUBELET_ENV = "/var/lib/kubelet/kubeadm-flags.env"
-#: Files with flags of the kubelet.
-KUBELET_FLAG_FILES = ("/etc/default/kubelet", "/etc/sysconfig/kubelet", KUBELET_ENV)
 #: In each upgrade, kubeadm writes `KUBELET_CONFIG` from this ConfigMap.
 KUBELET_MAP = "kubectl edit configmap kubelet-config -n kube-system"
 KUBEADM_MAP = "kubectl edit configmap kubeadm-config -n kube-system"
@@ -35,6 +34,7 @@ _ETCD_FLAGS = re.compile(
     "peer-client-cert-auth|snapshot-count|feature-gates|watch-progress-notify-interval|"
     "experimental-initial-corrupt-check|experimental-watch-progress-notify-interval)"
 )
+_UNIT = "what `systemctl cat kubelet` shows"
 _FLAG = re.compile(r"(?<![\w-])--[a-zA-Z][\w-]*(?:=[^\s\"']*)?")
 #: Section of ClusterConfiguration -> component.
 _SECTIONS = {
@@ -61,16 +61,43 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
             remedy = f"remove {removed.name} from {' and '.join(where)} on {host.node}"
             yield _removed("RemovedFlags", host.node, "kubelet flag", removed, remedy)
         if _kubelet_config(host) is None:
-            text = f"{KUBELET_CONFIG} is not valid YAML: it may have settings that the new kubelet does not know"
-            yield Finding("KubeletConfig", Severity.ERROR, host.node, text, f"see {KUBELET_CONFIG} on {host.node}")
-        gates = {**(_next_kubelet_config(situation, host).get("featureGates") or {}), **_gates(host.arguments)}
-        for removed in removed_apis.gates(gates, target):
-            remedy = f"remove {removed.name} from the configuration of kubelets: {KUBELET_MAP}"
-            yield _removed("RemovedFeatureGates", host.node, "kubelet feature gate", removed, remedy)
+            path = host.layout.kubelet_config
+            text = f"{path} is not valid YAML: it may have settings that the new kubelet does not know"
+            yield Finding("KubeletConfig", Severity.ERROR, host.node, text, f"see {path} on {host.node}")
+        yield from _kubelet_gates(situation, host, target)
         if replaced := _replaced_settings(situation, host):
             text = f"the upgrade replaces the kubelet's own settings by the cluster's: {', '.join(replaced)}"
             remedy = f"to keep them: {KUBELET_MAP}; or patches (--patches DIR, target kubeletconfiguration)"
             yield Finding("KubeletSettings", Severity.WARNING, host.node, text, remedy)
+
+
+def _kubelet_gates(situation: Situation, host: HostFacts, target: Version) -> Iterator[Finding]:
+    """Find feature gates that keep the new kubelet from starting: in its configuration, and in its flags."""
+    configured = _next_kubelet_config(situation, host).get("featureGates") or {}
+    # The next start reads the files, which may have changed since the last one.
+    in_files = {path: _gates(_flags_in(host.files.get(path, ""))) for path in host.layout.kubelet_env_files}
+    in_flags = _gates(host.arguments)
+    for gates in in_files.values():
+        in_flags |= gates
+    for removed in removed_apis.gates({**configured, **in_flags}, target):
+        if removed.name in in_flags:
+            files = [path for path, gates in in_files.items() if removed.name in gates]
+            place = f"{' and '.join(files) or _UNIT} on {host.node}"
+        else:
+            place = _kubelet_config_place(host)
+        remedy = f"remove {removed.name} from {place}"
+        yield _removed("RemovedFeatureGates", host.node, "kubelet feature gate", removed, remedy)
+
+
+def _reads_kubeadm_config(host: HostFacts) -> bool:
+    return host.layout.kubelet_config == KUBELET_CONFIG
+
+
+def _kubelet_config_place(host: HostFacts) -> str:
+    """Return where a setting has to be changed so that the host's kubelet has it after the upgrade."""
+    if _reads_kubeadm_config(host):
+        return f"the kubelets' ConfigMap: {KUBELET_MAP}"
+    return f"{host.layout.kubelet_config} on {host.node}"
 
 
 def _cleaned(situation: Situation, host: HostFacts, flag: str) -> bool:
@@ -84,7 +111,7 @@ def _replaced_settings(situation: Situation, host: HostFacts) -> list[str]:
     # Source: kubeadm, `postupgrade.go`, WriteKubeletConfigFiles: the file is written from the ConfigMap. kubeadm
     # detects the resolver's configuration and the runtime's socket on each host.
     now, then = _kubelet_config(host) or {}, _mapping(situation.kubelet or "") or {}
-    if not now or not then:
+    if not now or not then or not _reads_kubeadm_config(host):
         return []
     names = sorted((now.keys() | then.keys()) - {"resolvConf", "containerRuntimeEndpoint", "featureGates"})
     return [f"{n} {now.get(n, 'unset')} -> {then.get(n, 'unset')}" for n in names if now.get(n) != then.get(n)]
@@ -149,15 +176,18 @@ def _removed(check: str, where: str, kind: str, removed: RemovedFeature, remedy:
 def _kubelet_flags(host: HostFacts) -> Mapping[str, list[str]]:
     """Return flag of the kubelet -> the files that set it, and the command line."""
     places: dict[str, list[str]] = {}
-    for path in KUBELET_FLAG_FILES:
-        text = host.files.get(path, "")
-        lines = "\n".join(line for line in text.splitlines() if not line.lstrip().startswith("#"))
-        for match in _FLAG.findall(lines):
-            places.setdefault(flag_name(match), []).append(path)
+    for path in host.layout.kubelet_env_files:
+        for flag in _flags_in(host.files.get(path, "")):
+            places.setdefault(flag_name(flag), []).append(path)
     for argument in host.arguments:
         if argument.startswith("--"):
-            places.setdefault(flag_name(argument), ["what `systemctl cat kubelet` shows"])
+            places.setdefault(flag_name(argument), [_UNIT])
     return places
+
+
+def _flags_in(environment_file: str) -> list[str]:
+    lines = (line for line in environment_file.splitlines() if not line.lstrip().startswith("#"))
+    return _FLAG.findall("\n".join(lines))
 
 
 def _gates(arguments: Iterable[str]) -> dict[str, bool]:
@@ -186,12 +216,13 @@ def _extra_args(arguments: Any) -> list[str]:
 
 def _kubelet_config(host: HostFacts) -> Mapping[str, Any] | None:
     """Return the kubelet's configuration; empty without one, None if it is not valid YAML."""
-    return _mapping(host.files.get(KUBELET_CONFIG, ""))
+    return _mapping(host.files.get(host.layout.kubelet_config, ""))
 
 
 def _next_kubelet_config(situation: Situation, host: HostFacts) -> Mapping[str, Any]:
-    """Return the configuration of the new kubelet: the cluster's, or the host's own if that is not known."""
-    return _mapping(situation.kubelet or "") or _kubelet_config(host) or {}
+    """Return the configuration of the new kubelet: the cluster's if kubeadm will write it, else the host's own."""
+    of_cluster = _mapping(situation.kubelet or "") if _reads_kubeadm_config(host) else None
+    return of_cluster or _kubelet_config(host) or {}
 
 
 @cache  # several checks read the same text, and most nodes have the same one
@@ -316,12 +347,13 @@ def starts(situation: Situation) -> Iterator[Finding]:
         if host.swap and not _disabled(situation, host, "failSwapOn", "--fail-swap-on"):
             text = "swap is on: the kubelet does not start unless it is configured to"
             # Source: systemd-gpt-auto-generator(8): swap partitions need no line in /etc/fstab.
-            remedy = f"swapoff -a && systemctl mask swap.target; or failSwapOn: false in {KUBELET_MAP}"
+            remedy = f"swapoff -a && systemctl mask swap.target; or failSwapOn: false in {_kubelet_config_place(host)}"
             yield Finding("SwapOn", Severity.ERROR, host.node, text, remedy)
         runtime = runtimes.get(host.node, "")
         if host.control_plane and runtime and not runtime.startswith("containerd://"):
-            text = f"the container runtime is {runtime}: images can be pulled only with containerd"
-            yield Finding("Runtime", Severity.FORBIDDEN, host.node, text, f"upgrade by hand: {KUBEADM_UPGRADE}")
+            text = f"the container runtime is {runtime}, and control plane nodes can be upgraded only with containerd"
+            remedy = f"upgrade the control plane with kubeadm, then the workers with --nodes: {KUBEADM_UPGRADE}"
+            yield Finding("Runtime", Severity.FORBIDDEN, host.node, text, remedy)
         if host.cgroup == "v1":
             yield _cgroup_v1(situation, host, target)
         if runtime.startswith("containerd://1.") and target.line >= CONTAINERD_1_WARNS:
@@ -346,7 +378,7 @@ def _cgroup_v1(situation: Situation, host: HostFacts, target: Version) -> Findin
         text = "the host uses cgroup v1, which Kubernetes will not support for long"
         return Finding("CgroupV1", Severity.WARNING, host.node, text, remedy)
     text = "the host uses cgroup v1: the kubelet of 1.35 and later does not start unless it is configured to"
-    remedy += f"; until then failCgroupV1: false in {KUBELET_MAP}"
+    remedy += f"; until then failCgroupV1: false in {_kubelet_config_place(host)}"
     return Finding("CgroupV1", Severity.ERROR, host.node, text, remedy)
 
 

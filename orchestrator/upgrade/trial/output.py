@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from orchestrator.cluster.facts.emulation import Trial
+from orchestrator.cluster.unfinished.facts import END_TRIAL
 from orchestrator.kube.versions import minor
 from orchestrator.output.bodies import iso
 from orchestrator.output.text import ago, day
 from orchestrator.upgrade.trial.schema import TrialShape
 
-WAYS_OUT = (
-    "orchestrator upgrade finish      # keep the new version\n"
-    "orchestrator upgrade rollback    # go back, and keep all data"
-)
+WAYS_OUT = "\n".join(END_TRIAL)
 
 
 def describe(trial: Trial, now: float) -> str:

@@ -438,3 +438,26 @@ def test_images_to_pull_need_room_where_they_are_kept(image, told):
     assert [f.text for f in reported] == (
         ["/images has 900 MB free of 1.0 GB needed: 1.0 GB for images"] if told else []
     )
+
+
+def test_trial_warns_about_etcd_certificates_because_it_does_not_renew_them():
+    names = ("apiserver-etcd-client", "etcd-server")
+    soon = tuple(Certificate(name, NOW + 5 * DAY, authority=False, external=False, missing=False) for name in names)
+    made = situation(plane(certificates=soon), worker())
+
+    assert found(made, "CertificateEnds") == []
+    assert "etcd-server" in only(replace(made, skips_etcd=True), "CertificateEnds").text
+
+
+@pytest.mark.parametrize(("importing", "nodes"), [((), ["cp1", "cp1"]), (("w1",), ["cp1", "cp1", "w1"])])
+def test_missing_binaries_forbid_the_upgrade_only_where_it_calls_them(importing, nodes):
+    missing = frozenset({"ctr", "kubectl"})
+    made = situation(plane(missing_binaries=missing), worker(missing_binaries=missing), importing=frozenset(importing))
+
+    assert [(f.where, f.severity) for f in found(made, "MissingBinary")] == [(n, Severity.FORBIDDEN) for n in nodes]
+
+
+def test_health_check_that_fails_already_is_an_error():
+    finding = only(situation(failing_gates={"cp1": ("kube-scheduler is not running",)}), "HealthCheck")
+
+    assert (finding.where, finding.severity) == ("cp1", Severity.ERROR)

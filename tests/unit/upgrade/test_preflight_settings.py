@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.cluster.facts.kubeadm import OtherData, keep_data
+from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.kube.model import FieldManagerUse
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.upgrade.preflight import all_checks, removed_apis
@@ -173,7 +174,8 @@ def test_feature_gates_of_a_kubelet_that_are_gone(config, arguments, gates):
     reported = found(situation(plane(), kubelet(config, arguments=arguments)), "RemovedFeatureGates")
 
     assert [f.text.split(" was removed in")[0].split()[-1] for f in reported] == gates
-    assert all(f.severity is Severity.ERROR and "kubelet-config" in f.remedy for f in reported)
+    place = "systemctl cat kubelet" if arguments else "kubelet-config"
+    assert all(f.severity is Severity.ERROR and place in f.remedy for f in reported)
 
 
 @pytest.mark.parametrize(
@@ -197,7 +199,6 @@ def test_a_locked_feature_gate_with_the_other_value_is_told(config, arguments, t
 
     assert [(f.where, f.severity) for f in reported] == ([("w1", Severity.ERROR)] if told else [])
     assert all(f.text.startswith(f"kubelet feature gate {told} keeps the new version from starting") for f in reported)
-    assert all("from the configuration of kubelets" in f.remedy for f in reported)
 
 
 def test_locked_feature_gates_of_all_other_components_are_told_with_the_remedy():
@@ -476,3 +477,32 @@ def test_an_api_version_that_a_flag_turns_on_and_that_goes_is_told():
     told = only(situation(configuration=f"{CONFIGURATION}{extra}"), "RemovedFlags")
 
     assert "--runtime-config of kube-apiserver scheduling.k8s.io/v1alpha2 was removed in 1.37" in told.text
+
+
+KUBESPRAY = HostLayout(
+    kubelet_config="/etc/kubernetes/kubelet-config.yaml", kubelet_env_files=("/etc/kubernetes/kubelet.env",)
+)
+
+
+def test_kubelet_is_checked_by_the_files_that_it_reads():
+    config, [environment] = KUBESPRAY.kubelet_config, KUBESPRAY.kubelet_env_files
+    files = {
+        config: "featureGates: {SidecarContainers: true}\nmaxPods: 250\nfailSwapOn: false",
+        environment: 'KUBELET_ARGS="--containerd=/run/c.sock \\\n--feature-gates=APIServerTracing=true"',
+    }
+    host = kubelet("maxPods: 1", files=files, layout=KUBESPRAY, swap=True)
+
+    reported = found(situation(plane(), host, kubelet="featureGates: {PodDisruptionConditions: true}\nmaxPods: 110"))
+
+    assert sorted((f.check, f.remedy) for f in reported if f.where == "w1") == [
+        ("RemovedFeatureGates", f"remove APIServerTracing from {environment} on w1"),
+        ("RemovedFeatureGates", f"remove SidecarContainers from {config} on w1"),
+        ("RemovedFlags", f"remove --containerd from {environment} on w1"),
+    ]
+
+
+def test_kubespray_gets_a_warning_with_its_own_command():
+    finding = only(situation(plane(), worker(layout=KUBESPRAY)), "Kubespray")
+
+    assert finding.severity is Severity.WARNING
+    assert finding.remedy.endswith("upgrade-cluster.yml -b -i INVENTORY -e kube_version=1.37.2")
