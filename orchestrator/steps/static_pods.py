@@ -70,28 +70,29 @@ def describe_static_pods(view: ClusterReader, node: str) -> str:
 
 
 def recovery_commands(step: Step[Any], run: str, *, control_plane: bool) -> str:
-    """Return the commands that continue or undo an upgrade, or a rollback, whose step failed."""
+    """Return the commands that continue or undo an upgrade, or a rollback, whose step failed.
+
+    A plain `release` is not among them: the end of every error offers it if it would undo something.
+    """
     only = control_plane and len(step.params.control_planes) == 1
     resume = f"orchestrator resume {run}    # continue, with the same options"
-    release = f"orchestrator release {run}    # only put the nodes that this run cordoned back into service"
     if not step.params.version:  # no upgrade: nothing has another version than before
-        return f"{resume}\n{release}"
+        return resume
     rollback = f"orchestrator upgrade rollback {step.node}    # "
     if not getattr(step.params, "rollback", False):
         version = str(target_version(step)).removeprefix("v")
         emulated = getattr(step.params, "emulated", None)
         command = "apply" if emulated is None else "apply --trial" if emulated else "finish"
         again = (
-            f"orchestrator release {run} && orchestrator upgrade {command} --to {version}    "
+            f"orchestrator release {run} --abandon && orchestrator upgrade {command} --to {version}    "
             "# with other options: --no-certificate-renewal, --patches DIR, --kubeadm-timeout 1h, --accept CHECK"
         )
         rollback += "take this control plane back to the version before"
         rollback += "; works from this machine while the API server is down" if only else ""
-        return "\n".join([resume, again, *([rollback] if control_plane else []), release])
+        return "\n".join([resume, again, *([rollback] if control_plane else [])])
     lines = [resume]
-    if not step.params.without_api:  # else the run cordoned nothing
-        lines.append(release)
-        lines += [f"{rollback}if the API server stays down: start again without it"] if only else []
+    if only and not step.params.without_api:
+        lines.append(f"{rollback}if the API server stays down: start again without it")
     if only:
         lines.append(
             f"ls -d {BACKUPS}/kubeadm-backup-*    # on {step.node}, as root: what kubeadm replaced; if the API server"

@@ -32,6 +32,7 @@ from orchestrator.upgrade import output as report
 from orchestrator.upgrade import plan as planner
 from orchestrator.upgrade.options import HookCommand, UpgradeOptions
 from orchestrator.upgrade.rollback import command as rollbacks
+from orchestrator.upgrade.rollback.settings import SettingsChoice
 from orchestrator.upgrade.signing_key.command import parse_fingerprint
 from orchestrator.upgrade.trial.facts import TrialPhase
 from orchestrator.upgrade.trial.output import WAYS_OUT
@@ -291,11 +292,25 @@ def rollback(
         ),
     ] = "",
     *,
+    keep_settings: Annotated[
+        bool | None,
+        typer.Option(
+            "--keep-settings/--old-settings",
+            help="Keep today's flags and volumes of static pods, or restore those from before the upgrade.",
+            show_default="keep; you must choose if the API server is down",
+        ),
+    ] = None,
+    accept: Annotated[
+        list[str] | None,
+        typer.Option("--accept", metavar="CHECK", help="Skip the check undecryptable-data or unknown-flags."),
+    ] = None,
     detour: Detour = True,
     drains: DrainFlags,
     common: Common,
 ) -> None:
     """Take a trial or a control plane back to the version before.
+
+    Only the version changes: flags and volumes that were changed since the upgrade are kept, and listed.
 
     In a trial, the old static pods return; no pod is drained, and etcd keeps all data.
 
@@ -304,9 +319,15 @@ def rollback(
     only API server is down, run this on the machine that started the upgrade. Where the components are services, they
     are switched back to the programs that the upgrade kept.
     """
+    accepted = _accepted(accept)
+    if unknown := [name for name in accepted if name not in rollbacks.ACCEPTABLE]:
+        raise BadUsage(f'invalid --accept "{unknown[0]}"', remedy=f"use {' or '.join(rollbacks.ACCEPTABLE)}")
+    choice = SettingsChoice(keep_settings, accepted, f"orchestrator upgrade rollback {node}".rstrip())
     app = application(common)
     timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None
-    back = rollbacks.prepare(app, node, flags=drain_params(drains), drain_timeout_s=timeout_s, detour=detour, say=say)
+    back = rollbacks.prepare(
+        app, node, flags=drain_params(drains), drain_timeout_s=timeout_s, detour=detour, choice=choice, say=say
+    )
     for loss in back.losses:
         say(f"this will be lost: {loss}")
     perform.carry_out(app, back.plan, common.output, "rolled back")
@@ -335,8 +356,7 @@ def _options(
 
 def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, drains: DrainFlags) -> UpgradeOptions:
     """Check the flags, and return the options that they stand for. The cluster is not asked."""
-    named = (name.strip() for text in flags.accept or () for name in text.split(","))
-    accept = tuple(dict.fromkeys(name for name in named if name))
+    accept = _accepted(flags.accept)
     if "all" in (name.lower() for name in accept):
         text = 'invalid --accept "all": accept checks one by one'
         raise BadUsage(text, remedy="orchestrator upgrade plan    # lists them")
@@ -373,6 +393,11 @@ def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, dra
         after=_hook("--after-node", flags.after_node, flags),
         machines=machines,
     )
+
+
+def _accepted(values: list[str] | None) -> tuple[str, ...]:
+    named = (name.strip() for text in values or () for name in text.split(","))
+    return tuple(dict.fromkeys(name for name in named if name))
 
 
 def _hosts(flags: UpgradeFlags) -> HostOptions | None:

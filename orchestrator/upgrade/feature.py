@@ -14,7 +14,12 @@ def _actions(tools: Tools) -> Actions:
     from orchestrator.steps.soak import Soak
     from orchestrator.steps.stage_files import StageFiles
     from orchestrator.upgrade.health_checks import check_etcd, find_absent_members, has_pods_to_drain
-    from orchestrator.upgrade.rollback.steps import DowngradePackages, RestoreKubeadmSettings, RollBackStaticPods
+    from orchestrator.upgrade.rollback.steps import (
+        DowngradePackages,
+        ReinstateStaticPods,
+        RestoreKubeadmSettings,
+        RollBackStaticPods,
+    )
     from orchestrator.upgrade.services.steps import SwitchService
     from orchestrator.upgrade.signing_key.steps import RenewSigningKey
     from orchestrator.upgrade.steps import UpgradeKubelet, UpgradeWithKubeadm
@@ -32,6 +37,7 @@ def _actions(tools: Tools) -> Actions:
         UpgradeWithKubeadm(),
         SetEmulation(),
         RollBackStaticPods(),
+        ReinstateStaticPods(),
         RestoreKubeadmSettings(),
         DowngradePackages(),
         UpgradeKubelet(tools.clock),
@@ -74,10 +80,11 @@ FEATURE = Feature(
         "packages.repository": "package repository",
         "packages.install": "install kubeadm",
         "packages.hold": "hold packages",
-        "packages.downgrade": "install earlier packages",
+        "packages.downgrade": "change package versions",
         "kubeadm.upgrade": "kubeadm upgrade",
         "kubeadm.emulate": "emulated version",
         "kubeadm.rollback": "put static pods back",
+        "kubeadm.reinstate": "put the newer static pods back",
         "kubeadm.settings": "kubeadm's settings",
         "kubelet.upgrade": "kubelet and kubectl",
         "service.switch": "switch",
@@ -98,6 +105,12 @@ FEATURE = Feature(
             knows_all_nodes=True,
             way_back="upgrade.rollback.plan:way_back",
         ),
-        "rollback": Run(maintenance=True, knows_all_nodes=True, look="forecast.command:look"),
+        "rollback": Run(
+            undo="upgrade.rollback.undo:undo",
+            undoes_hosts=True,
+            maintenance=True,
+            knows_all_nodes=True,
+            look="forecast.command:look",
+        ),
     },
 )

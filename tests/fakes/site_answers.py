@@ -22,6 +22,7 @@ from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.encryption import encryption_answers
 from tests.fakes.membership import membership_answer
 from tests.fakes.prerequisites import PREREQUISITE_ANSWERS
+from tests.fakes.rollbacks import rollback_answers
 from tests.fakes.site_machines import MANIFESTS, minors_named, snapshot_of
 from tests.fakes.unfinished import states_of_machine
 
@@ -69,7 +70,8 @@ def answer(machine, query, words, since):
         TRY_DATA: lambda: "@@objects 300 /registry/\n@@asked new\n@@asked present\n",
         queries.EDITED: lambda: _section("diff", "0", text="") + _section("why", text=""),
     }
-    return (answers | PREREQUISITE_ANSWERS | encryption_answers(machine, words) | machine.answers)[query]()
+    answers |= PREREQUISITE_ANSWERS | rollback_answers(machine, words, _manifest)
+    return (answers | encryption_answers(machine, words) | machine.answers)[query]()
 
 
 def without_restore_tool(tag, *, ctr=True, missing=()):

@@ -27,6 +27,7 @@ from orchestrator.upgrade.steps import RUN_KUBEADM, WITH_DETOUR
 from tests.fakes import apt_scripts, boltfiles, recoverysets
 from tests.fakes.apt_scripts import INSTALL, INSTALL_AND_RESTART, INSTALL_KUBELET, SET_REPOSITORY
 from tests.fakes.hostupdates import FakeSystem
+from tests.fakes.rollbacks import restore_static_pods
 
 LIST = "/etc/apt/sources.list.d/kubernetes.list"
 LEFT = "/var/lib/orchestrator"
@@ -142,6 +143,8 @@ class FakeMachine:
         readiness: What it says against a boot, as it answers to `READINESS`, and until when.
         down_s: How long it is off when it reboots; None if it does not come back.
         kept: What kubeadm kept of upgrades: when, version by component, whether it copied etcd's data.
+        copied_server_flags: `server_flags` in kubeadm's copies; None for the present ones.
+        replaced_manifests: The directory of a rollback -> what it replaced.
         emulates: Component -> the `--emulated-version` of its manifest. `images`: those in the runtime's store.
     """
 
@@ -172,6 +175,7 @@ class FakeMachine:
         self.replaced = False
         self.fetched = set()
         self.kept, self.emulates = [], {}
+        self.copied_server_flags, self.replaced_manifests = None, {}
         self.images, self.detours = (), 0
         self.errands = {}
         self.left = set()
@@ -341,9 +345,10 @@ class FakeMachine:
             case ["kubeadm", "upgrade", *words]:
                 return self._kubeadm(errand, words)
             case ["sh", "-c", script, "sh", held, sources, *wanted] if script == apt_scripts.DOWNGRADE:
-                return self._install(errand, held.split(), sources.split(), wanted)
-            case ["sh", "-c", script, "sh", "", _plan, *copies] if script == RESTORE_STATIC_PODS:
-                return self._restore(copies)
+                install = self._install_and_restart if wanted[0].startswith("kubelet=") else self._install
+                return install(errand, held.split(), sources.split(), wanted)
+            case ["sh", "-c", script, "sh", "", plan, *copies] if script == RESTORE_STATIC_PODS:
+                return restore_static_pods(self, plan, copies)
             case ["sh", "-c", script, "sh", *wanted] if script == FETCH:
                 return self.system.fetch(wanted)
             case ["sh", "-c", script, "sh", _held, _auto, _used, *wanted] if script == INSTALL_UPDATES:
@@ -503,22 +508,9 @@ class FakeMachine:
             self.site.rules.look()
         return True
 
-    def _restore(self, copies):
-        """kubeadm's copies of manifests return, and etcd keeps its data."""
-        for path in copies:
-            when, _, file = path.partition("kubeadm-backup-manifests-")[2].partition("/")
-            name = file.removesuffix(".yaml")
-            self.manifests[name] = next(versions[name] for at, versions, _ in self.kept if at == when)
-            self.emulates.pop(name, None)
-            self.gone((name,), 0.0, 4.0)
-        yield 4.0
-        self.components = dict(self.manifests)
-        self.site.rules.look()
-        return 0
-
     # ---- short commands ---------------------------------------------------------------------------------------------
 
-    def carry_out(self, argv):  # noqa: C901  one case for each command
+    def carry_out(self, argv):  # noqa: C901, PLR0912  one case for each command
         """A command that is over at once: rc, stdout, stderr."""
         match list(argv):
             case ["sh", "-c", script, "sh", path, _, needed, _] if script == _SAVE:
@@ -535,6 +527,8 @@ class FakeMachine:
                 return self._drill(self.files[f"{directory}/snapshot.db"])
             case words if tuple(words[: len(REBOOT_COMMAND)]) == REBOOT_COMMAND:
                 self.reboot()
+            case ["mkdir", *_]:
+                pass
             case ["apt-mark", "hold", *names]:
                 self._hold(names)
             case ["rm", "-f" | "-rf", "--", path]:

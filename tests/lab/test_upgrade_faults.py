@@ -333,8 +333,9 @@ def test_a_control_plane_whose_only_api_server_does_not_come_back_is_taken_back_
         )
         process.wait(PATIENCE_S)
         stopped = operator.stderr
-        shown = operator(*ROLLBACK, old_plane, "--dry-run", code=3, timeout_s=PATIENCE_S)
-        done = operator(*ROLLBACK, old_plane, "--yes", timeout_s=PATIENCE_S)
+        operator(*ROLLBACK, old_plane, "--dry-run", code=20, timeout_s=PATIENCE_S)  # the flag would be kept
+        shown = operator(*ROLLBACK, old_plane, "--old-settings", "--dry-run", code=3, timeout_s=PATIENCE_S)
+        done = operator(*ROLLBACK, old_plane, "--old-settings", "--yes", timeout_s=PATIENCE_S)
         again = operator(*ROLLBACK, old_plane, "--yes", "--ssh", code=20, timeout_s=PATIENCE_S)
         unharmed(client, watch)
     renew(site)

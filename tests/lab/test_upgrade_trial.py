@@ -73,7 +73,8 @@ def test_with_dnf_a_trial_goes_back_while_its_only_api_server_is_down(tmp_path):
         until("the API to be gone", lambda: site.real.attempt("get", "nodes").returncode)
 
         unnamed = site.command(*ROLLBACK, code=12, timeout_s=PATIENCE_S).stderr
-        undisturbed(site.command, (*ROLLBACK, site.plane))
+        site.command(*ROLLBACK, site.plane, code=20, timeout_s=PATIENCE_S)
+        undisturbed(site.command, (*ROLLBACK, site.plane, "--old-settings"))
 
         assert "orchestrator upgrade rollback NODE" in unnamed
         assert site.running() == before

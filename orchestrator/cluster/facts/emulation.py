@@ -87,7 +87,12 @@ def with_emulation(configuration: str, emulated: str, since: float | None) -> st
             section["extraArgs"] = {entry["name"]: entry["value"] for entry in section.get("extraArgs", ())}
         elif name == _SECTIONS[0]:
             _set(section, "extraEnvs", SINCE, start)
-    return yaml.dump(loaded, Dumper=_AsKubeadm, allow_unicode=True, width=2**20)
+    return dump_as_kubeadm(loaded)
+
+
+def dump_as_kubeadm(document: Mapping[str, Any]) -> str:
+    """Write YAML in kubeadm's style, because kubeadm compares manifests as text."""
+    return yaml.dump(document, Dumper=_AsKubeadm, allow_unicode=True, width=2**20)
 
 
 def _set(section: dict[str, Any], key: str, name: str, value: str) -> None:

@@ -99,8 +99,14 @@ def host_path(path: str, mounts: Iterable[tuple[str, str]]) -> str:
 
 def parse_manifest(section: Section) -> Manifest | None:
     """Parse a manifest from a section with its path; None if the file is not a manifest."""
-    name, image = _NAME.search(section.words[0]), _IMAGE.search(section.text)
-    return Manifest(name[1], image[1] if image else "", section.text) if name else None
+    name = _NAME.search(section.words[0])
+    return Manifest(name[1], image_in(section.text), section.text) if name else None
+
+
+def image_in(manifest: str) -> str:
+    """Return the first image in the text of a manifest, or ""."""
+    match = _IMAGE.search(manifest)
+    return match[1] if match else ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from orchestrator.cluster.facts import queries
-from orchestrator.cluster.facts.host import HostFacts, parse_at_work, parse_look
+from orchestrator.cluster.facts.host import HostFacts, parse_api, parse_at_work, parse_look
 from orchestrator.cluster.facts.kubeadm import KubeadmBackup, parse_kept
 from orchestrator.cluster.facts.sections import Query
 from orchestrator.cluster.protocols import ClusterReader
@@ -22,14 +22,23 @@ def read_control_plane(view: ClusterReader, node: str, query: Query) -> tuple[Ho
             f"{node}: commands still run there: {', '.join(running)}",
             remedy="wait; or find their run with `orchestrator runs`, and continue it: `orchestrator resume RUN`",
         )
-    host = parse_look(node, view.ask(node, query))
-    if host.second_manifests:
-        path = host.second_manifests[0]
+    return parse_look(node, view.ask(node, query)), parse_kept(answer)
+
+
+def check_kubectl(view: ClusterReader, node: str, to: Version) -> None:
+    """Raise if the node that sets the version in kubeadm's configuration has no kubectl to do that with."""
+    if not view.layout(node).kubectl:
         raise Refused(
-            f"{node}: {path} is a second manifest of the same pod: the kubelet reads every file there",
-            remedy=f"on {node}, if that manifest is not to run: mv '{path}' /etc/kubernetes/",
+            f"{node} has no kubectl, which a rollback needs to change kubeadm's configuration; nothing was changed",
+            remedy=f"install kubectl {to} on {node}: https://kubernetes.io/docs/tasks/tools/",
         )
-    return host, parse_kept(answer)
+
+
+def warn_about_gate(view: ClusterReader, node: str, others: Iterable[str], say: Callable[[str], None]) -> None:
+    """Warn if the last health check cannot pass. That is no reason to refuse: this node may be the first to recover."""
+    for other in others:
+        if problem := parse_api(view.ask(other, queries.API, "0"))[0]:
+            say(f"warning: after {node} is rolled back, the run waits for the API server of {other}: {problem}")
 
 
 def check_kubelets(nodes: Iterable[Node], to: Version, who: str) -> None:

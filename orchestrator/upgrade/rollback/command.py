@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from orchestrator.cluster.connection import Connection, DryRun
@@ -12,22 +12,37 @@ from orchestrator.cluster.facts.host import HostFacts, parse_api
 from orchestrator.cluster.facts.kubeadm import BACKUPS, KubeadmBackup
 from orchestrator.cluster.inventory import BY_HAND, CachedCluster, load_cached_cluster
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.drain.maintenance_plan import MaintenanceOptions
 from orchestrator.drain.params import DrainParams
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiUnreachable, BadUsage, Refused
 from orchestrator.etcd import restore_tool
+from orchestrator.etcd.decryption import check as decryption
 from orchestrator.etcd.members import EtcdFacts
 from orchestrator.etcd.quorum import read_members
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
 from orchestrator.steps.static_pods import find_other_data
-from orchestrator.upgrade.rollback.checks import check_kubelets, check_spare_programs, read_control_plane
+from orchestrator.upgrade.rollback.checks import (
+    check_kubectl,
+    check_kubelets,
+    check_spare_programs,
+    read_control_plane,
+    warn_about_gate,
+)
+from orchestrator.upgrade.rollback.decryption import check_decryption
 from orchestrator.upgrade.rollback.kubeadm_backups import RollbackTarget, latest_version, rollback_target
 from orchestrator.upgrade.rollback.plan import RollbackRequest, rollback
+from orchestrator.upgrade.rollback.settings import UNKNOWN_FLAGS, SettingsChoice, check_settings, read_manifests
 from orchestrator.upgrade.services import rollback as services
 from orchestrator.upgrade.trial import rollback as trials
+
+#: The values of --accept.
+ACCEPTABLE = (decryption.ACCEPT, UNKNOWN_FLAGS)
+_COMMAND = "upgrade rollback"
+_DEFAULT_CHOICE = SettingsChoice()
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +61,7 @@ def prepare(
     flags: DrainParams,
     drain_timeout_s: float | None,
     detour: bool = True,
+    choice: SettingsChoice = _DEFAULT_CHOICE,
     say: Callable[[str], None],
 ) -> PreparedRollback:
     """Check that a control plane can go back, and make the plan. Without a `node`, a trial goes back as a whole."""
@@ -62,17 +78,36 @@ def prepare(
             raise
         nodes, down = (), err
     app.machines.add_nodes(nodes)
+    if not down:
+        refuse_unfinished(view, _COMMAND, _concerned(nodes, node), nodes)
     options = MaintenanceOptions(runs.plan_name("rollback", app.clock.wall()), app.owner, flags, drain_timeout_s)
     is_control_plane = any(n.name == node and n.control_plane for n in nodes)
     if not node or (is_control_plane and configured_trial(view.kubeadm_configuration())):
-        return PreparedRollback(*trials.prepare(view, nodes, node, options.name, detour=detour), ())
+        return PreparedRollback(
+            *trials.prepare(app, nodes, node, options.name, detour=detour, choice=choice, say=say), ()
+        )
     if of_services := services.prepare(app, node, None if down else nodes, options, say):
         return PreparedRollback(*of_services, ())
     cached = load_cached_cluster(app, node, down, say) if down else None
-    nodes = cached.nodes if cached else nodes
+    return _prepare_node(app, node, cached.nodes if cached else nodes, cached, options, choice, say)
+
+
+def _prepare_node(
+    app: Connection,
+    node: str,
+    nodes: tuple[Node, ...],
+    cached: CachedCluster | None,
+    options: MaintenanceOptions,
+    choice: SettingsChoice,
+    say: Callable[[str], None],
+) -> PreparedRollback:
+    """Prepare the rollback of one of kubeadm's control plane nodes. With `cached`, the only API server is down."""
+    view = app.reader
     planes = (node,) if cached else tuple(n.name for n in nodes if n.control_plane)
     if node not in (names := [n.name for n in nodes]):
         raise BadUsage(f"there is no node {node!r}", remedy=f"known nodes: {', '.join(names)}")
+    if cached:
+        refuse_unfinished(view, _COMMAND, [node])
     host, kept, to = _target(view, node, nodes, cached=cached is not None)
     etcd = read_members(view, planes)
     if cached:
@@ -85,21 +120,37 @@ def prepare(
     _check_data_directory(view, host, kept)
     check_spare_programs(host, to)
     data, losses = _old_data(view, host, kept, etcd)
+    manifests = read_manifests(view, node, to, sorted(kept.files.values()) if kept else ())
+    check_decryption(app, manifests, choice, say, data=data)
+    check_settings(view, manifests, choice, say)
+    missing_images = manifests.missing_images()
+    if missing_images and cached:
+        say(f"warning: the kubelet of {node} will have to pull {', '.join(missing_images)}")
     others = [n for n in planes if n != node]
+    warn_about_gate(view, node, others, say)
     request = RollbackRequest(
         name=options.name,
         owner=app.owner,
         planes=planes,
-        flags=flags,
-        drain_timeout_s=drain_timeout_s,
+        flags=options.flags,
+        drain_timeout_s=options.drain_timeout_s,
         data=data,
         snapshot=bool(etcd.statuses),
         etcd=str(kept.etcd or "") if kept else "",
         settings=all(parse_api(view.ask(n, queries.API, "0"))[1] == to for n in others),
         packages=host.source != "files",
         away=bool(cached),
+        keep_settings=choice.keeps,
+        lacks_images=bool(missing_images) and not cached,  # kubeadm needs the API to list them
     )
+    if request.settings and not cached:
+        check_kubectl(view, node, to)
     return PreparedRollback(to, rollback(node, to, kept, request), losses)
+
+
+def _concerned(nodes: Sequence[Node], node: str) -> list[str]:
+    """Return the node that goes back; without a name, all control plane nodes."""
+    return [each.name for each in nodes if each.name == node or (each.control_plane and not node)]
 
 
 def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> None:

@@ -19,7 +19,7 @@ from orchestrator.etcd.backup.take_snapshot import SnapshotParams
 from orchestrator.kube.versions import Version, minor
 from orchestrator.steps.health_gate import GateParams
 from orchestrator.steps.hooks import TidyParams
-from orchestrator.steps.packages import RepositoryParams
+from orchestrator.steps.packages import PrefetchParams, RepositoryParams
 from orchestrator.upgrade import plan as upgrade
 from orchestrator.upgrade.rollback.kubeadm_backups import RollbackTarget
 from orchestrator.upgrade.rollback.steps import DowngradeParams, KubeadmSettingsParams, StaticPodsParams
@@ -42,6 +42,8 @@ class RollbackRequest:
     snapshot: bool  # take a snapshot of etcd first
     etcd: str  # the version of etcd's manifest, if that is restored; else ""
     settings: bool  # set the cluster's version in kubeadm's ClusterConfiguration
+    keep_settings: bool = False  # the older version gets the settings of today's manifests
+    lacks_images: bool = False  # the kubelet has deleted images of the older version
     packages: bool = True  # the programs come from packages
     away: bool = False  # the only API server is down: pods cannot be drained, and the run's lock is on the node's disk
 
@@ -66,6 +68,8 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
     def steps() -> Iterator[Step[Any]]:
         if request.snapshot:
             yield step(SnapshotParams(file=f"{request.name}.db", reason="pre-upgrade"), upgrade.SNAPSHOT_S)
+        if request.lacks_images:
+            yield step(PrefetchParams(version=version, packages=("kubeadm",), images=True), upgrade.FETCH_S)
         cordon = step(CordonParams(owner=request.owner, reason=f"back to {version}"), PATCH_S)
         if not request.away:
             yield cordon
@@ -82,6 +86,7 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
                 data=request.data,
                 control_planes=planes,
                 etcd=request.etcd,
+                keep_settings=request.keep_settings,
                 turns_back=bool(request.data),
             )
             yield step(manifests, upgrade.KUBEADM_S)

@@ -1,5 +1,6 @@
 # $1 copy of etcd's data, "" to keep the present data; $2 name of the plan; $3 … manifests, or a directory of them
 # Nothing is deleted. Replaced manifests are moved into a directory of the plan, replaced data beside the data directory.
+# - A file in the plan's `kept/` is used instead of the given manifest of that name: it has today's settings.
 # - The kubelet reads every file of its directory that does not begin with a dot. So a manifest is copied to a name with a
 #   dot, and renamed.
 # - The data directory is that of the older manifest. A mount point cannot be renamed: then its content is moved.
@@ -19,6 +20,7 @@ mkdir -p "$backup"
 collect() { cp -- "$1" "$keep/.new"; mv -- "$keep/.new" "$backup/$(basename -- "$1")"; }
 for given; do
   if [ -d "$given" ]; then for file in "$given"/*.yaml; do collect "$file"; done
+  elif [ -f "$keep/kept/${given##*/}" ]; then collect "$keep/kept/${given##*/}"
   elif [ -f "$given" ]; then collect "$given"
   elif [ ! -f "$backup/$(basename -- "$given")" ]; then echo "$given is gone" >&2; exit 7; fi
 done

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from posixpath import dirname
 from typing import ClassVar
 
 from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
 from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, with_version
-from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
 from orchestrator.engine.host import check_result
 from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
 from orchestrator.engine.runner import StepContext
@@ -16,6 +17,7 @@ from orchestrator.shell import script
 from orchestrator.steps import packages
 from orchestrator.steps.kubeadm_config import write_cluster_configuration
 from orchestrator.steps.static_pods import describe_static_pods, recovery_commands, static_pod_versions
+from orchestrator.upgrade.rollback.settings import read_manifests
 from orchestrator.upgrade.steps import (
     WITH_DETOUR,
     install_and_restart,
@@ -25,6 +27,7 @@ from orchestrator.upgrade.steps import (
 )
 
 RESTORE_STATIC_PODS = script(__file__, "restore_static_pods.sh")
+_FILE_S = 60.0
 
 
 class StaticPodsParams(Params, frozen=True, kw_only=True):
@@ -39,6 +42,18 @@ class StaticPodsParams(Params, frozen=True, kw_only=True):
     data: str  # a copy of the etcd member's data that replaces the present data; "" to keep those
     etcd: str  # the version of etcd's manifest, if that is restored; else ""
     detour: bool = False  # another API server gets the new connections of this one meanwhile
+    keep_settings: bool = False  # the older version gets the settings of today's manifests
+    uncopied: tuple[str, ...] = ()  # components that go back although kubeadm's copy is gone
+
+
+def rollback_directory(plan: str) -> str:
+    """Return the directory on a host into which a plan moves the manifests that it replaces."""
+    return f"{BACKUPS}/rollback-{plan}"
+
+
+def kept_manifest(plan: str, component: str) -> str:
+    """Return where a plan puts the older manifest that has today's settings."""
+    return f"{rollback_directory(plan)}/kept/{component}.yaml"
 
 
 class RollBackStaticPods:
@@ -73,7 +88,10 @@ class RollBackStaticPods:
         if step.params.etcd and not (now["trace"] == "ended" and now["rc"] == 0):
             wait_for_quorum_without(hands, step, now, run)
         run.guard()
-        manifests = step.params.manifests or (step.params.backup,)
+        if step.params.keep_settings and now["trace"] != "running" and (now["trace"], now["rc"]) != ("ended", 0):
+            _write_kept_manifests(hands, step)
+        uncopied = (kept_manifest(step.params.plan, name) for name in step.params.uncopied)
+        manifests = (*step.params.manifests, *uncopied) or (step.params.backup,)
         argv = ["sh", "-c", RESTORE_STATIC_PODS, "sh", step.params.data, step.params.plan, *manifests]
         done = packages.run_job(hands, step, [*(WITH_DETOUR if step.params.detour else ()), *argv], run)
         try:
@@ -81,6 +99,65 @@ class RollBackStaticPods:
         except CommandFailed as err:
             err.add_note(describe_static_pods(hands, step.node))
             raise
+
+
+def _write_kept_manifests(hands: ClusterWriter, step: Step[StaticPodsParams]) -> None:
+    """Prepare the older manifests with today's settings. They are not in the plan: they may contain passwords."""
+    params = step.params
+    found = read_manifests(hands, step.node, packages.target_version(step), params.manifests, params.uncopied)
+    host = hands.host(step.node)
+    for name, manifest in found.with_todays_settings().items():
+        path = kept_manifest(params.plan, name)
+        check_result(host, host.run(["mkdir", "-p", "-m", "700", dirname(path)], timeout_s=_FILE_S, repeatable=True))
+        host.write(path, manifest.text.encode(), mode=0o600, owner="", timeout_s=_FILE_S)
+
+
+class ReinstateParams(Params, frozen=True, kw_only=True):
+    """The step of a rollback whose manifests are replaced by those that it found."""
+
+    ACTION = "kubeadm.reinstate"
+
+    rollback: str  # the name of the rollback's plan
+    step: str  # the id of its step
+    version: str  # the version that it went back to
+    before: dict[str, str]  # component -> the version of the manifest that it found
+
+
+class ReinstateStaticPods:
+    """Put the manifests back that a rollback replaced. This needs no API."""
+
+    params = ReinstateParams
+
+    def probe(self, view: ClusterReader, step: Step[ReinstateParams]) -> Facts:
+        return {
+            "manifests": static_pod_versions(packages.host_facts(view, step.node))["manifests"],
+            "rollback": view.job_status(step.node, JobId(step.params.rollback, step.params.step)).state,
+            "trace": packages.job_status(view, step).state,
+        }
+
+    def decide(self, now: Facts, step: Step[ReinstateParams], past: Past) -> Decision:
+        """Done when the manifests have their versions again. They need not run: they may not have before."""
+        before, run = step.params.before, step.params.of_run
+        if now["rollback"] == "running":
+            return Blocked(f"{step.node}: the rollback is still replacing manifests", f"orchestrator release {run}")
+        others = [name for name, version in before.items() if now["manifests"].get(name) != version]
+        if not others and now["trace"] != "running":
+            return Done("the manifests are as before the rollback")
+        for name in CONTROL_PLANE:
+            if (version := now["manifests"].get(name)) not in (None, before.get(name), step.params.version):
+                return Blocked(f"{step.node}: {name} was changed to {version} since", "orchestrator upgrade plan")
+        return Needed(", ".join(f"{name} to {before[name]}" for name in others) or "the manifests are being replaced")
+
+    def apply(self, hands: ClusterWriter, step: Step[ReinstateParams], now: Facts, run: StepContext) -> None:
+        if now["manifests"].get("etcd") != step.params.before.get("etcd"):
+            wait_for_quorum_without(hands, step, now, run)
+        run.guard()
+        replaced = rollback_directory(step.params.rollback)
+        argv = ["sh", "-c", RESTORE_STATIC_PODS, "sh", "", step.params.plan, replaced]
+        done = packages.run_job(hands, step, argv, run, restart=now["trace"] == "ended")
+        check_result(
+            hands.host(step.node), done, remedy=f"on {step.node}: cp {replaced}/*.yaml /etc/kubernetes/manifests"
+        )
 
 
 class KubeadmSettingsParams(Params, frozen=True):

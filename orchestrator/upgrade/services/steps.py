@@ -242,6 +242,4 @@ def _ways(step: Step[SwitchParams], run: str, *, switched: bool) -> str:
     if not step.params.rollback:
         what = "back to the programs before" if switched else "take its other services back, too"
         lines.append(f"orchestrator upgrade rollback {step.node}    # {what}")
-    if step.params.drain:
-        lines.append(f"orchestrator release {run}    # put the node back into service")
     return "\n".join(lines)

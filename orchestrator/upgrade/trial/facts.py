@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
+from posixpath import basename
 
 from orchestrator.cluster.facts.emulation import FLAG, SINCE, Trial, configured_trial, running_trial
 from orchestrator.cluster.facts.host import HostFacts
@@ -154,7 +155,11 @@ def way_back(host: HostFacts, kept: Sequence[KubeadmBackup], emulated: Version) 
     stay = {name: version for name, version in now.items() if version and version.line == emulated.line}
     copies = _copies(kept, emulated, [name for name in CONTROL_PLANE if name not in stay])
     versions = {*stay.values(), *copies.values()}
-    if len(stay) + len(copies) < len(CONTROL_PLANE) or len(versions) > 1:
+    # Without a copy, today's manifest gets the older image. The trial has left the kubelet at that version.
+    uncopied = tuple(name for name in CONTROL_PLANE if name not in stay and f"{name}.yaml" not in map(basename, copies))
+    if not versions and host.kubelet and host.kubelet.line == emulated.line:
+        versions = {host.kubelet}
+    if len(versions) != 1 or not all(now[name] for name in uncopied):
         raise Refused(
             f"{host.node}: no whole set of manifests of {minor(emulated)} is in {BACKUPS}",
             remedy="put kubeadm's copies back there, or keep the new version: orchestrator upgrade finish",
@@ -162,8 +167,10 @@ def way_back(host: HostFacts, kept: Sequence[KubeadmBackup], emulated: Version) 
     version = replace(versions.pop(), vendor="")
     images = (f"{m.image.rpartition(':')[0]}:{version}" for m in host.manifests.values() if m.name in CONTROL_PLANE)
     # The kubelet deletes images that no pod uses when the disk fills up. Source: Kubernetes, "Garbage Collection".
-    lacks_images = bool(copies) and not set(images) <= host.images
-    return ReturningControlPlane(host.node, version, tuple(copies), lacks_images, packages=host.source != "files")
+    lacks_images = bool(copies or uncopied) and not set(images) <= host.images
+    return ReturningControlPlane(
+        host.node, version, tuple(copies), lacks_images, packages=host.source != "files", uncopied=uncopied
+    )
 
 
 def _copies(kept: Sequence[KubeadmBackup], emulated: Version, components: Sequence[str]) -> Mapping[str, Version]:

@@ -115,6 +115,7 @@ class ReturningControlPlane:
     manifests: tuple[str, ...]  # the paths of kubeadm's copies; () if its static pods have the old version
     lacks_images: bool = False  # the kubelet has deleted images of the old version
     packages: bool = True  # its programs come from packages
+    uncopied: tuple[str, ...] = ()  # components that go back although kubeadm's copy is gone
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,6 +128,7 @@ class TrialRollback:
     member: str  # the control plane that takes a snapshot of etcd; "" if none can
     ends: bool  # no control plane is on trial afterwards
     detour: bool = False  # another API server gets the new connections of the one that restarts
+    keep_settings: bool = False  # the old version gets the settings of today's manifests
 
 
 def rollback(request: TrialRollback) -> Plan:
@@ -149,6 +151,8 @@ def rollback(request: TrialRollback) -> Plan:
             etcd="",
             control_planes=request.control_planes,
             detour=request.detour,
+            keep_settings=request.keep_settings,
+            uncopied=node.uncopied,
         )
         yield build.step(node.name, manifests, KUBEADM_S)
         # Only API servers that are back have to answer: the new version may be broken on the others.
@@ -165,7 +169,7 @@ def rollback(request: TrialRollback) -> Plan:
 
     build.wave(*map(prepare, returning))
     for done, node in enumerate(returning, start=1):
-        if node.manifests:
+        if node.manifests or node.uncopied:
             build.wave(static_pods(node, tuple(each.name for each in returning[:done])))
     version = min(node.version for node in returning)
     if request.ends:

@@ -2,24 +2,36 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
+from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import HostFacts, parse_api
-from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.etcd.quorum import read_members
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
-from orchestrator.upgrade.rollback.checks import check_kubelets, check_spare_programs, read_control_plane
+from orchestrator.upgrade.rollback.checks import check_kubectl, check_kubelets, check_spare_programs, read_control_plane
+from orchestrator.upgrade.rollback.decryption import check_decryption
+from orchestrator.upgrade.rollback.settings import SettingsChoice, check_settings, read_manifests
 from orchestrator.upgrade.trial import facts
 from orchestrator.upgrade.trial.plan import TrialRollback, rollback
 
 
-def prepare(view: ClusterReader, nodes: Sequence[Node], node: str, name: str, *, detour: bool) -> tuple[Version, Plan]:
+def prepare(
+    app: Connection,
+    nodes: Sequence[Node],
+    node: str,
+    name: str,
+    *,
+    detour: bool,
+    choice: SettingsChoice,
+    say: Callable[[str], None],
+) -> tuple[Version, Plan]:
     """Return the old version, and the plan `name` that takes a control plane back to it; without a `node`, all."""
+    view = app.reader
     planes = tuple(each.name for each in nodes if each.control_plane)
     configuration = view.kubeadm_configuration()
     read = run_all(planes if configuration else (), lambda plane: read_control_plane(view, plane, queries.EXAMINE))
@@ -37,6 +49,11 @@ def prepare(view: ClusterReader, nodes: Sequence[Node], node: str, name: str, *,
     check_kubelets(nodes, to, "the cluster")
     for each in returning:
         check_spare_programs(hosts[each.name], each.version)
+        if each.uncopied:
+            say(f"{each.name}: kubeadm's copies of manifests are gone, so today's get the images of {each.version}")
+        manifests = read_manifests(view, each.name, each.version, each.manifests, each.uncopied)
+        check_decryption(app, manifests, choice, say)
+        check_settings(view, manifests, choice, say)
     members = [each.name for each in returning if "etcd" in hosts[each.name].components]
     staying = [host for plane, host in hosts.items() if plane not in serves]
     request = TrialRollback(
@@ -46,7 +63,10 @@ def prepare(view: ClusterReader, nodes: Sequence[Node], node: str, name: str, *,
         member=members[0] if members and read_members(view, members).statuses else "",
         ends=all(_is_back(host, to) for host in staying),
         detour=detour and len(planes) > 1,
+        keep_settings=choice.keeps,
     )
+    if request.ends:
+        check_kubectl(view, returning[0].name, to)
     return to, rollback(request)
 
 

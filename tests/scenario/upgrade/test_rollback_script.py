@@ -4,7 +4,9 @@ import pytest
 
 from orchestrator.cluster.facts.kubeadm import parse_kept
 from orchestrator.cluster.facts.queries import KEPT
-from orchestrator.upgrade.rollback.steps import RESTORE_STATIC_PODS
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.upgrade.rollback.settings import READ_MANIFESTS
+from orchestrator.upgrade.rollback.steps import RESTORE_STATIC_PODS, kept_manifest, rollback_directory
 from tests.fakes.hosts import machine
 from tests.fakes.restorehost import MANIFEST, MOST, Below, RestoreHost
 
@@ -114,6 +116,35 @@ def test_manifests_of_two_runs_go_back_and_one_that_was_only_stopped_is_as_it_wa
     assert "3.6.8" in (host.manifests / "etcd.yaml").read_text()
     assert (host.manifests / "kube-scheduler.yaml").read_text() == "older, too"
     assert (host.manifests / "kube-apiserver.yaml").read_text() == server
+
+
+def test_manifest_with_todays_settings_is_used_and_the_replaced_ones_can_return(tmp_path):
+    host = Host(tmp_path)
+    newer = {file.name: file.read_text() for file in host.manifests.iterdir()}
+    kept = host.root / kept_manifest(PLAN, "kube-apiserver")[1:]
+    kept.parent.mkdir(parents=True)
+    kept.write_text("older, with today's settings")
+    here = machine(Below(host.root), name="cp-1")
+
+    assert host.back(data="").rc == 0
+    assert (host.manifests / "kube-apiserver.yaml").read_text() == "older, with today's settings"
+
+    released = here.run(["sh", "-c", RESTORE_STATIC_PODS, "sh", "", "undo", rollback_directory(PLAN)], timeout_s=60.0)
+    assert released.rc == 0
+    assert {file.name: file.read_text() for file in host.manifests.iterdir()} == newer
+
+
+def test_manifest_that_an_interrupted_rollback_moved_aside_is_todays(tmp_path):
+    host = Host(tmp_path)
+    aside = host.root / rollback_directory(PLAN)[1:]
+    aside.mkdir()
+    today = (host.manifests / "kube-apiserver.yaml").rename(aside / "kube-apiserver.yaml").read_text()
+
+    said = machine(Below(host.root), name="cp-1").run(["sh", "-c", READ_MANIFESTS.script, "sh", *GIVEN], timeout_s=60.0)
+
+    parts = sections(said.text)
+    assert [part.words[0] for part in parts["copy"]] == ["etcd", "kube-apiserver"]
+    assert {part.words[0]: part.text for part in parts["current"]}["kube-apiserver"] == today.rstrip("\n")
 
 
 def test_a_second_time_changes_nothing(host):

@@ -448,6 +448,19 @@ def test_system_verification_is_ignored_only_on_nodes_that_are_containers(site):
     }
 
 
+@pytest.mark.parametrize(("down_s", "failing"), [(3600, ["cluster", "cp-1"]), (5, [])])
+def test_later_health_checks_run_before_anything_changes(site, down_s, failing):
+    site.machines["cp-1"].gone(["kube-scheduler"], -12, 12 + down_s)
+
+    assert [f.where for f in prepared(site).unaccepted if f.check == "HealthCheck"] == failing
+
+
+def test_endpoint_that_a_control_plane_node_cannot_reach_is_found_in_the_plan(site):
+    site.breaks["endpoint"] = 1000
+
+    assert [(f.check, f.where) for f in prepared(site).unaccepted] == [("HealthCheck", "cp-1")]
+
+
 def test_the_member_that_leads_comes_last(tmp_path):
     site = FakeSite(FakeClock(), tmp_path, planes=3, workers=1)
     site.leader = "cp-2"
@@ -508,7 +521,17 @@ def test_a_copy_beside_a_manifest_is_named_before_anything_goes_forward_or_back(
 
     assert [finding.check for finding in forward.unaccepted] == ["StrayManifest"]
     assert copy in str(refused.value)
-    assert f"mv '{copy}' /etc/kubernetes/" in refused.value.remedy
+    assert f"mv {copy} /etc/kubernetes/" in refused.value.remedy
+
+
+@pytest.mark.parametrize(("image", "pulls"), [("registry.k8s.io/pause:3.10", True), (None, False)])
+def test_deleted_images_are_pulled_before_a_rollback_drains(site, image, pulls):
+    upgraded(site, "cp-1")
+    site.machines["cp-1"].images = (image,) if image else ()
+
+    actions = [step.action for step in back(site).plan.steps()]
+
+    assert ("packages.prefetch" in actions[: actions.index("node.cordon")]) is pulls
 
 
 def test_the_only_members_data_go_back_with_an_older_etcd_and_what_is_lost_is_said(site):

@@ -362,7 +362,7 @@ ANEW, BY_HAND = "orchestrator upgrade rollback cp-1", "ls -d /etc/kubernetes/tmp
 
 @pytest.mark.parametrize(
     ("without_api", "ways"),
-    [(False, ["orchestrator release run-1", ANEW, BY_HAND]), (True, [BY_HAND])],
+    [(False, [ANEW, BY_HAND]), (True, [BY_HAND])],
     ids=["begun with an API server", "begun without one"],
 )
 def test_a_gate_on_the_way_back_of_the_only_control_plane_advises_what_needs_no_api_server(world, without_api, ways):

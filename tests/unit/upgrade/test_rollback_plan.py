@@ -9,6 +9,7 @@ from orchestrator.errors import ApiUnreachable, LeaseLost, Refused
 from orchestrator.kube.versions import parse
 from orchestrator.upgrade.rollback.kubeadm_backups import RollbackTarget
 from orchestrator.upgrade.rollback.plan import RollbackRequest, rollback, way_back
+from orchestrator.upgrade.rollback.undo import undo
 from tests.fakes import steps
 from tests.fakes.world import FLAGS
 
@@ -130,3 +131,53 @@ def test_an_upgrade_that_lost_the_only_api_server_is_told_the_way_back_that_need
 )
 def test_whose_api_server_is_not_the_only_one_or_not_away_is_told_no_such_way(found, past, err):
     assert way_back(found, past, err) == ""
+
+
+def test_missing_images_are_pulled_before_the_node_is_cordoned():
+    assert actions(plan(lacks_images=True))[1:3] == ["packages.prefetch", "node.cordon"]
+
+
+BEFORE = {
+    "node.cordon": {"unschedulable": False},
+    "packages.repository": {"sources": {"kubernetes.list": ["1.37"]}},
+    "packages.downgrade": {"installed": {"kubelet": "v1.37.2", "kubeadm": "v1.37.2"}},
+    "kubeadm.rollback": {"manifests": {"kube-apiserver": "v1.37.2"}, "components": {"kube-apiserver": "v1.37.2"}},
+}
+
+
+def release(made, last, before=BEFORE):
+    """Plan the release of a run that began every step up to the action `last`."""
+    begun = list(made.steps())[: actions(made).index(last) + 1]
+    return undo("run-1", made, {step.id: before.get(step.action, {}) for step in begun})
+
+
+def test_release_undoes_the_last_change_first():
+    released = release(plan(), "cluster.gate")
+
+    assert [step.id.split("/")[2] for step in released.steps() if step.action != "host.tidy"] == [
+        "kubeadm.reinstate",
+        "cluster.gate:reinstated",
+        "packages.repository",
+        "packages.downgrade:kubeadm",
+        "packages.downgrade:kubelet",
+        "node.restore_scheduling",
+    ]
+    assert list(released.steps())[-1].params.only_if == "0/cp-1/kubeadm.reinstate"
+
+
+def test_release_does_not_wait_for_an_api_server_that_was_down_before():
+    before = BEFORE | {"kubeadm.rollback": {"manifests": {"kube-apiserver": "v1.37.2"}, "components": {}}}
+
+    assert "cluster.gate" not in actions(release(plan(away=True), "kubeadm.rollback", before))
+
+
+def test_release_before_any_change_of_the_host_only_uncordons():
+    assert actions(release(plan(), "node.drain")) == ["node.restore_scheduling"]
+
+
+@pytest.mark.parametrize(("changes", "last"), [({"data": "/copy"}, "kubeadm.rollback"), ({}, "kubeadm.settings")])
+def test_release_is_refused_if_it_would_not_undo_the_rollback(changes, last):
+    with pytest.raises(Refused) as refused:
+        release(plan(**changes), last)
+
+    assert "orchestrator uncordon cp-1" in refused.value.remedy

@@ -15,7 +15,7 @@ from orchestrator.upgrade.steps import KubeadmParams, kubeadm_command
 from orchestrator.upgrade.trial import facts
 from orchestrator.upgrade.trial.facts import TrialPhase
 from orchestrator.upgrade.trial.plan import FinishBuilder, ReturningControlPlane, TrialBuilder, TrialRollback, rollback
-from tests.fakes.situations import CONFIGURATION, V136, V137, at, plane, situation
+from tests.fakes.situations import CONFIGURATION, V135, V136, V137, at, plane, situation
 from tests.fakes.world import FLAGS
 
 BEGIN, FINISH = TrialPhase.BEGIN, TrialPhase.FINISH
@@ -130,11 +130,20 @@ def test_images_that_the_kubelet_deleted_meanwhile_are_missed():
 
 
 @pytest.mark.parametrize(
-    ("host", "said"), [(at(plane(), V137), "the trial is over on cp1"), (on_trial(), "no whole set of manifests")]
+    ("host", "said"),
+    [(at(plane(), V137), "the trial is over on cp1"), (replace(on_trial(), kubelet=V135), "no whole set of manifests")],
 )
-def test_there_is_no_way_back_after_the_trial_or_without_copies(host, said):
+def test_no_rollback_after_the_trial_or_if_nothing_shows_the_old_version(host, said):
     with pytest.raises(Refused, match=said):
-        facts.way_back(host, [copies(1, "1.36.3", CONTROL_PLANE[:2])], ON.emulated)
+        facts.way_back(host, [], ON.emulated)
+
+
+def test_components_without_a_copy_go_back_to_the_version_of_the_others_or_of_the_kubelet():
+    some = facts.way_back(on_trial(), [copies(1, "1.36.1", CONTROL_PLANE[:2])], ON.emulated)
+    none = facts.way_back(on_trial(), [], ON.emulated)
+
+    assert (some.version, some.uncopied) == (parse("1.36.1"), CONTROL_PLANE[2:])
+    assert (none.version, none.uncopied) == (V136, CONTROL_PLANE)
 
 
 def test_kubeadm_keeps_etcd_kubelets_and_addons_back_in_a_trial():

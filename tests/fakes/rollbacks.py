@@ -1,0 +1,72 @@
+"""What the hosts of a `FakeSite` answer and do in a rollback."""
+
+import copy
+
+import yaml
+
+from orchestrator.upgrade.rollback.settings import ASK_ABOUT_FLAGS, READ_MANIFESTS
+from orchestrator.upgrade.rollback.steps import kept_manifest, rollback_directory
+from tests.fakes.services import section
+
+#: The older binaries know every flag but this one, and only these feature gates.
+NEW_FLAG, OLD_GATES = "--new-in-this-version", "Old=true|false (BETA)"
+
+
+def rollback_answers(machine, words, render):
+    """For `site_answers.answer`. `render` returns the text of a machine's manifest."""
+
+    def manifests():
+        before = copy.copy(machine)
+        before.emulates, before.manifests = {}, dict(_copied(machine, path) for path in words)
+        before.server_flags = _old_flags(machine)
+        parts = [section("copy", name, text=render(before, name)) for name in before.manifests]
+        parts += [section("current", name, text=render(machine, name)) for name in machine.manifests]
+        return "".join([*parts, section("images", text="\n".join(machine.images))])
+
+    def flags():
+        unknown = section("unknown", NEW_FLAG) if NEW_FLAG in words else ""
+        return section("help", text=f"--feature-gates {OLD_GATES}") + unknown
+
+    return {READ_MANIFESTS: manifests, ASK_ABOUT_FLAGS: flags}
+
+
+def _old_flags(machine):
+    return machine.server_flags if machine.copied_server_flags is None else machine.copied_server_flags
+
+
+def _copied(machine, path):
+    """Return the component and the version of one of kubeadm's copies."""
+    when, _, file = path.partition("kubeadm-backup-manifests-")[2].partition("/")
+    name = file.removesuffix(".yaml")
+    return name, next(versions[name] for at, versions, _ in machine.kept if at == when)
+
+
+def restore_static_pods(machine, plan, given):
+    """Do what `restore_static_pods.sh` does if etcd keeps its data."""
+    present = (dict(machine.manifests), dict(machine.emulates), machine.server_flags)
+    if given[0] in machine.replaced_manifests:
+        manifests, machine.emulates, machine.server_flags = machine.replaced_manifests[given[0]]
+        names = [name for name, version in manifests.items() if machine.manifests[name] != version]
+        machine.manifests = dict(manifests)
+    else:
+        names = [_restore(machine, plan, path) for path in given]
+    machine.replaced_manifests.setdefault(rollback_directory(plan), present)
+    machine.gone(names, 0.0, 4.0)
+    yield 4.0
+    machine.components = dict(machine.manifests)
+    machine.site.rules.look()
+    return 0
+
+
+def _restore(machine, plan, path):
+    name = path.rpartition("/")[2].removesuffix(".yaml")
+    if kept := machine.files.get(kept_manifest(plan, name)):
+        container = yaml.safe_load(kept)["spec"]["containers"][0]
+        version, flags = container["image"].rpartition(":")[2].removeprefix("v"), tuple(container["command"][2:])
+    else:
+        version, flags = _copied(machine, path)[1], _old_flags(machine)
+    machine.manifests[name] = version
+    machine.emulates.pop(name, None)
+    if name == "kube-apiserver":
+        machine.server_flags = flags
+    return name

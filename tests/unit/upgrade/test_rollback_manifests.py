@@ -1,0 +1,125 @@
+"""The manifest of a rollback has the older version and today's settings."""
+
+import pytest
+import yaml
+
+from orchestrator.cluster.facts.emulation import dump_as_kubeadm
+from orchestrator.kube.versions import parse
+from orchestrator.upgrade.rollback.manifests import with_todays_settings, without_copy
+from tests.fakes.situations import plane
+
+ETCD_3_5 = {
+    "--feature-gates=InitialCorruptCheck": "--experimental-initial-corrupt-check",
+    "--watch-progress": "--experimental-watch-progress",
+}
+
+
+def captured(name):
+    """A manifest that kubeadm 1.36 wrote."""
+    return plane().manifests[name].text + "\n"
+
+
+def edited(text, change):
+    pod = yaml.safe_load(text)
+    change(pod, pod["spec"]["containers"][0])
+    return dump_as_kubeadm(pod)
+
+
+def as_of_1_33(text):
+    def change(pod, container):
+        pod["metadata"]["creationTimestamp"] = None
+        container["image"] = container["image"].replace("v1.36.3", "v1.33.4")
+        [port] = container.pop("ports")
+        for name in container.keys() & {"livenessProbe", "readinessProbe", "startupProbe"}:
+            container[name]["httpGet"]["port"] = port["containerPort"]
+
+    for new, old in ETCD_3_5.items():
+        text = text.replace(new, old)
+    return edited(text, change)
+
+
+def on_trial(_, container):
+    container["command"].append("--emulated-version=1.33")
+    container["env"] = [
+        *container.get("env", ()),
+        {"name": "ORCHESTRATOR_TRIAL_SINCE", "value": "2026-12-26T01:59:21Z"},
+    ]
+
+
+def encrypt(pod, container):
+    container["command"].append("--encryption-provider-config=/enc/keys.yaml")
+    container["command"].remove("--allow-privileged=true")
+    container["volumeMounts"].append({"name": "enc", "mountPath": "/enc"})
+    container["env"] = [{"name": "HTTPS_PROXY", "value": "http://ann:hunter2@proxy"}]
+    container["resources"]["requests"]["cpu"] = "2"
+    pod["spec"]["volumes"].append({"name": "enc", "hostPath": {"path": "/etc/kubernetes/enc"}})
+
+
+@pytest.mark.parametrize("name", ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"])
+def test_unedited_manifest_becomes_kubeadms_copy(name):
+    copy = as_of_1_33(captured(name))
+
+    older = with_todays_settings(edited(captured(name), on_trial), copy)
+
+    assert (older.text, older.changes) == (copy, ())
+
+
+def test_manifests_are_written_as_kubeadm_writes_them():
+    assert edited(captured("kube-apiserver"), lambda *_: None) == captured("kube-apiserver")
+
+
+def test_flags_volumes_variables_and_resources_are_kept_and_listed_without_passwords():
+    server = captured("kube-apiserver")
+
+    older = with_todays_settings(edited(edited(server, encrypt), on_trial), as_of_1_33(server))
+
+    assert older.text == edited(as_of_1_33(server), encrypt)
+    assert older.changes == (
+        "- --allow-privileged=true",
+        "+ --encryption-provider-config=/enc/keys.yaml",
+        "+ containers[kube-apiserver].env",
+        "~ containers[kube-apiserver].resources.requests.cpu",
+        "+ containers[kube-apiserver].volumeMounts[enc]",
+        "+ volumes[enc]",
+    )
+
+
+def test_etcd_keeps_its_quota_and_gets_the_flag_names_of_its_version():
+    def quota(_, container):
+        container["command"].append("--quota-backend-bytes=8589934592")
+
+    copy = as_of_1_33(captured("etcd")).replace("--initial-cluster=", "--initial-cluster=first=https://first:2380,")
+
+    older = with_todays_settings(edited(captured("etcd"), quota), copy)
+
+    assert older.changes == ("+ --quota-backend-bytes=8589934592",)
+    assert "--experimental-initial-corrupt-check=true" in older.flags
+
+
+def test_probes_and_volumes_that_kubeadm_changed_between_versions_are_not_settings():
+    def older_kubeadm(pod, container):
+        del container["readinessProbe"]
+        container["livenessProbe"]["httpGet"]["path"] = container["startupProbe"]["httpGet"]["path"] = "/healthz"
+        container["volumeMounts"].insert(0, {"name": "flexvolume-dir", "mountPath": "/flex"})
+        pod["spec"]["volumes"].insert(0, {"name": "flexvolume-dir", "hostPath": {"path": "/flex"}})
+
+    scheduler = captured("kube-scheduler")
+
+    assert with_todays_settings(scheduler, edited(scheduler, older_kubeadm)).changes == ()
+
+
+@pytest.mark.parametrize(("version", "expected"), [("1.33.4", as_of_1_33), ("1.36.3", str)])
+def test_without_a_copy_the_manifest_gets_the_older_image(version, expected):
+    server = edited(captured("kube-apiserver"), encrypt)
+
+    older = without_copy(edited(server, on_trial).replace("v1.36.3", "v1.37.2"), parse(version))
+
+    assert older.text == expected(server)
+
+
+@pytest.mark.parametrize(
+    "text", ["", "password: [hunter2", "spec: {containers: []}", "spec: {containers: [{image: a, command: [1]}]}"]
+)
+def test_invalid_manifest_is_an_error_that_does_not_quote_it(text):
+    with pytest.raises(ValueError, match=r"^it is not a valid pod with a command and an image$"):
+        with_todays_settings(text, captured("etcd"))
