@@ -167,7 +167,7 @@ def test_while_a_trial_is_on_the_plan_says_since_when_and_nothing_else_starts(on
     assert "(3 d): control planes behave like 1.36" in shown.out
     assert json.loads(one.type("plan", "-o", "json").out)["trial"]["emulated"] == "1.36"
     assert "orchestrator upgrade finish" in refused.err
-    with pytest.raises(Refused, match="a trial is on"):
+    with pytest.raises(Refused, match="on trial"):
         read_version(one.site.view(), ["cp-1"])
 
 
