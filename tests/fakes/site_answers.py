@@ -7,6 +7,7 @@ from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.kubeadm import BACKUPS, STATIC
 from orchestrator.cluster.facts.layout import LAYOUT
 from orchestrator.cluster.facts.packages import KUBERNETES
+from orchestrator.cluster.facts.pod_logs import CRASHES
 from orchestrator.cluster.facts.services import SERVICES
 from orchestrator.cluster.facts.units import UNITS
 from orchestrator.cluster.unfinished.facts import STATES
@@ -47,6 +48,7 @@ def answer(machine, query, words, since):
         ETCD_HASH: lambda: _etcd_hash(machine, int(words[0])),
         MEMBERSHIP: lambda: _membership(machine, words),
         queries.API: lambda: _api(machine, float(words[0]), since),
+        CRASHES: lambda: "",
         queries.ENDPOINT: lambda: _endpoint(machine),
         queries.STATIC_PODS: lambda: _static_pods(machine),
         queries.CONNECT: lambda: _connect(machine, words),

@@ -10,6 +10,7 @@ from orchestrator.cluster.facts import kubeadm, packages
 from orchestrator.cluster.facts.kubeadm import Certificate, Manifest
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.packages import Package, RepositoryFile
+from orchestrator.cluster.facts.pod_logs import crashes, unreadable_objects
 from orchestrator.cluster.facts.sections import Section, sections
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.versions import Version, parse
@@ -173,8 +174,11 @@ def parse_clock(node: str, answer: str, between: tuple[float, float]) -> float:
 def parse_api(answer: str) -> tuple[str, Version | None]:
     """Parse the answer of `queries.API`: the error of the host's own API server ("" if it is well), and its version."""
     parts = sections(answer)
+    causes = [*crashes(parts), *unreadable_objects(parts)]
     if failing := parts.text("failing").split():
-        return f"not ready (failing: {names(failing, 3)})", None
+        return "; ".join([f"not ready (failing: {names(failing, 3)})", *causes]), None
+    if causes:
+        return "; ".join(causes), None
     if broken := parts.get("broken"):
         return f"{broken[0].words[0]}: {broken[0].text.strip() or 'no answer'}", None
     version = parts.get("version", [])

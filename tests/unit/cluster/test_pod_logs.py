@@ -6,6 +6,7 @@ import os
 import pytest
 
 from orchestrator.cluster.facts import pod_logs
+from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.facts.sections import sections
 from tests.fakes import scripts
 from tests.fakes.rootedhost import RootedHost
@@ -77,3 +78,14 @@ def test_only_the_newest_recent_log_of_a_component_with_a_manifest_is_read(tmp_p
 
     assert pod_logs.crashes(sections(run(pod_logs.CRASHES.script))) == ["kube-apiserver exited: Error: new"]
     assert run(scripts.whole("cluster/facts/pod_logs.sh") + "last_log_line kube-apiserver") == "Error: new\n"
+
+
+@pytest.mark.parametrize(
+    ("parts", "problem"),
+    [
+        (f"@@crashed kube-apiserver\n {FAILED}", "kube-apiserver exited: open /etc/keys.yaml: no such file"),
+        (f"@@failing\n etcd\n@@crashed etcd\n {ETCD_FATAL}", "not ready (failing: etcd); etcd exited: no WAL: locked"),
+    ],
+)
+def test_api_query_quotes_the_crash(parts, problem):
+    assert parse_api(f"@@broken readyz\n connection refused\n{parts}") == (problem, None)
