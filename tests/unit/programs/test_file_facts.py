@@ -4,7 +4,7 @@ import pytest
 
 from orchestrator.kube.versions import parse
 from orchestrator.programs.files import facts
-from orchestrator.programs.files.facts import ImageArchive
+from orchestrator.programs.files.facts import ImageArchive, qualified_image
 
 SUM = "ab" * 32
 
@@ -71,3 +71,15 @@ def test_images_lose_their_architecture_and_workers_get_those_of_addons():
 
     assert server.names == {"registry.k8s.io/kube-apiserver:v1.37.2"}
     assert (server.for_workers, dns.for_workers) == (False, True)
+
+
+@pytest.mark.parametrize(
+    ("name", "qualified"),
+    [
+        ("busybox:1", "docker.io/library/busybox:1"),
+        ("kindest/node:v1.37.2", "docker.io/kindest/node:v1.37.2"),
+        ("mirror:5000/node", "mirror:5000/node"),
+    ],
+)
+def test_image_without_a_registry_is_on_docker_hub(name, qualified):
+    assert qualified_image(name) == qualified

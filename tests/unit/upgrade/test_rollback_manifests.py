@@ -96,6 +96,17 @@ def test_etcd_keeps_its_quota_and_gets_the_flag_names_of_its_version():
     assert "--experimental-initial-corrupt-check=true" in older.flags
 
 
+def test_probe_with_its_own_port_is_kept():
+    def own_port(_, container):
+        container["livenessProbe"]["httpGet"]["port"] = 8080
+
+    scheduler = captured("kube-scheduler")
+
+    older = with_todays_settings(edited(scheduler, own_port), as_of_1_33(scheduler))
+
+    assert older.text == edited(as_of_1_33(scheduler), own_port)
+
+
 def test_probes_and_volumes_that_kubeadm_changed_between_versions_are_not_settings():
     def older_kubeadm(pod, container):
         del container["readinessProbe"]
