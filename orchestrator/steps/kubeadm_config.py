@@ -11,7 +11,8 @@ from orchestrator.engine.host import check_result
 def write_cluster_configuration(hands: ClusterWriter, node: str, configuration: str) -> None:
     """Store a ClusterConfiguration from a control plane, by its admin.conf: operators need not be allowed to."""
     patch = msgspec.json.encode({"data": {"ClusterConfiguration": configuration}})
-    argv = ["kubectl", "--kubeconfig=/etc/kubernetes/admin.conf", "--request-timeout=20s", "-n", "kube-system"]
+    kubectl = hands.layout(node).kubectl or "kubectl"
+    argv = [kubectl, "--kubeconfig=/etc/kubernetes/admin.conf", "--request-timeout=20s", "-n", "kube-system"]
     argv += ["patch", "configmap", "kubeadm-config", "--type=merge", "--patch-file=/dev/stdin"]
     host = hands.host(node)
     done = host.run(argv, timeout_s=60.0, stdin=patch, repeatable=True)

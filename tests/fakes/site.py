@@ -471,7 +471,7 @@ class FakeHost:
             query = next((q for q in DEFINED if argv[2:3] == [q.script]), None)
             if argv[0] == "env":
                 rc, out, err = self._site.hook(argv, self.name, self._life)
-            elif argv[0] == "kubectl" and "kubeadm-config" in argv:
+            elif argv[0].endswith("kubectl") and "kubeadm-config" in argv:
                 rc, out, err = self._life.effect(("configure", self.name), lambda: self._site.configure(stdin))
             elif query:
                 rc, out, err = 0, self._answer(query, argv[4:]).encode(), b""

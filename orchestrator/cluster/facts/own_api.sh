@@ -11,8 +11,10 @@ curl_api() (
   url=$(kubeconfig_value "$api_config" server) to=:::
   for word; do case $word in --server=*) to=::${word#*//} ;; esac; done
   case " $* " in *" get --raw "*) ;; *) echo "this host has no kubectl" >&2; exit 1 ;; esac
+  # The body lists the checks of readyz that fail. Source: curl(1): `--fail-with-body` exists since 7.76.
+  fail=--fail; ! curl -q --fail-with-body --version > /dev/null 2>&1 || fail=--fail-with-body
   kubeconfig_pem "$api_config" client-key | { kubeconfig_pem "$api_config" client-certificate | {
-    kubeconfig_pem "$api_config" certificate-authority | curl -q -sS --fail --max-time 3 --noproxy '*' \
+    kubeconfig_pem "$api_config" certificate-authority | curl -q -sS "$fail" --max-time 3 --noproxy '*' \
       --connect-to "$to" --cacert /dev/fd/0 --cert /dev/fd/4 --key /dev/fd/3 "${url%/}$word"
   } 4<&0; } 3<&0
 )
