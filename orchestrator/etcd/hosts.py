@@ -33,7 +33,6 @@ _OWN = re.compile(r"\sinet6? ([0-9a-f.:]+)")
 #: The remedy for a control plane with another address than its manifests.
 OLD_ADDRESS = "give the machine its old address back: the data are whole, and a restore would not help"
 _ISSUE_AGAIN = "issue new ones with etcd's CA, then restart one member after another"
-RESUME = "resume or release that run: orchestrator runs"
 _MANIFESTS = "/etc/kubernetes/manifests"
 _LOCAL = re.compile(r"//(127\.|localhost|\[::1\])")
 
@@ -236,7 +235,7 @@ class Etcd:
             if host.service and host.runs and "etcdctl" not in host.tools:
                 hosts += (f"{name} has no etcdctl to ask its member: {host.install('etcdctl')}",)
             if host.holds:
-                hosts += (f"{name}: an unfinished run keeps services down: {RESUME}",)
+                hosts += (f"{name}: `cluster stop` or an unfinished run keeps services down: orchestrator status",)
         if facts.members:
             return (*hosts, *members.find_problems(facts))
         # Without a quorum no member lists the others, but each reports its own health.

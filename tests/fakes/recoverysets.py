@@ -8,6 +8,7 @@ import yaml
 
 from orchestrator.etcd.backup.recovery_set import CONFIGMAPS, MANIFESTS, PKI, SHARED, TOOL
 from tests.fakes import boltfiles
+from tests.fakes.encryption import OLD, configuration, provider
 
 ETCD = """\
 spec:
@@ -61,7 +62,7 @@ def texts(name="cp-1", address="198.18.0.11", **changes):
         },
         "/var/lib/kubelet/config.yaml": RUNTIME,
         "/var/lib/kubelet/kubeadm-flags.env": FLAGS.format(**told),
-        "/etc/kubernetes/enc/config.yaml": "kind: EncryptionConfiguration\n",
+        "/etc/kubernetes/enc/config.yaml": configuration(provider("aescbc", k1=OLD)),
         "/etc/kubernetes/admin.conf": "the certificate of one year\n",
         f"{PKI}/apiserver.crt": "one node's\n",
         **{path: f"{path}\n" for path in SHARED},
@@ -107,8 +108,10 @@ def member(number):
     return (b"%x" % number, json.dumps(told).encode())
 
 
-def snapshot(planes=3):
-    """A snapshot of a cluster with so many members."""
+def snapshot(planes=3, objects=()):
+    """A snapshot of a cluster with so many members, and these further keys and values."""
     keys = boltfiles.Keys()
     keys.put(b"/registry/pods/a/b", b"x")
+    for key, value in objects:
+        keys.put(key, value)
     return boltfiles.snapshot(keys.pairs, members=[member(n) for n in range(1, planes + 1)])

@@ -13,6 +13,7 @@ def restore_plan(
     file="staging/x.db",
     snapshot="prod-1",
     moved=None,
+    version=None,
     **compared,
 ):
     """A plan that restores a snapshot of the cluster prod."""
@@ -23,4 +24,4 @@ def restore_plan(
     before = "restore-1-before.db" if source else ""
     known = {"trailer": True, "shown": (), "dead": (), **compared}
     comparison = CompareParams(before=before, file=file, snapshot=snapshot, **known)
-    return planner.restore(planes, stage, comparison, revision=500 + bump, source=source, moved=moved)
+    return planner.restore(planes, stage, comparison, revision=500 + bump, source=source, moved=moved, version=version)

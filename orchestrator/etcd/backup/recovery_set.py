@@ -127,15 +127,15 @@ def why_not_rebuilt(texts: Mapping[str, str]) -> str:
 def parse_set(texts: Mapping[str, str], files: Collection[str]) -> RecoverySetInfo:
     """Parse a set for a rebuild. Raise Refused if it is incomplete, or its node cannot be rebuilt."""
     manifests = _manifests(texts)
-    if why := why_not_rebuilt(texts):
-        raise Refused(
-            f"--onto creates only kubeadm's default layout, and the recovery set's node {why}", remedy=BY_HAND
-        )
     if missing := missing_files(texts, files):
         raise Refused(
             f"the recovery set lacks {', '.join(missing)}",
             remedy="use another set: `orchestrator etcd list` shows snapshots with one; what an authority outside of "
             "kubeadm signs, and etcd outside of the control planes, are rebuilt by hand",
+        )
+    if why := why_not_rebuilt(texts):
+        raise Refused(
+            f"--onto creates only kubeadm's default layout, and the recovery set's node {why}", remedy=BY_HAND
         )
     etcd, server = manifests["etcd"], manifests["kube-apiserver"]
     configuration, version, _ = _cluster_configuration(texts[CONFIGMAPS])

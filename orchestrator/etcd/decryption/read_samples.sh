@@ -6,7 +6,8 @@
 cp -- "$1" encryption.yaml || exit 0
 . ./etcd/drill/api_server.sh
 cat > input
-start_server
+etcd_prefix=$(setting etcd-prefix)
+start_server ${etcd_prefix:+"--etcd-prefix=$etcd_prefix"}
 deadline=$(($(date +%s) + 120))
 while read -r resource object namespace; do
   failures=0

@@ -118,6 +118,8 @@ def check_programs(parts: Mapping[str, list[Section]], where: str) -> None:
         return
     binary = parts["missing"][0].words[0]
     remedy = "on a control plane its own are used: --node NAME; or name a directory with them: --programs DIR"
+    if binary == "kubectl":
+        remedy = f"install kubectl on {where}, or use another node: --node NAME"
     if binary == "etcdutl":
         remedy = f"to install it, see the restore tool in `orchestrator help disaster-recovery`\n{remedy}"
     raise BadUsage(f"there is no {binary} on {where}", remedy=remedy)

@@ -8,7 +8,7 @@
 # Source: setpriv(1), `--pdeathsig`: the signal for a process whose parent ends. The setting outlasts execve(2).
 # $1 directory; $2 programs; $3 trailer: yes or no; $4 memory of etcd; $5 memory of an API server; $6 … for the next
 # script
-. ./at_exit.sh; . ./cluster/facts/frame.sh; . ./etcd/member_tools.sh
+. ./at_exit.sh; . ./cluster/facts/frame.sh; . ./cluster/facts/layout.sh; . ./etcd/member_tools.sh
 umask 077
 dir=$1 programs=$2 trailer=$3 memory=$4 room=$5; shift 5
 started=

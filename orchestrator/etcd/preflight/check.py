@@ -26,7 +26,8 @@ def require_prerequisites(
     """
 
     def find_obstacles(node: str) -> list[facts.Obstacle]:
-        answer, obstacles = view.ask(node, facts.PREREQUISITES, *facts.BINARIES), []
+        answer = view.ask(node, facts.PREREQUISITES, *facts.BINARIES)
+        obstacles: list[facts.Obstacle] = []
         if node in restarted:
             obstacles += facts.host_obstacles(hosts[node], answer, members=members, now=now)
         if hosts[node].servers:

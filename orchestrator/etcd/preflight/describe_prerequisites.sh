@@ -9,7 +9,7 @@ if [ -f "$api_config" ]; then
   head certificate "$api_config"
   kubeconfig_pem "$api_config" client-certificate 2> /dev/null | sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' | body
 else
-  head no-kubeconfig "$api_config"
+  head no-kubeconfig "${api_config:-/etc/kubernetes/admin.conf}"
 fi
 for file in $(sed -n -E 's/^ *- "?--(tls-cert-file|etcd-certfile)=([^" ]*).*/\2/p' "$(manifest_of kube-apiserver)" \
   2> /dev/null); do

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import secrets
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -26,14 +26,21 @@ from orchestrator.etcd.backup.repository import Repository, default_directory
 from orchestrator.etcd.backup.snapshot.snapshot import Snapshot, examine
 from orchestrator.etcd.backup.steps import STAGING
 from orchestrator.etcd.backup.take_snapshot import read_record
+from orchestrator.etcd.decryption import check as decryption
 from orchestrator.etcd.rebuild import plan as planner
+from orchestrator.etcd.rebuild.encryption import require_keys_in_set
 from orchestrator.etcd.rebuild.facts import REBUILD, machine_problems, parse_machine
 from orchestrator.etcd.rebuild.steps import BringParams, MemberDataParams, is_plain
-from orchestrator.etcd.restore.command import PreparedPlan, cleared_after_error
+from orchestrator.etcd.restore.command import PreparedPlan, cleared_after_error, refuse_unknown
 from orchestrator.etcd.restore.plan import RAISED, initial_cluster
 from orchestrator.kube.model import Node
 from orchestrator.output.text import count
 from orchestrator.steps.static_pod_steps import ControlPlane
+
+_OTHER_CA = (
+    "the recovery set has another CA than your kubeconfig. If it is from before a CA replacement, the rebuild brings "
+    "the old CA back: workers have to join again, and you need the set's admin.conf"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,12 +60,15 @@ def prepare(
     onto: Sequence[str],
     recovery_set: Path | None,
     say: Callable[[str], None],
+    *,
+    accept: Collection[str] = (),
 ) -> PreparedPlan:
     """Check everything that can forbid the rebuild, and make the plan. No decrypted file is written to a disk here.
 
     `onto` are the new machines, by the names of their nodes. Without a file, the recovery set is the one beside the
     recorded snapshot.
     """
+    refuse_unknown(accept, (decryption.ACCEPT,), "restore")
     name = runs.new_id(planner.KIND, app.clock.wall())
     with cleared_after_error(name):
         _refuse_if_cluster_answers(app, say)
@@ -72,6 +82,12 @@ def prepare(
             for m in members
         ]
         _refuse_two_clusters(recovery, source.record)
+        warnings = _warnings(source, recovery, members)
+        if app.session.authority not in ("", _ca_digest(recovery)):
+            warnings += (_OTHER_CA,)
+        if decryption.ACCEPT not in accept:
+            with _opened(default_directory() / source.file, source.record, identities) as path:
+                warnings += require_keys_in_set(recovery, path, trailer=library.trailer)
         for member in members:  # raises if a file cannot be rewritten for this node
             recovery_archive.pack_for_node(recovery, member, members, "/tmp")  # noqa: S108
         app.machines.add_nodes([Node.at(p.name, p.address, p.provider) for p in planes])
@@ -89,7 +105,7 @@ def prepare(
         token = f"rebuilt-{secrets.token_hex(8)}"
         data = MemberDataParams(cluster=initial_cluster(planes), token=token, bump=RAISED, trailer=library.trailer)
         plan = planner.rebuild(planes, upload, data, snapshot=source.shown, revision=source.snapshot.revision + RAISED)
-        return PreparedPlan(name, plan, _warnings(source, recovery, members))
+        return PreparedPlan(name, plan, warnings)
 
 
 def _refuse_if_cluster_answers(app: Connection, say: Callable[[str], None]) -> None:
@@ -129,15 +145,22 @@ def _read_snapshot(library: Repository, wanted: str, name: str, identities: Sequ
         stored = default_directory() / file
         stored.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         library.fetch(held.url, record.data, stored)
-    if is_plain(stored):
-        snapshot = examine(stored, trailer=library.trailer)
-    else:
-        limit = record.size_bytes if record else recovery_archive.LIMIT_BYTES * 16
-        with decrypt_to_memory(stored, identities, limit) as memory:
-            snapshot = examine(Path(f"/dev/fd/{memory.fileno()}"), trailer=library.trailer)
+    with _opened(stored, record, identities) as plain:
+        snapshot = examine(plain, trailer=library.trailer)
     if record and record.sha256 != snapshot.sha256:
         raise SnapshotInvalid(f"{wanted} differs from its record", remedy="use another snapshot")
     return _Source(file, shown, record, snapshot)
+
+
+@contextmanager
+def _opened(stored: Path, record: Record | None, identities: Sequence[Path]) -> Iterator[Path]:
+    """Give the path of a stored snapshot, or of a decrypted copy in memory."""
+    if is_plain(stored):
+        yield stored
+        return
+    limit = record.size_bytes if record else recovery_archive.LIMIT_BYTES * 16
+    with decrypt_to_memory(stored, identities, limit) as memory:
+        yield Path(f"/dev/fd/{memory.fileno()}")
 
 
 def _read_recovery_set(
@@ -189,8 +212,12 @@ def _members(source: _Source, onto: Sequence[str]) -> tuple[NewMember, ...]:
 # ---- what forbids a rebuild -------------------------------------------------------------------------------------
 
 
+def _ca_digest(recovery: RecoverySet) -> str:
+    return hashlib.sha256(recovery.files[f"{PKI}/ca.crt"].content).hexdigest()
+
+
 def _refuse_two_clusters(recovery: RecoverySet, record: Record | None) -> None:
-    authority = hashlib.sha256(recovery.files[f"{PKI}/ca.crt"].content).hexdigest()
+    authority = _ca_digest(recovery)
     if record and record.authority and record.authority != authority:
         raise Refused(
             f"snapshot and recovery set are of two clusters: authority {record.authority[:16]}… and {authority[:16]}…",

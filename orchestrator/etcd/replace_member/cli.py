@@ -21,7 +21,8 @@ from orchestrator.etcd.restore.command import cleanup_plan
 def replace_member(
     node: Annotated[str, typer.Argument(metavar="NODE", help="The control plane whose member is lost.")] = "",
     accept: Annotated[
-        list[str] | None, typer.Option("--accept", metavar="WHAT", help="Do not refuse: healthy-member, no-spare.")
+        list[str] | None,
+        typer.Option("--accept", metavar="WHAT", help="Do not refuse: healthy-member, no-spare, failed-preflight."),
     ] = None,
     confirm: Annotated[
         str, typer.Option("--confirm", metavar="RUN", help="Delete the old data of a successful replacement.")

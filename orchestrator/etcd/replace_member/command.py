@@ -20,6 +20,7 @@ from orchestrator.etcd import membership
 from orchestrator.etcd import status as etcds
 from orchestrator.etcd.hosts import EtcdHost, EtcdService, refuse_services
 from orchestrator.etcd.members import NOSPACE, EtcdFacts, Member, MemberHash, MemberStatus, keys_differ, serves
+from orchestrator.etcd.preflight import check as preflight
 from orchestrator.etcd.quorum import ask_members
 from orchestrator.etcd.replace_member import plan as planner
 from orchestrator.etcd.replace_member.steps import MEMBER_HOST, MemberParams
@@ -31,7 +32,7 @@ from orchestrator.steps.static_pod_steps import SERVERS, parse_static_pods, quer
 from orchestrator.text import size
 
 HEALTHY, NO_SPARE = "healthy-member", "no-spare"
-ACCEPTABLE = (HEALTHY, NO_SPARE)
+ACCEPTABLE = (HEALTHY, NO_SPARE, preflight.ACCEPT)
 #: The size of an empty log of etcd: two files of 64 MB.
 _LOG_BYTES = 134_217_728
 #: For a machine that is gone. Source: kubeadm's documentation, "Creating Highly Available Clusters".
@@ -131,6 +132,10 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
             app.check_not_locked()
     # An API server whose only member is lost, too, does not answer.
     servers = tuple(n for n, h in hosts.items() if h.servers and (n in (node, *state.living) or not _depends(h)))
+    if preflight.ACCEPT not in accept:
+        checked = {name: hosts[name] for name in (node, *servers)}
+        members = len(state.hosts) + 1
+        preflight.require_prerequisites(view, checked, restarted=[node], members=members, now=app.clock.wall())
     plan = planner.replace(
         node,
         member,

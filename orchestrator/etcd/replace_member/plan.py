@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from orchestrator.engine.plan import P, Past, Plan, PlanBuilder, Step
+from orchestrator.errors import Refused
 from orchestrator.etcd.backup.records import RecordedHost
 from orchestrator.etcd.backup.take_snapshot import SnapshotParams
 from orchestrator.etcd.maintenance import DisarmParams
@@ -81,12 +82,20 @@ def replace(
 
 
 def undo(run: str, plan: Plan, past: Past) -> Plan:
-    """Start the old member again. The first step forbids that once the list of members has changed."""
+    """Start the old member again. Raise Refused if the journal shows that the list of members has changed.
+
+    If the journal cannot tell, the first step asks etcd.
+    """
     stopped = [step for step in plan.steps_of(steps.StopMemberParams) if step.id in past]
     names = tuple(dict.fromkeys(name for step in stopped for name in step.params.names))
     if not names:
         return Plan("release", f"release {run}", ())
     node, member = _member(plan)
+    if _has_changed_members(plan, past):
+        raise Refused(
+            f"the old files of {node} belong to a member that was removed, so they cannot be used again",
+            remedy=f"complete the run: orchestrator resume {run}",
+        )
     build = _Build(member, of_run=run)
     build.add(node, steps.ListedMemberParams(), FILE_S)
     if any(step.id in past for step in plan.steps_of(steps.SetDataAsideParams)):
@@ -94,6 +103,12 @@ def undo(run: str, plan: Plan, past: Past) -> Plan:
     build.add(node, steps.ReturnStaticPodsParams(names=names), START_S)
     build.add(next(plan.steps_of(SnapshotParams)).node, TidyParams(), FILE_S)
     return build.plan("release", f"release {run}")
+
+
+def _has_changed_members(plan: Plan, past: Past) -> bool:
+    """Whether a step has begun that follows the removal of the old member, or the addition of the new one."""
+    was_removed = any(step.id in past and step.params.old for step in plan.steps_of(steps.AddLearnerParams))
+    return was_removed or any(step.id in past for step in plan.steps_of(steps.StartMemberParams))
 
 
 def confirm(run: str, plan: Plan) -> Plan:

@@ -48,7 +48,11 @@ def restore(
     ] = None,
     accept: Annotated[
         list[str] | None,
-        typer.Option("--accept", metavar="WHAT", help="Do not refuse: other-cluster, one-member-lost."),
+        typer.Option(
+            "--accept",
+            metavar="WHAT",
+            help="Do not refuse: other-cluster, one-member-lost, undecryptable-data, failed-preflight.",
+        ),
     ] = None,
     onto: Annotated[
         list[str] | None,
@@ -105,12 +109,12 @@ def restore(
         raise BadUsage("--data-dir needs --data-dir-mode new-path", remedy="add --data-dir-mode new-path")
     library = Repository(app, source or (), identities=identity or (), trailer=trailer)
     if onto or recovery_set:
-        if not onto or dead or accept:
+        if not onto or dead:
             raise BadUsage(
-                "--recovery-set needs --onto, and neither can be used with --dead or --accept",
+                "--recovery-set needs --onto, and neither can be used with --dead",
                 remedy="name the new machines: --onto NODE; leave out those that are gone for good",
             )
-        rebuild = rebuilds.prepare(app, library, snapshot, onto, recovery_set, say)
+        rebuild = rebuilds.prepare(app, library, snapshot, onto, recovery_set, say, accept=accept or ())
         _rebuild(app, rebuild, common.output)
         return
     options = restores.RestoreOptions(

@@ -7,7 +7,7 @@ import re
 import secrets
 import shutil
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from orchestrator.cluster.connection import Connection
@@ -21,7 +21,7 @@ from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.engine import journal, runs
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import ApiError, BadUsage, Refused, SnapshotInvalid
+from orchestrator.errors import ApiError, BadUsage, Refused
 from orchestrator.etcd import restore_tool
 from orchestrator.etcd import status as etcds
 from orchestrator.etcd.backup import records
@@ -30,6 +30,7 @@ from orchestrator.etcd.backup.repository import Repository, VerifiedSnapshot, de
 from orchestrator.etcd.backup.snapshot.contents import kubeadm_configuration
 from orchestrator.etcd.backup.snapshot.snapshot import Snapshot
 from orchestrator.etcd.backup.steps import STAGING, staged_files
+from orchestrator.etcd.decryption import check as decryption
 from orchestrator.etcd.drill import command as drills
 from orchestrator.etcd.hosts import (
     OLD_ADDRESS,
@@ -38,13 +39,17 @@ from orchestrator.etcd.hosts import (
     refuse_services,
 )
 from orchestrator.etcd.members import is_corrupt, quorum, serves
+from orchestrator.etcd.preflight import check as preflight
 from orchestrator.etcd.restore import plan as planner
+from orchestrator.etcd.restore.encryption import require_decryption
 from orchestrator.etcd.restore.hosts import (
     control_plane,
     members_without_host,
     read_hosts,
     refuse_hosts_of_other_cluster,
 )
+from orchestrator.etcd.restore.kubeadm_version import KubeadmVersionParams, version_to_keep
+from orchestrator.etcd.restore.origin import OTHER_CLUSTER, origin_warnings, refuse_other_cluster
 from orchestrator.etcd.restore.steps import CompareParams, QuorumParams, StageParams
 from orchestrator.kube.versions import parse
 from orchestrator.output.bodies import iso
@@ -53,8 +58,8 @@ from orchestrator.steps.static_pod_steps import RESTORE, SERVERS
 #: Added to the live revision if it is known: for what clients have seen since it was read.
 MARGIN = 1_000_000
 
-OTHER_CLUSTER, ONE_MEMBER = "other-cluster", "one-member-lost"
-ACCEPTABLE = (OTHER_CLUSTER, ONE_MEMBER)
+ONE_MEMBER = "one-member-lost"
+ACCEPTABLE = (OTHER_CLUSTER, ONE_MEMBER, decryption.ACCEPT, preflight.ACCEPT)
 #: The default of --data-dir. etcd's tutorials use this path.
 NEW_PATH = "/var/lib/etcd-from-backup"
 _BY_HAND = "restore it by hand: etcdutl snapshot restore; orchestrator etcd drill tests the snapshot"
@@ -105,15 +110,22 @@ def prepare(
         moved = {node: manifests_to_put_back(host) for node, host in everyone.items()}
         _check_servers(everyone)
         _check_hosts(hosts, snapshot)  # the other checks need the names and directories that this one requires
+        if preflight.ACCEPT not in options.accept:
+            preflight.require_prerequisites(
+                view, everyone, restarted=everyone, members=len(hosts), now=app.clock.wall()
+            )
         run_all(names, lambda node: restore_tool.require_for_member(view, hosts[node]))
         gone = _gone_members(view, everyone, options)
         if OTHER_CLUSTER not in options.accept:
-            _refuse_other_cluster(everyone, snapshot, record, options)
+            refuse_other_cluster(everyone, verified, options.dead)
             if not api_answers:
                 refuse_hosts_of_other_cluster(app, everyone)
         _refuse_needless(hosts, gone, options)
         if options.target:
             _refuse_path(view, name, hosts, options.target)
+        warnings = origin_warnings(everyone, verified, options.accept)
+        if decryption.ACCEPT not in options.accept:
+            warnings += require_decryption(app, verified, everyone, say, rehearse=rehearse)
         if rehearse:
             say(f"rehearsing it on {names[0]}")
             drills.rehearse(app, default_directory() / file, snapshot, names[0], trailer=verified.trailer)
@@ -126,11 +138,17 @@ def prepare(
             control_plane(host, places[name], api_serves=serving.get(name, False), apart=apart)
             for name, host in everyone.items()
         ]
+        configuration = kubeadm_configuration(verified.path, trailer=verified.trailer)
+        version = version_to_keep(everyone.values(), configuration)
+        if version:
+            can_write = bool(view.layout(next(n for n, host in everyone.items() if host.servers)).kubectl)
+            warnings.append(_upgrade_warning(version, can_write=can_write))
+            version = version if can_write else None
         bump = _revision_bump(hosts, snapshot, _highest_restored_revision(app))
         source = _healthiest(hosts)
         restored = StageParams(
             plan=name,
-            cluster_name=_cluster_name(view, record, default_directory() / file, api_answers=api_answers),
+            cluster_name=_cluster_name(view, record, configuration, api_answers=api_answers),
             file=file,
             cluster=planner.initial_cluster(planes),
             token=f"restored-{secrets.token_hex(8)}",
@@ -148,9 +166,9 @@ def prepare(
         )
         revision, around = snapshot.revision + bump, etcds.recorded_hosts(app, everyone)
         plan = planner.restore(
-            planes, restored, comparison, revision=revision, source=source, hosts=around, moved=moved
+            planes, restored, comparison, revision=revision, source=source, hosts=around, moved=moved, version=version
         )
-        return PreparedPlan(name, plan, tuple(_warnings(options, source, snapshot, record, everyone)))
+        return PreparedPlan(name, plan, (*_warnings(options, source, snapshot, record, everyone), *warnings))
 
 
 def refuse_unknown(accept: Collection[str], acceptable: Sequence[str], command: str) -> None:
@@ -214,7 +232,7 @@ def _stage_locally(library: Repository, name: str, target: Path) -> VerifiedSnap
         else:
             target.touch(mode=0o600)
             shutil.copyfile(verified.path, target)
-        return verified
+        return replace(verified, path=target)
 
 
 def _diff_arguments(verified: VerifiedSnapshot, library: Repository) -> tuple[str, ...]:
@@ -235,18 +253,18 @@ def _diff_arguments(verified: VerifiedSnapshot, library: Repository) -> tuple[st
     return tuple(arguments)
 
 
-def _cluster_name(view: ClusterReader, record: Record | None, snapshot: Path, *, api_answers: bool) -> str:
-    """Return the name that the operator types to confirm: the cluster's own, or else the snapshot's."""
+def _cluster_name(view: ClusterReader, record: Record | None, in_snapshot: str, *, api_answers: bool) -> str:
+    """Return the name that the operator types to confirm: the cluster's own, or else the snapshot's.
+
+    `in_snapshot` is the snapshot's ClusterConfiguration.
+    """
     if api_answers:
         with contextlib.suppress(ApiError):
             if configuration := view.kubeadm_configuration():
                 return cluster_name(configuration)
     if record:
         return record.cluster
-    with contextlib.suppress(SnapshotInvalid):  # a copy of member/snap/db has no checksum
-        if configuration := kubeadm_configuration(snapshot):
-            return cluster_name(configuration)
-    return "this cluster"
+    return cluster_name(in_snapshot) if in_snapshot else "this cluster"
 
 
 # ---- what forbids a restore -------------------------------------------------------------------------------------
@@ -323,29 +341,12 @@ def _refuse_path(view: ClusterReader, plan: str, hosts: Mapping[str, EtcdHost], 
         if nested or "occupied" in sections(view.ask(name, RESTORE, plan, data, target)):
             why = f"its data are at {data}" if nested else "it exists already"
             raise Refused(f"{name}: {target} cannot be the new directory: {why}", remedy=f"--data-dir {target}-2")
-
-
-def _refuse_other_cluster(
-    hosts: Mapping[str, EtcdHost], snapshot: Snapshot, record: Record | None, options: RestoreOptions
-) -> None:
-    """Refuse a snapshot of another cluster, by the certificate authority and by the members."""
-    # Control planes may have been replaced since the snapshot: one common member, by name or peer URL, is enough.
-    # etcd's cluster id says nothing: each restore gives a new one.
-    remedy = "orchestrator etcd list shows the cluster of each snapshot; or --accept other-cluster"
-    for name, host in hosts.items():
-        if record and host.authority and record.authority and host.authority != record.authority:
-            raise Refused(
-                f"the snapshot is of another cluster: its authority is {record.authority[:16]}…, that of {name} is "
-                f"{host.authority[:16]}…",
-                remedy=remedy,
-            )
-    hosts = {name: host for name, host in hosts.items() if host.how}
-    names = {host.name for host in hosts.values()} | set(options.dead)
-    urls = {url for host in hosts.values() for url in host.peer_urls}
-    if snapshot.members and not any(m.name in names or urls & set(m.peer_urls) for m in snapshot.members):
-        theirs = ", ".join(f"{m.name or m.id} ({', '.join(m.peer_urls)})" for m in snapshot.members)
-        ours = ", ".join(f"{host.name} ({', '.join(host.peer_urls)})" for host in hosts.values())
-        raise Refused(f"the snapshot is of another cluster: its members are {theirs}, those here {ours}", remedy=remedy)
+    first = next(iter(hosts))
+    if not view.layout(first).kubectl:
+        raise Refused(
+            f"{first} has no kubectl, which the restore needs to write the new directory to kubeadm-config",
+            remedy=f"install kubectl on {first}, or leave --data-dir-mode out",
+        )
 
 
 def _refuse_needless(hosts: Mapping[str, EtcdHost], gone: Sequence[str], options: RestoreOptions) -> None:
@@ -373,8 +374,6 @@ def _warnings(
         f"the cluster goes back to revision {snapshot.revision}{taken}: everything written since is lost",
         "the API will be down for about half a minute, on a busy machine longer; pods keep running",
     ]
-    if record is None:
-        warnings.append(f"the file has no record beside it: {_origin(options, snapshot, hosts)}")
     warnings += _version_warnings(record, hosts)
     warnings += [
         f"{node}: {manifest.component}.yaml is missing; the restore moves it back from {manifest.path}"
@@ -395,14 +394,11 @@ def _warnings(
     return warnings
 
 
-def _origin(options: RestoreOptions, snapshot: Snapshot, hosts: Mapping[str, EtcdHost]) -> str:
-    """Say what shows that a snapshot without a record is of this cluster. Many clusters have a member cp-1."""
-    if not snapshot.members or OTHER_CLUSTER in options.accept:
-        return "it may be of any cluster"
-    urls = {url for host in hosts.values() for url in host.peer_urls}
-    if any(urls & set(m.peer_urls) for m in snapshot.members):
-        return "only its members show that it is of this cluster"
-    return "its members have the names of this cluster's, but not the addresses: check that it is of this cluster"
+def _upgrade_warning(version: KubeadmVersionParams, *, can_write: bool) -> str:
+    kept = f"the control plane stays at {version}, but kube-proxy and CoreDNS go back to the snapshot's versions"
+    if can_write:
+        return kept
+    return f"{kept}; afterwards, set that version with: kubectl -n kube-system edit configmap kubeadm-config"
 
 
 def _version_warnings(record: Record | None, hosts: Mapping[str, EtcdHost]) -> list[str]:

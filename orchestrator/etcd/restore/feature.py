@@ -5,6 +5,7 @@ from orchestrator.features import Actions, Command, Feature, Run, Tools
 
 def _actions(_: Tools) -> Actions:
     from orchestrator.etcd.restore import steps
+    from orchestrator.etcd.restore.kubeadm_version import KeepKubeadmVersion
     from orchestrator.steps.static_pod_steps import StartStaticPods, StopStaticPods
 
     return (
@@ -21,6 +22,7 @@ def _actions(_: Tools) -> Actions:
         steps.ForgetOldData(),
         steps.CompareStates(),
         steps.UpdateKubeadmDataDir(),
+        KeepKubeadmVersion(),
     )
 
 
@@ -40,6 +42,7 @@ FEATURE = Feature(
         "restore.back": "put the old data in place",
         "restore.forget": "delete the old data",
         "restore.datadir": "tell kubeadm where etcd's data are",
+        "restore.version": "keep the running version in kubeadm-config",
         "restore.compare": "compare",
     },
     marked=frozenset({"restore.stop", "restore.start"}),

@@ -14,6 +14,7 @@ from orchestrator.etcd.backup.steps import UnstageParams
 from orchestrator.etcd.backup.take_snapshot import SnapshotParams
 from orchestrator.etcd.hosts import MovedManifest
 from orchestrator.etcd.restore import steps
+from orchestrator.etcd.restore.kubeadm_version import KubeadmVersionParams
 from orchestrator.steps.health_gate import GateParams
 from orchestrator.steps.hooks import TidyParams
 from orchestrator.steps.static_pod_steps import SERVERS, ControlPlane, HostParams, StartParams, StopParams
@@ -42,12 +43,13 @@ def restore(
     source: str = "",
     hosts: tuple[RecordedHost, ...] = (),
     moved: Mapping[str, Sequence[MovedManifest]] | None = None,
+    version: KubeadmVersionParams | None = None,
 ) -> Plan:
     """Restore a snapshot. All control planes finish a line before the next begins.
 
     `revision` is what members have to reach afterwards. `source` is a node with a healthy member, whose state is saved
     first; "" if there is none. `hosts` are for the record of that snapshot. `moved` lists, by node, the manifests
-    that were moved away by hand.
+    that were moved away by hand. `version` is what the control plane runs, if the snapshot has another one.
     """
     # Source: etcd's documentation, "Disaster recovery": every member is restored from the same file, and all start as a
     # new cluster. Kubernetes' documentation, "Restoring an etcd cluster": API servers stop before, and start
@@ -68,6 +70,8 @@ def restore(
     # Somebody may have moved the data before, without kubeadm: its next upgrade would start etcd on others.
     if len(places) == 1 and places != {DATA} and not any(plane.units for plane in planes):
         build.on_first(steps.DataDirParams(path=places.pop()), FILE_S)
+    if version:
+        build.add(build.servers[0], version, FILE_S)
     build.on_first(comparison, STAGE_S)
     build.clean_up()
     return build.plan(KIND, f"restore {comparison.snapshot} on {restored.cluster_name}")

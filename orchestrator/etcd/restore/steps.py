@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from orchestrator.cluster.facts import kubeadm
+from orchestrator.cluster.facts import kubeadm, pod_logs
+from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import STATE, check_result
 from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
@@ -186,6 +187,8 @@ class WaitForQuorum:
             wrong = [t for t in find_problems(facts) if not serves(t)]
             if len(facts.statuses) < len(nodes):
                 wrong.append(f"{len(facts.statuses)} of {len(nodes)} members answer")
+            if wrong:
+                wrong = [*_crashes_of_etcd(view, nodes), *wrong]
             revisions = [s.revision for s in facts.statuses]
             if not wrong and min(revisions) < step.params.revision:
                 wrong.append(f"revision {min(revisions)}, wanted {step.params.revision}")
@@ -217,6 +220,12 @@ class WaitForQuorum:
             check_result(host, done, remedy=f"see etcd's log on {step.node}")
         for node in step.params.members:
             hands.host(node)
+
+
+def _crashes_of_etcd(view: ClusterReader, nodes: Sequence[str]) -> list[str]:
+    """Quote the last log line of each etcd that has exited."""
+    crashes = ((node, text) for node in nodes for text in pod_logs.crashes(sections(view.ask(node, pod_logs.CRASHES))))
+    return [f"{node}: {text}" for node, text in crashes if text.startswith("etcd ")]
 
 
 def comparison_path(view: ClusterReader, plan: str) -> Path:

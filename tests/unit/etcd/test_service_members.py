@@ -70,7 +70,7 @@ def test_the_status_names_units_holds_and_a_missing_client():
     etcd = Etcd("prod", 0.0, {"a": stopped(holds=f" {HOLD}\n"), "b": runs}, EtcdFacts())
 
     assert etcd.troubles[:2] == (
-        "a: an unfinished run keeps services down: resume or release that run: orchestrator runs",
+        "a: `cluster stop` or an unfinished run keeps services down: orchestrator status",
         "b has no etcdctl to ask its member: copy etcdctl from etcd-v3.6.5-linux-*.tar.gz to /opt/etcd on b",
     )
     assert "none, but there is a unit" in table(etcd)

@@ -1,6 +1,6 @@
 """List what is in a snapshot: Kubernetes objects, by the keys of the API server.
 
-Values are only checked for their format, and never shown. The one exception is kubeadm's configuration.
+Values are only checked for their format, and never shown. The exception are ConfigMaps that the caller names.
 """
 
 from __future__ import annotations
@@ -225,21 +225,26 @@ def count_objects(path: Path, *, trailer: bool = True, max_places: int = MAX_PLA
     )
 
 
-# ---- kubeadm's configuration ----------------------------------------------------------------------------------
+# ---- ConfigMaps -----------------------------------------------------------------------------------------------
 
-_KUBEADM = b"/registry/configmaps/kube-system/kubeadm-config"
 #: Tags of the fields 1 and 2, if they have a length. Source: protobuf's encoding, "Message structure".
 _FIRST, _SECOND = 0x0A, 0x12
 
 
-def kubeadm_configuration(path: Path) -> str:
+def kubeadm_configuration(path: Path, *, trailer: bool = True) -> str:
     """Return kubeadm's ClusterConfiguration out of a snapshot; "" if there is none, or it is encrypted at rest."""
-    # Source: kubeadm, `kubeadm-config`; k8s.io/api, core/v1: `data` is field 2 of a ConfigMap.
-    value = next((e.value for e in entries(path, prefix=_KUBEADM) if e.key == _KUBEADM), b"")
+    return config_map(path, "kube-system/kubeadm-config", trailer=trailer).get("ClusterConfiguration", "")
+
+
+def config_map(path: Path, name: str, *, trailer: bool = True) -> dict[str, str]:
+    """Return the data of the ConfigMap `NAMESPACE/NAME`; empty if there is none, or it is encrypted at rest."""
+    # Source: k8s.io/api, core/v1: `data` is field 2 of a ConfigMap.
+    key = f"{ROOT}configmaps/{name}".encode()
+    value = next((entry.value for entry in entries(path, trailer=trailer, prefix=key) if entry.key == key), b"")
     try:
-        return _string_map(value).get("ClusterConfiguration", "") if form_of(value) == "protobuf" else ""
+        return _string_map(value) if form_of(value) == "protobuf" else {}
     except ValueError:
-        return ""
+        return {}
 
 
 def _string_map(value: bytes) -> dict[str, str]:

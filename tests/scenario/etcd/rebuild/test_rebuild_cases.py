@@ -29,6 +29,7 @@ from orchestrator.etcd.rebuild.steps import (
     WaitForNodes,
 )
 from orchestrator.etcd.restore.command import clear
+from tests.fakes.encryption import NEW, SECRET, configuration, encrypted
 from tests.fakes.newmachines import NewMachine, NewMachines
 from tests.fakes.recoverysets import answer, archive, snapshot, texts
 from tests.fakes.time import FakeClock
@@ -54,7 +55,13 @@ class Desk:
             self.root / "orchestrator/snapshots",
             *(NewMachine(f"cp-{n}", f"198.18.0.{10 + n}") for n in (1, 2, 3)),
         )
-        self.app = SimpleNamespace(clock=FakeClock(), view=self.world, reader=self.world, machines=self.world)
+        self.app = SimpleNamespace(
+            clock=FakeClock(),
+            view=self.world,
+            reader=self.world,
+            machines=self.world,
+            session=SimpleNamespace(authority=AUTHORITY),
+        )
         self.store()
 
     def put(self, name, content, *, level=3):
@@ -66,10 +73,10 @@ class Desk:
         plain.unlink()
         return Part(file=name, size_bytes=sealed.size_bytes, sha256=sealed.sha256)
 
-    def store(self, *, found=None, **changes):
+    def store(self, *, found=None, objects=(), **changes):
         """A snapshot with its recovery set, as a backup stores them."""
         self.stored.mkdir(exist_ok=True)
-        content = snapshot()
+        content = snapshot(objects=objects)
         told = {
             "name": NAME, "at": 1_794_990_000.0, "reason": "manual", "cluster": "prod", "cluster_id": "1",
             "authority": AUTHORITY, "node": "cp-1", "etcd": "3.6.8", "kubernetes": "v1.36.3", "revision": 2, "keys": 1,
@@ -84,7 +91,9 @@ class Desk:
 
     def prepare(self, name="last", onto=ALL, **more):
         library = Repository(self.app, (str(self.stored),), identities=more.pop("identities", (self.key,)))
-        return rebuilds.prepare(self.app, library, name, onto, more.get("set"), self.said.append)
+        return rebuilds.prepare(
+            self.app, library, name, onto, more.get("set"), self.said.append, accept=more.get("accept", ())
+        )
 
     @property
     def staged(self):
@@ -125,6 +134,37 @@ def test_rebuild_is_refused_if_neither_the_set_nor_a_machine_has_a_restore_tool(
 
     with pytest.raises(Refused, match=r"has no etcdutl for registry\.k8s\.io/etcd:3\.6\.8-0"):
         desk.prepare()
+
+
+@pytest.mark.parametrize("value", [encrypted("aescbc", "k0"), encrypted("aescbc", "k1", NEW)], ids=["name", "secret"])
+def test_rebuild_is_refused_if_the_set_cannot_decrypt_the_snapshot(desk, value):
+    desk.store(objects=[(SECRET, value)])
+
+    with pytest.raises(Refused, match=r'aescbc key "k[01]"'):
+        desk.prepare()
+
+    assert desk.staged == []
+    assert desk.prepare(accept=["undecryptable-data"]).plan.nodes() == ALL
+
+
+def test_rebuild_with_the_right_key_has_no_further_warning(desk):
+    without_secrets = desk.prepare().warnings
+    desk.store(objects=[(SECRET, encrypted("aescbc", "k1"))])
+
+    assert desk.prepare().warnings[1:] == without_secrets[1:]
+
+
+def test_rebuild_warns_of_the_kms_plugin_that_it_needs(desk):
+    files = texts(enc=configuration({"kms": {"name": "vault", "apiVersion": "v2"}}))
+    desk.store(found=files, objects=[(SECRET, b"k8s:enc:kms:v2:vault:data")])
+
+    assert '"vault"' in desk.prepare().warnings[-1]
+
+
+def test_rebuild_warns_of_a_set_from_before_a_ca_replacement(desk):
+    desk.app.session.authority = "the new CA"
+
+    assert "CA replacement" in desk.prepare().warnings[-1]
 
 
 def test_control_planes_that_are_not_named_are_told(desk):

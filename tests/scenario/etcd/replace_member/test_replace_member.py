@@ -10,6 +10,7 @@ from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.cluster.node_lock import NodeLock
 from orchestrator.engine.plan import Done
 from orchestrator.errors import BadUsage, CommandFailed, FactUnreadable, HostUnreachable, Refused
+from orchestrator.etcd.preflight.facts import PREREQUISITES
 from orchestrator.etcd.quorum import ask_members
 from orchestrator.etcd.replace_member import command as replacements
 from orchestrator.etcd.replace_member import plan as planner
@@ -19,6 +20,7 @@ from orchestrator.kube.lease import KubeLeases
 from orchestrator.operations import App
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.matrix import sample
+from tests.fakes.prerequisites import prerequisites
 from tests.fakes.replacing import LOST, RingWorld
 from tests.fakes.site_world import At
 
@@ -175,10 +177,20 @@ def test_a_release_that_was_killed_goes_on(world, plan, effect):
     assert found_again(world)
 
 
-@pytest.mark.parametrize("effect", [("member", "remove"), ("member", "add"), ("start",), ("member", "promote")])
-def test_afterwards_there_is_only_a_way_on(world, plan, effect):
+@pytest.mark.parametrize("effect", [("member", "add"), ("start",), ("member", "promote")])
+def test_after_the_removal_only_resume_works(world, plan, effect):
     with suppress(Crash):
         world.start(plan, life=At(effect))
+
+    with pytest.raises(Refused):
+        planner.undo("run-1", plan, world.read().past)
+    world.resume()
+    assert shortcomings(world) == []
+
+
+def test_release_finds_a_removal_that_the_journal_does_not_show(world, plan):
+    with suppress(Crash):
+        world.start(plan, life=At(("member", "remove")))
 
     (first, *_) = world.preview(planner.undo("run-1", plan, world.read().past))
     assert "cannot be used again" in first.decision.why
@@ -408,6 +420,15 @@ def test_where_there_is_no_room_for_new_data_beside_the_old_ones_it_is_refused(w
 
     with pytest.raises(Refused, match="/var/lib/etcd has 1 kB free; the new data need 134 MB beside the old ones"):
         prepare(desk)
+
+
+def test_host_whose_kubelet_would_not_start_the_new_member_is_refused(world, desk):
+    world.site.machines[LOST].answers = {PREREQUISITES: lambda: prerequisites(kubelet="LoadState=masked")}
+
+    with pytest.raises(Refused, match=f"KubeletDown: .*{LOST}"):
+        prepare(desk)
+
+    assert "member.remove" in actions_of(prepare(desk, "failed-preflight").plan)
 
 
 def test_an_answer_of_a_host_that_nobody_understands_is_no_lost_member(world, desk):

@@ -70,11 +70,13 @@ class Desk:
         if self.held:
             raise self.held
 
-    def store(self, members=OURS, *, storage="3.6.0", recorded=True, **record):
+    def store(self, members=OURS, *, storage="3.6.0", recorded=True, objects=(), **record):
         """The snapshot anew, with these members; and its record."""
         keys = boltfiles.Keys()
         for number in range(4):
             keys.put(b"/registry/pods/default/%d" % number)
+        for key, value in objects:
+            keys.put(key, value)
         listed = [
             (b"%x" % number, json.dumps({"id": number, "name": name, "peerURLs": [url]}).encode())
             for number, (name, url) in enumerate(members.items(), 1)
@@ -258,11 +260,11 @@ def test_names_alone_are_those_of_many_clusters(desk):
 
 
 def test_another_authority_is_another_cluster_s(desk):
-    desk.store(authority="f" * 64)
+    desk.store(THEIRS, authority="f" * 64)
 
     err = desk.refuses()
 
-    assert "the snapshot is of another cluster: its authority is ffff" in str(err)
+    assert "the snapshot is of another cluster: its CA is ffff" in str(err)
     assert "--accept other-cluster" in err.remedy
 
 

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from orchestrator.cluster.facts.host import Disk
+from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.etcd.backup.catalogue import StoredSnapshot
 from orchestrator.etcd.backup.records import Part, Record
@@ -28,6 +29,9 @@ class View:
         assert (node, query.name, words[:2]) == ("cp-1", "restore", ("plan-1", "/var/lib/etcd"))
         return self.answer
 
+    def layout(self, node):
+        return HostLayout(kubectl="/usr/bin/kubectl")
+
 
 def refuse(target, *, host=HOST, occupied=False):
     restores._refuse_path(View(occupied=occupied), "plan-1", {"cp-1": host}, target)
@@ -35,6 +39,14 @@ def refuse(target, *, host=HOST, occupied=False):
 
 def test_a_path_where_nothing_is_is_one():
     refuse("/var/lib/etcd-from-backup")
+
+
+def test_new_path_needs_kubectl_to_update_kubeadm_config():
+    view = View()
+    view.layout = lambda _: HostLayout()
+
+    with pytest.raises(Refused, match="kubectl"):
+        restores._refuse_path(view, "plan-1", {"cp-1": HOST}, "/var/lib/new")
 
 
 @pytest.mark.parametrize("target", ["/var/lib/etcd", "/var/lib/etcd/new", "/var/lib"])

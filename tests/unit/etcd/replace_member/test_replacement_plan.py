@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from orchestrator.engine.plan import Blocked, Done, Needed
+from orchestrator.errors import Refused
 from orchestrator.etcd.replace_member import plan as planner
 from orchestrator.etcd.replace_member import steps as actions
 
@@ -92,7 +93,7 @@ def test_what_was_not_begun_is_not_taken_back(plan, number):
         (2, ["cp-3 member.return kube-apiserver kube-controller-manager kube-scheduler"]),
         (3, ["cp-3 member.return kube-apiserver kube-controller-manager kube-scheduler etcd"]),
         (4, ["cp-3 member.back", "cp-3 member.return kube-apiserver kube-controller-manager kube-scheduler etcd"]),
-        (9, ["cp-3 member.back", "cp-3 member.return kube-apiserver kube-controller-manager kube-scheduler etcd"]),
+        (5, ["cp-3 member.back", "cp-3 member.return kube-apiserver kube-controller-manager kube-scheduler etcd"]),
     ],
 )
 def test_a_release_looks_at_the_list_first_and_then_puts_back_what_was_moved(plan, number, wanted):
@@ -100,6 +101,14 @@ def test_a_release_looks_at_the_list_first_and_then_puts_back_what_was_moved(pla
 
     assert steps(back) == ["cp-3 member.listed", *wanted, "cp-2 host.tidy"]
     assert back.of_run == "run-1"
+
+
+@pytest.mark.parametrize("number", [6, 9])
+def test_release_is_refused_once_the_old_member_was_removed(plan, number):
+    with pytest.raises(Refused) as caught:
+        planner.undo("run-1", plan, past_until(plan, number))
+
+    assert "orchestrator resume run-1" in caught.value.remedy
 
 
 def test_old_data_are_deleted_on_that_node_and_nowhere_else(plan):

@@ -6,12 +6,14 @@ from dataclasses import replace
 import msgspec
 import pytest
 
+from orchestrator.cluster.facts.pod_logs import CRASHES
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Blocked, Done, Lane, Needed, Plan, Wave
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import HostUnreachable
 from orchestrator.etcd.hosts import MovedManifest
 from orchestrator.etcd.restore import plan as restore
+from orchestrator.etcd.restore.kubeadm_version import KubeadmVersionParams
 from orchestrator.etcd.restore.steps import (
     FetchOldData,
     ForgetOldData,
@@ -414,7 +416,11 @@ class Members:
         self.ran = []
         self.name = "cp-1"
 
+    crash_log = ""
+
     def ask(self, node, query, *words):
+        if query is CRASHES:
+            return f"@@crashed etcd\n {self.crash_log}\n" if node == "cp-2" else ""
         place = ["cp-1", "cp-2"].index(node)
         if query.name == "etcd-hash":
             assert words == (str(min(self.revisions)),)
@@ -497,3 +503,19 @@ def test_an_alarm_that_came_with_the_snapshot_is_cleared_where_there_is_room(ala
 
     assert len(members.ran) == cleared
     assert all("alarm disarm" in script for script in members.ran)
+
+
+def test_wait_for_quorum_quotes_an_etcd_that_has_exited():
+    members = Members(dead=(3,))
+    members.crash_log = "panic: no space left on device"
+
+    first, *_ = WaitForQuorum().probe(members, QUORUM)["wrong"]
+
+    assert first.startswith("cp-2: ")
+    assert "no space left on device" in first
+
+
+def test_running_version_is_written_after_everything_has_started():
+    made = restore_plan(PLANES, version=KubeadmVersionParams(version="v1.36.3"))
+
+    assert waves(made)[-4:] == [(["restore.version"], ["cp-1"]), (["restore.compare"], ["cp-1"]), *CLEAR]

@@ -1,0 +1,81 @@
+"""Keep the version in kubeadm's ClusterConfiguration, if the snapshot is from before an upgrade or a trial.
+
+A restore does not change the binaries that run. With the snapshot's version in the ConfigMap `kubeadm-config`,
+`kubeadm upgrade node` and `kubeadm join --control-plane` would install that one.
+Source: kubeadm, `FetchInitConfigurationFromCluster`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
+from orchestrator.cluster.facts.kubeadm import load_configuration, with_version
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Past, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import ApiUnreachable
+from orchestrator.etcd.hosts import EtcdHost
+from orchestrator.kube.versions import minor, parse
+from orchestrator.steps.kubeadm_config import write_cluster_configuration
+from orchestrator.steps.static_pod_steps import HostParams
+
+
+class KubeadmVersionParams(HostParams, frozen=True, kw_only=True):
+    """What the control plane runs."""
+
+    ACTION = "restore.version"
+
+    version: str
+    emulated: str = ""  # the minor version that a trial emulates; "" without a trial
+    since: float | None = None  # the start of that trial, in seconds since the epoch
+
+    def __str__(self) -> str:
+        return f"{self.version}, emulating {self.emulated}" if self.emulated else self.version
+
+    def differs_from(self, configuration: str) -> bool:
+        """Whether a ClusterConfiguration has another version or trial. False if it has no version."""
+        version = parse(str((load_configuration(configuration) or {}).get("kubernetesVersion", "")))
+        trial = configured_trial(configuration)
+        emulated = minor(trial.emulated) if trial else ""
+        return version is not None and (version, emulated) != (parse(self.version), self.emulated)
+
+
+def version_to_keep(hosts: Iterable[EtcdHost], configuration: str) -> KubeadmVersionParams | None:
+    """Return what the API servers run, if they all agree and the snapshot's ClusterConfiguration differs."""
+    servers = [host for host in hosts if host.servers and "kube-apiserver" not in host.units]
+    if len({(host.kubernetes, host.trial and host.trial.emulated) for host in servers}) != 1:
+        return None  # an upgrade is under way, and sets the version when it continues
+    version, trial = servers[0].kubernetes, servers[0].trial
+    if version is None:
+        return None
+    running = KubeadmVersionParams(version=str(version))
+    if trial:
+        running = KubeadmVersionParams(version=str(version), emulated=minor(trial.emulated), since=trial.since)
+    return running if running.differs_from(configuration) else None
+
+
+class KeepKubeadmVersion:
+    """Write the running version and trial into the restored ClusterConfiguration."""
+
+    params = KubeadmVersionParams
+
+    def probe(self, view: ClusterReader, step: Step[KubeadmVersionParams]) -> Facts:
+        try:
+            return {"stale": step.params.differs_from(view.kubeadm_configuration())}
+        except ApiUnreachable:
+            return {"stale": True}
+
+    def decide(self, now: Facts, step: Step[KubeadmVersionParams], past: Past) -> Decision:
+        is_preview = not past  # it has read the present data, not the restored
+        if now["stale"] or is_preview:
+            return Needed(f"set the version in kubeadm-config to {step.params}")
+        return Done(f"kubeadm-config has {step.params}")
+
+    def apply(self, hands: ClusterWriter, step: Step[KubeadmVersionParams], now: Facts, run: StepContext) -> None:
+        run.guard()
+        wanted = step.params
+        configuration = with_version(hands.kubeadm_configuration(), wanted.version)
+        if wanted.differs_from(configuration):
+            configuration = with_emulation(configuration, wanted.emulated, wanted.since)
+        write_cluster_configuration(hands, step.node, configuration)

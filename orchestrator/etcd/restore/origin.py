@@ -1,0 +1,83 @@
+"""Check that a snapshot belongs to this cluster, and to its current CA."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Mapping
+
+from orchestrator.errors import Refused
+from orchestrator.etcd.backup.repository import VerifiedSnapshot
+from orchestrator.etcd.backup.snapshot.contents import config_map
+from orchestrator.etcd.backup.snapshot.snapshot import Snapshot
+from orchestrator.etcd.hosts import EtcdHost
+
+#: The value of --accept that skips these checks.
+OTHER_CLUSTER = "other-cluster"
+#: Source: kubeadm's `cluster-info`; `cluster_authentication_trust_controller.go` adds CAs and removes none.
+_OLD_CA = (
+    "the restored cluster would publish the old CA: nodes could not join, extension API servers would trust it again, "
+    "and tokens in Secrets may be invalid"
+)
+
+
+def refuse_other_cluster(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, dead: Collection[str]) -> None:
+    """Refuse a snapshot of another cluster or another CA, by its members and its record."""
+    # Control planes may have been replaced since the snapshot: one common member, by name or peer URL, is enough.
+    # etcd's cluster id says nothing: each restore gives a new one.
+    snapshot, record = verified.snapshot, verified.record
+    remedy = f"orchestrator etcd list shows the cluster of each snapshot; or --accept {OTHER_CLUSTER}"
+    for name, host in hosts.items():
+        if record and host.authority and record.authority and host.authority != record.authority:
+            cas = f"its CA is {record.authority[:16]}…, that of {name} is {host.authority[:16]}…"
+            if not _shares_an_address(snapshot, hosts):
+                raise Refused(f"the snapshot is of another cluster: {cas}", remedy=remedy)
+            raise Refused(
+                f"the snapshot is from before a CA replacement, or of another cluster at the same addresses: {cas}\n"
+                f"{_OLD_CA}",
+                remedy="use a snapshot from after the replacement: orchestrator etcd list\n"
+                f"or add --accept {OTHER_CLUSTER}, and afterwards run: orchestrator certificates replace-ca",
+            )
+    members = [host for host in hosts.values() if host.how]
+    names = {host.name for host in members} | set(dead)
+    shares_a_name = any(member.name in names for member in snapshot.members)
+    if snapshot.members and not shares_a_name and not _shares_an_address(snapshot, hosts):
+        theirs = ", ".join(f"{m.name or m.id} ({', '.join(m.peer_urls)})" for m in snapshot.members)
+        ours = ", ".join(f"{host.name} ({', '.join(host.peer_urls)})" for host in members)
+        raise Refused(f"the snapshot is of another cluster: its members are {theirs}, those here {ours}", remedy=remedy)
+
+
+def _shares_an_address(snapshot: Snapshot, hosts: Mapping[str, EtcdHost]) -> bool:
+    urls = {url for host in hosts.values() for url in host.peer_urls}
+    return any(urls & set(member.peer_urls) for member in snapshot.members)
+
+
+def origin_warnings(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, accept: Collection[str]) -> list[str]:
+    """Return what is in doubt about a snapshot that was not refused."""
+    warnings = []
+    if verified.record is None:
+        warnings.append(f"the file has no record beside it: {_evidence(verified.snapshot, hosts, accept)}")
+    current = {host.authority for host in hosts.values() if host.authority}
+    recorded = verified.record.authority if verified.record else _published_ca(verified)
+    if current and recorded and recorded not in current:
+        warnings.append(
+            f"the snapshot has another CA than the hosts. If it is from before a CA replacement, {_OLD_CA}. "
+            "To repair that, run afterwards: orchestrator certificates replace-ca"
+        )
+    return warnings
+
+
+def _evidence(snapshot: Snapshot, hosts: Mapping[str, EtcdHost], accept: Collection[str]) -> str:
+    """Say what shows that a snapshot without a record is of this cluster. Many clusters have a member cp-1."""
+    if not snapshot.members or OTHER_CLUSTER in accept:
+        return "it may be of any cluster"
+    if _shares_an_address(snapshot, hosts):
+        return "only its members show that it is of this cluster"
+    return "its members have the names of this cluster's, but not the addresses: check that it is of this cluster"
+
+
+def _published_ca(verified: VerifiedSnapshot) -> str:
+    """Return the SHA-256 of the CA that the snapshot has for pods; "" if it is unreadable."""
+    # Source: kubeadm gives the controller manager ca.crt as --root-ca-file. Others may give it a bundle, so a
+    # difference is no reason to refuse.
+    pem = config_map(verified.path, "kube-system/kube-root-ca.crt", trailer=verified.trailer).get("ca.crt", "")
+    return hashlib.sha256(pem.encode()).hexdigest() if pem else ""
