@@ -70,10 +70,10 @@ def pod_ids(*places):
 
 
 def restart_in_place(site, place, app):
-    """Restart a workload's container as the command suggests."""
+    """Stop a workload's container, as the suggested `crictl stop` does. These nodes have no crictl."""
     [pod] = place.read("pods", "-l", f"app={app}")["items"]
     container = pod["status"]["containerStatuses"][0]["containerID"].rpartition("/")[2]
-    site.access.ssh(pod["spec"]["nodeName"], f"crictl stop {container}")
+    site.access.ssh(pod["spec"]["nodeName"], f"ctr -n k8s.io tasks kill {container}")
 
     def is_back():
         now = place.read("pod", pod["metadata"]["name"])

@@ -81,6 +81,14 @@ def test_a_file_without_a_certificate_is_damaged(content):
     assert read(cluster).damaged == (SERVER,)
 
 
+def test_a_certificate_with_a_repeated_extension_is_damaged():
+    der = base64.b64decode(b"".join(Pair("server", Pair("ca"), server=True).pem.splitlines()[1:-1]))
+    key_usage, constraints = b"\x06\x03\x55\x1d\x25", b"\x06\x03\x55\x1d\x13"
+    twice = base64.encodebytes(der.replace(key_usage, constraints)).decode()
+
+    assert parse_certificates(f"-----BEGIN CERTIFICATE-----\n{twice}-----END CERTIFICATE-----") == ()
+
+
 def test_an_authority_with_the_serial_number_zero_is_read_without_a_warning():
     der = base64.b64decode(b"".join(Pair("kubernetes").pem.splitlines()[1:-1]))
     zero = base64.encodebytes(der.replace(b"\xa0\x03\x02\x01\x02\x02\x01\x01", b"\xa0\x03\x02\x01\x02\x02\x01\x00"))
