@@ -16,6 +16,8 @@ from orchestrator.certificates.clients import describe_left
 from orchestrator.certificates.cluster_steps import RestartPodsParams
 from orchestrator.certificates.facts import KEPT_DIRECTORY, Authority, Phase
 from orchestrator.certificates.own_kubeconfig import read_own
+from orchestrator.certificates.renewal import prepare_renewal
+from orchestrator.certificates.replacement import ReplacementOptions, prepare_replacement
 from orchestrator.certificates.steps import (
     BeginPhaseParams,
     FinishReplacementParams,
@@ -168,7 +170,7 @@ def renew(
     only = perform.known_nodes(nodes or (), list(found.nodes))
     involved = [node for node, host in found.hosts.items() if not only or node in only or host.is_control_plane]
     refuse_unfinished(app.reader, "certificates renew", involved)
-    prepared = commands.prepare_renewal(app, found, only, options)
+    prepared = prepare_renewal(app, found, only, options)
     search = not found.listed and not only
     outcome = _run(app, prepared, {"seen": sorted(found.nodes), "accept": accepted} if search else {})
     later = _renew_unseen(app, outcome, list(found.nodes), accepted) if search and outcome.run else ()
@@ -207,7 +209,7 @@ def _renew_unseen(app: App, outcome: RunOutcome, seen: list[str], accept: tuple[
         found.hosts[source] = read_host(app.reader, source)
         app.settings = replace(app.settings, yes=True)
         options = commands.Options(detour=False, kubeconfig=False, accept=accept)
-        return _changed_nodes(_run(app, commands.prepare_renewal(app, found, only, options), {}))
+        return _changed_nodes(_run(app, prepare_renewal(app, found, only, options), {}))
     for warning in commands.left_out(found):
         warn(f"warning: {warning}")
     return ()
@@ -253,7 +255,7 @@ def replace_ca(
     wanted = split(only)
     if unknown := [name for name in wanted if name not in tuple(Authority)]:
         raise BadUsage(f'invalid --only "{unknown[0]}"', remedy=f"name some of: {', '.join(Authority)}")
-    options = commands.ReplacementOptions(
+    options = ReplacementOptions(
         only=tuple(authority for authority in Authority if authority in wanted),
         keep_old=keep_old,
         restart_pods=restart_pods,
@@ -265,14 +267,14 @@ def replace_ca(
     app = application(common, patience_s=PATIENCE_S)
     found = hosts.survey(app, flags.named or (), split(flags.skip), say)
     refuse_unfinished(app.reader, "certificates replace-ca", found.hosts, found.nodes.values())
-    outcome = _run(app, commands.prepare_replacement(app, found, options), {})
+    outcome = _run(app, prepare_replacement(app, found, options), {})
     # Without the API, up to two more runs follow: for the nodes that only the API knows, and then for the pods.
     for _ in range(2):
         if not outcome.run or not _awaits_other_nodes(outcome):
             break
         app.settings = replace(app.settings, yes=True)
         found = hosts.survey(app, flags.named or (), split(flags.skip), discard)
-        outcome = _run(app, commands.prepare_replacement(app, found, options), {})
+        outcome = _run(app, prepare_replacement(app, found, options), {})
     perform.finish(app, outcome, common.output, "switched to the new CAs", text=result(app, outcome)[1])
 
 

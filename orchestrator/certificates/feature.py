@@ -25,7 +25,7 @@ _RESULT = "certificates.cli:result"
 FEATURE = Feature(
     commands=(
         Command("certificates", "List, renew and replace certificates", "certificates.cli:certificates", group=True),
-        Command("certificates renew", "Renew certificates, also when all have ended", "certificates.cli:renew"),
+        Command("certificates renew", "Renew certificates, even if all have expired", "certificates.cli:renew"),
         Command("certificates replace-ca", "Replace the certificate authorities", "certificates.cli:replace_ca"),
     ),
     pages={"certificates": "When certificates end; renewal; new authorities"},
@@ -37,7 +37,7 @@ FEATURE = Feature(
         "certificates.kubeconfig": "update your kubeconfig",
         "certificates.finish": "finish the replacement",
         "certificates.gate": "wait for heartbeats",
-        "certificates.publish": "publish the authorities",
+        "certificates.publish": "publish the CAs",
         "certificates.tokens": "renew tokens",
         "certificates.pods": "restart pods",
     },

@@ -82,9 +82,9 @@ def load_issuer(certificate: PemCertificate, key_pem: bytes, where: str) -> Issu
     except (ValueError, TypeError, UnsupportedAlgorithm):
         key = None  # the library's error may quote the file
     if not isinstance(key, PrivateKey):
-        raise Refused(f"{where} is no RSA or ECDSA key without a password", remedy=remedy)
+        raise Refused(f"{where} is not an RSA or ECDSA key without a password", remedy=remedy)
     if key.public_key() != certificate.parsed.public_key():
-        raise Refused(f"{where} is not the key of the authority {certificate.name}", remedy=remedy)
+        raise Refused(f"{where} is not the key of the CA {certificate.name}", remedy=remedy)
     return Issuer(certificate, key)
 
 

@@ -1,0 +1,133 @@
+"""Refuse what is impossible, and build the plan of `certificates renew`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+
+from orchestrator.certificates import plan as planner
+from orchestrator.certificates import preflight
+from orchestrator.certificates.command import (
+    Notes,
+    Options,
+    PreparedRun,
+    can_ask_api,
+    choose_source,
+    kubeconfig_params,
+    left_out,
+    plan_rollout,
+    read_own_kubeconfig,
+    read_settings,
+    refuse_unreached,
+    refuse_wrong_clocks,
+    with_settings,
+)
+from orchestrator.certificates.configuration import YEAR_S
+from orchestrator.certificates.facts import (
+    ADMIN_CONF,
+    Authority,
+    CertificateFile,
+    HostCertificates,
+    is_due,
+    renewal_of,
+)
+from orchestrator.certificates.hosts import Survey
+from orchestrator.certificates.own_kubeconfig import ADMIN, SUPER_ADMIN
+from orchestrator.certificates.steps import Renewal
+from orchestrator.cluster.connection import Connection
+from orchestrator.errors import Refused
+from orchestrator.output import bodies
+from orchestrator.output.text import ago, count, day
+from orchestrator.text import names
+
+_SIGN_ELSEWHERE = "have them signed there: kubeadm certs generate-csr; orchestrator help certificates"
+
+
+def prepare_renewal(app: Connection, found: Survey, only: Collection[str], options: Options) -> PreparedRun:
+    """Plan the renewal on these nodes; without any, on all."""
+    source = choose_source(found)
+    needed = [name for name in found.unreached if name in only or (not only and found.nodes[name].control_plane)]
+    refuse_unreached(found, needed)
+    refuse_wrong_clocks(app, found)
+    now, notes = app.clock.wall(), Notes(warnings=list(left_out(found)))
+    _refuse_invalid_or_external_ca(source, now)
+    hosts = [host for host in found.hosts.values() if not only or host.node in only]
+    renewals = {host.node: _find_renewals(host, source, now, notes) for host in hosts}
+    renewals = {node: files for node, files in sorted(renewals.items()) if files}
+    notes.summary += [f"{node}: {count(len(files), 'certificate')}" for node, files in renewals.items()]
+    servers = {
+        node: [each.path for each in files] for node, files in renewals.items() if found.hosts[node].is_control_plane
+    }
+    rollout = plan_rollout(app, found, source, planner.RENEW, options, notes, restarts_servers=bool(servers))
+    if servers:
+        rollout = with_settings(rollout, read_settings(app, found, notes), found, servers, notes)
+        rollout = _with_renewed_kubeconfig(app, rollout, source, notes) if options.kubeconfig else rollout
+    notes.warnings += [
+        f"{source.short_path(file.path)} expires on {day(file.first.ends)}, and so do its certificates: "
+        "orchestrator certificates replace-ca"
+        for file in source.signers
+        if file.first.ends < now + (rollout.policy.validity_s or YEAR_S)
+    ]
+    verify = preflight.UNVERIFIED not in options.accept
+    plan = planner.renew(rollout, renewals, verify=verify)
+    if renewals and verify:
+        repairs = source.node in renewals and not can_ask_api(app, source)
+        preflight.check_heartbeats(app.reader, source, repairs=repairs, optional=True)
+    preflight.check_restarts(app.reader, plan)
+    return PreparedRun(plan, tuple(notes.summary), tuple(notes.warnings))
+
+
+def _find_renewals(host: HostCertificates, source: HostCertificates, now: float, notes: Notes) -> tuple[Renewal, ...]:
+    """Return the certificates to renew on a host, and warn of those that are due but not kubeadm's."""
+    renewals, foreign = [], []
+    for file in (file for file in host.leaves if is_due(file, now)):
+        change = renewal_of(file, source.signers)
+        if change and (host.is_control_plane or host.kubelet_name):
+            renewals.append(Renewal(file.path, file.first.fingerprint, change.value))
+        else:
+            foreign.append(host.short_path(file.path))
+    if foreign:
+        notes.warnings.append(f"{host.node}: not renewed: not issued by kubeadm's CAs: {names(foreign)}")
+    if copied := [host.short_path(each.path) for each in renewals if host.is_copied_by_minikube(each.path)]:
+        notes.warnings.append(
+            f"{host.node}: the next `minikube start` replaces {names(copied)} with minikube's own copies, "
+            "and renews those if they have expired"
+        )
+    return tuple(renewals)
+
+
+def _refuse_invalid_or_external_ca(source: HostCertificates, now: float) -> None:
+    for file in source.signers:
+        if not file.first.is_valid(now):
+            raise Refused(
+                f"the CA {source.short_path(file.path)} {_why_invalid(file, now)}: its certificates would not work",
+                remedy="minikube start"
+                if source.is_copied_by_minikube(file.path) and file.first.ends <= now
+                else "orchestrator certificates replace-ca",
+            )
+    if source.in_pki(Authority.CLUSTER.public) not in (file.path for file in source.signers):
+        raise Refused(
+            f"no control plane node has {source.in_pki(Authority.CLUSTER.key)}: an external CA issues the certificates",
+            remedy=_SIGN_ELSEWHERE,
+        )
+
+
+def _why_invalid(file: CertificateFile, now: float) -> str:
+    if now < file.first.begins:
+        return f"is not valid until {bodies.utc(file.first.begins)} (in {ago(file.first.begins - now)})"
+    return f"expired on {day(file.first.ends)}"
+
+
+def _with_renewed_kubeconfig(
+    app: Connection, rollout: planner.Rollout, source: HostCertificates, notes: Notes
+) -> planner.Rollout:
+    """Add the step for the operator's kubeconfig, if that is a copy of admin.conf."""
+    own = read_own_kubeconfig(app)
+    client = own.client
+    if not client or client.name not in (ADMIN, SUPER_ADMIN) or not client.is_issued_by(source.ca(Authority.CLUSTER)):
+        return rollout
+    if not own.can_take_key:
+        notes.warnings.append(f"your kubeconfig cannot be edited: fetch {ADMIN_CONF} from {source.node}")
+        return rollout
+    notes.summary.append(f"{own.certificate.path} gets the new certificate of {client.name}; a copy is kept")
+    return replace(rollout, kubeconfig=kubeconfig_params(app, client))
