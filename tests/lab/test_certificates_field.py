@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from lab.state import Shape
 from tests.lab import certifying
 from tests.lab.certifying import RENEW, REPLACE, by_file, run, runs_a_new_pod, status_for
+from tests.lab.imitating import imitation
 from tests.lab.real import Place, deployment, ready, serving, starts, until
 from tests.lab.upgrading import own_cluster
 
@@ -154,7 +155,6 @@ class TestOneCluster:
 
         paused = run(site, *REPLACE, "--keep-old")
         accepted_meanwhile = status_for(of_ci)
-        restart_in_place(site, shop, "cache")
         printed = (site.command.home / "stdout").read_text().splitlines()[-1]
         finished = run(site, *shlex.split(printed)[1:], "--yes")
 
@@ -164,7 +164,7 @@ class TestOneCluster:
         assert shop.kubectl("exec", "deploy/cache", "--", "/bin/busybox", "cat", "/data/orders").strip() == "paid"
         listed = ["shop/Deployment/cache", "shop/Deployment/notes", "hard/Deployment/legacy", "Secret/etcd-client"]
         assert [name for name in listed if name in paused] == listed
-        assert [name for name in listed if name in finished] == listed[1:]
+        assert [name for name in listed if name in finished] == listed
         new_ca = certificate(site, site.plane, f"{PKI}/ca.crt")
         certificate(site, site.workers[0], KUBELET_SERVER).verify_directly_issued_by(new_ca)
 
@@ -181,4 +181,36 @@ class TestOneCluster:
         assert "certificates replace-ca" in check
         assert "certificates replace-ca" in refusal
         site.command("certificates", "--check", "1d", "--ssh")
+        assert runs_a_new_pod(site)
+
+
+def test_kubesprays_cas_are_replaced_and_a_container_restart_in_the_pause_is_enough(tmp_path):
+    with imitation("kubespray", tmp_path, name="certs-spray") as site:
+        old = shutil.copy(certifying.with_own_kubeconfig(site.command).kubeconfig, tmp_path / "old")
+        shop = namespace_with(site, "shop", with_volume("cache", {"emptyDir": {}}))
+        shop.kubectl("exec", "deploy/cache", "--", "/bin/sh", "-c", "echo paid > /data/orders")
+
+        paused = run(site, *REPLACE, "--keep-old")
+        restart_in_place(site, shop, "cache")
+        finished = run(site, *REPLACE)
+
+        assert ("shop/Deployment/cache" in paused, "shop/Deployment/cache" in finished) == (True, False)
+        assert shop.kubectl("exec", "deploy/cache", "--", "/bin/busybox", "cat", "/data/orders").strip() == "paid"
+        assert (status_for(old), status_for(site.command.kubeconfig)) == (401, 200)
+        assert site.access.ssh(site.plane, f"readlink {PKI}").strip() == "/etc/kubernetes/ssl"
+        assert runs_a_new_pod(site)
+
+
+def test_minikubes_own_ca_is_refused_and_the_others_are_replaced(tmp_path):
+    with imitation("minikube", tmp_path, name="certs-mini", shape=Shape(1, 0)) as site:
+        digests = "cd /var/lib/minikube/certs; sha256sum ca.crt etcd/ca.crt front-proxy-ca.crt sa.pub"
+        before = site.access.ssh(site.plane, digests).splitlines()
+        words = ("certificates", "replace-ca", "--yes", "--log-format", "json")
+
+        refusal = certifying.with_own_kubeconfig(site.command)(*words, code=20).stderr
+        run(site, *words, "--only", "etcd,front-proxy,service-accounts")
+
+        after = site.access.ssh(site.plane, digests).splitlines()
+        assert "--only etcd,front-proxy,service-accounts" in refusal
+        assert [line.split()[1] for line in after if line in before] == ["ca.crt"]
         assert runs_a_new_pod(site)
