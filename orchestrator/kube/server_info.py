@@ -115,9 +115,9 @@ class ServerInfo:
         except (ApiForbidden, ApiNotFound):
             return ""
 
-    def server_settings(self) -> list[dict[str, str]]:
-        """Return the flags, with their dashes, and the variables of each API server that is a pod of kubeadm."""
-        what, query = "list the pods of API servers", {"labelSelector": "component=kube-apiserver"}
+    def server_settings(self, component: str = "kube-apiserver") -> list[dict[str, str]]:
+        """Return the flags, with their dashes, and the variables of each static pod of a control plane component."""
+        what, query = f"list the pods of {component}", {"labelSelector": f"component={component}"}
         answer = self._request("GET", "/api/v1/namespaces/kube-system/pods", what, query=query)
         pods = decode_answer(decoder(_ServerPods), answer.body, what, self._session.server).items
         return [

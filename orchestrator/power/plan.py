@@ -155,7 +155,9 @@ def start(request: StartRequest) -> Plan:
 
     build.on_cluster(api_steps.AwaitNodesParams(nodes={host.name: host.all_units for host in build.nodes}))
     if record or not request.api_answers:  # without a controller manager, Services keep the addresses of old pods
-        build.on_cluster(GateParams(checks=("leaders",), version="", lasts_s=0.0, noted=""))
+        # The gate quotes a controller manager or scheduler that crashes on these hosts.
+        planes = tuple(host.name for host in servers)
+        build.on_cluster(GateParams(checks=("leaders",), version="", lasts_s=0.0, noted="", control_planes=planes))
     for stage in reversed(STAGES):
         if own_stage := tuple(each for each in (record.applications if record else ()) if each.stage == stage):
             admit = api_steps.AdmitParams(applications=own_stage, nodes=build.node_names, patience_s=request.stage_s)

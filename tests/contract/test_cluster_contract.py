@@ -774,5 +774,6 @@ def test_volumes_webhooks_namespaces_the_autoscaler_and_a_permission_are_read(ha
         True
     ]
     assert Webhook("policy.example.com", own, "policy", pods=Selector({"app": "policy"})) in view.webhooks()
+    assert (own, "policy") in view.webhook_services()
     assert view.namespaces()[own] == {"kubernetes.io/metadata.name": own}
     assert (autoscaled_before, view.autoscaled()) == (False, True)

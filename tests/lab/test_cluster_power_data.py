@@ -10,6 +10,7 @@ from tests.lab.upgrading import own_cluster
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 STOP, START = ("cluster", "stop", "--yes", "--ssh", "--no-snapshot"), ("cluster", "start", "--yes", "--ssh")
 RESTRICTED = "pod-security.kubernetes.io/enforce=restricted"
+API_SERVER = "/etc/kubernetes/manifests/kube-apiserver.yaml"
 BREAK_KUBELET = "cp /var/lib/kubelet/config.yaml /root/; echo 'maxPods: many' >> /var/lib/kubelet/config.yaml"
 #: Source: etcd, "gRPC gateway".
 ALARM = r"""
@@ -91,6 +92,17 @@ class TestOneCluster:
         site.access.ssh(worker.name, "cp /root/config.yaml /var/lib/kubelet/; systemctl restart kubelet")
         site.command(*START)
         assert Place(site.real, "wiki").said("deploy/notes", "cat", "/data/orders") == "paid\n"
+
+    def test_start_quotes_an_api_server_that_crashes(self, site):
+        site.command(*STOP)
+        site.access.ssh(site.plane, f"sed -i 's/- --allow-privileged/- --mistyped/' {API_SERVER}")
+
+        failed = site.command(*START, "--timeout", "30s", code=30)
+        progress.say(failed.stderr)
+        site.access.ssh(site.plane, f"sed -i 's/- --mistyped/- --allow-privileged/' {API_SERVER}")
+        site.command(*START)
+
+        assert "unknown flag: --mistyped" in " ".join(failed.stderr.partition("error:")[2].split())
 
     def test_start_quotes_failed_create(self, site):
         hard = Place(site.real, "hard")

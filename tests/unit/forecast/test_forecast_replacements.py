@@ -156,3 +156,9 @@ def test_drain_warns_of_a_lowered_quota_and_continues():
     found = by_name(drains.forecast(facts, plan.drained([["n1"]]), DEFAULTS))["db"]
 
     assert (found.fate.verdict, found.stops) == (Verdict.UNKNOWN, False)
+
+
+def test_csi_volume_has_the_name_under_which_a_node_reports_it():
+    facts = facts_of(deployment("n1"), m.volume("data", csi={"driver": "disks", "volumeHandle": "one"}))
+
+    assert {volume.attached_as for volume in facts.volumes} == {"kubernetes.io/csi/disks^one", ""}
