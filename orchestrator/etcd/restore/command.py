@@ -48,7 +48,7 @@ from orchestrator.etcd.restore.hosts import (
     read_hosts,
     refuse_hosts_of_other_cluster,
 )
-from orchestrator.etcd.restore.kubeadm_version import KubeadmVersionParams, version_to_keep
+from orchestrator.etcd.restore.kubeadm_version import plan_version
 from orchestrator.etcd.restore.origin import OTHER_CLUSTER, origin_warnings, refuse_other_cluster
 from orchestrator.etcd.restore.steps import CompareParams, QuorumParams, StageParams
 from orchestrator.kube.versions import parse
@@ -139,11 +139,8 @@ def prepare(
             for name, host in everyone.items()
         ]
         configuration = kubeadm_configuration(verified.path, trailer=verified.trailer)
-        version = version_to_keep(everyone.values(), configuration)
-        if version:
-            can_write = bool(view.layout(next(n for n, host in everyone.items() if host.servers)).kubectl)
-            warnings.append(_upgrade_warning(version, can_write=can_write))
-            version = version if can_write else None
+        version, about_version = plan_version(view, everyone, configuration)
+        warnings += about_version
         bump = _revision_bump(hosts, snapshot, _highest_restored_revision(app))
         source = _healthiest(hosts)
         restored = StageParams(
@@ -392,13 +389,6 @@ def _warnings(
     warnings += [f"{name} counts as gone for good: it must never come back with its old data" for name in options.dead]
     warnings += [f"the snapshot has the alarm {alarm}; it is cleared" for alarm in snapshot.alarms]
     return warnings
-
-
-def _upgrade_warning(version: KubeadmVersionParams, *, can_write: bool) -> str:
-    kept = f"the control plane stays at {version}, but kube-proxy and CoreDNS go back to the snapshot's versions"
-    if can_write:
-        return kept
-    return f"{kept}; afterwards, set that version with: kubectl -n kube-system edit configmap kubeadm-config"
 
 
 def _version_warnings(record: Record | None, hosts: Mapping[str, EtcdHost]) -> list[str]:

@@ -7,7 +7,7 @@ Source: kubeadm, `FetchInitConfigurationFromCluster`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Mapping, Sequence
 
 from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
 from orchestrator.cluster.facts.kubeadm import load_configuration, with_version
@@ -41,18 +41,30 @@ class KubeadmVersionParams(HostParams, frozen=True, kw_only=True):
         return version is not None and (version, emulated) != (parse(self.version), self.emulated)
 
 
-def version_to_keep(hosts: Iterable[EtcdHost], configuration: str) -> KubeadmVersionParams | None:
-    """Return what the API servers run, if they all agree and the snapshot's ClusterConfiguration differs."""
-    servers = [host for host in hosts if host.servers and "kube-apiserver" not in host.units]
+def plan_version(
+    view: ClusterReader, hosts: Mapping[str, EtcdHost], configuration: str
+) -> tuple[KubeadmVersionParams | None, list[str]]:
+    """Return the step that a snapshot with this ClusterConfiguration needs, if any, and warnings."""
+    servers = [host for host in hosts.values() if host.servers and "kube-apiserver" not in host.units]
+    running = _running_version(servers)
+    if running is None or not running.differs_from(configuration):
+        return None, []
+    warning = f"the control plane stays at {running}, but kube-proxy and CoreDNS go back to the snapshot's versions"
+    if view.layout(servers[0].node).kubectl:
+        return running, [warning]
+    return None, [f"{warning}; afterwards, set that version with: kubectl -n kube-system edit configmap kubeadm-config"]
+
+
+def _running_version(servers: Sequence[EtcdHost]) -> KubeadmVersionParams | None:
+    """Return what the API servers run, if they all agree."""
     if len({(host.kubernetes, host.trial and host.trial.emulated) for host in servers}) != 1:
         return None  # an upgrade is under way, and sets the version when it continues
     version, trial = servers[0].kubernetes, servers[0].trial
     if version is None:
         return None
-    running = KubeadmVersionParams(version=str(version))
-    if trial:
-        running = KubeadmVersionParams(version=str(version), emulated=minor(trial.emulated), since=trial.since)
-    return running if running.differs_from(configuration) else None
+    if trial is None:
+        return KubeadmVersionParams(version=str(version))
+    return KubeadmVersionParams(version=str(version), emulated=minor(trial.emulated), since=trial.since)
 
 
 class KeepKubeadmVersion:

@@ -23,7 +23,7 @@ _DAY_S = 86400.0
 _MISSING = 44
 _IN_THE_WAY = 45
 
-# POSIX, except `stat -c`, `sync FILE` and sha256sum, which GNU and BusyBox have. $1 is the directory.
+# POSIX, except `stat -c`, `sync -d` and sha256sum, which GNU and BusyBox have. $1 is the directory.
 _WRITE = (
     'umask 077; mkdir -p -- "$1" && cd -- "$1" || exit; rm -f -- "$2"; set -C;'
     ' { cat > "$2" && { sync -d -- "$2" 2>/dev/null || sync; }; } || { rc=$?; rm -f -- "$2"; exit $rc; }'
