@@ -11,7 +11,6 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
-from urllib.parse import urlsplit
 
 import msgspec
 import yaml
@@ -27,6 +26,7 @@ YEAR_S, CA_VALIDITY_S = 365 * DAY_S, 3650 * DAY_S
 #: Source: kubeadm, `pkiutil.appendSANsToAltNames`: a name is an IP address or a DNS name, which may be a wildcard.
 _LABEL = r"[a-z0-9]([-a-z0-9]*[a-z0-9])?"
 _DNS_NAME = re.compile(rf"(\*\.)?{_LABEL}(\.{_LABEL})*")
+_ENDPOINT = re.compile(r"(?:\[(?P<ipv6>[^]]+)]|(?P<host>[^:/]+))(?::\d+)?/?")
 _EDIT = "kubectl -n kube-system edit configmap kubeadm-config"
 
 
@@ -152,13 +152,9 @@ def _hosts_of(urls: str) -> list[str]:
 
 
 def _host_of(endpoint: str) -> str:
-    """Return the host of `HOST[:PORT]`; the text itself if it has another form."""
-    if _normalized(endpoint):
-        return endpoint
-    try:
-        return urlsplit(f"//{endpoint}").hostname or endpoint
-    except ValueError:
-        return endpoint
+    """Return the host of `HOST[:PORT]` or `[IPV6][:PORT]`; the text itself if it has another form."""
+    match = _ENDPOINT.fullmatch(endpoint)
+    return (match["ipv6"] or match["host"]) if match else endpoint
 
 
 def _valid_names(names: Iterable[str]) -> tuple[str, ...]:
