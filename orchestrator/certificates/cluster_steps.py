@@ -14,16 +14,19 @@ from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.plan import Decision, Done, Facts, Needed, Past, Step
 from orchestrator.engine.runner import StepContext
-from orchestrator.errors import GoalNotReached
+from orchestrator.errors import ApiError, GoalNotReached
+from orchestrator.kube.causes import why_short
 from orchestrator.output.text import count
 from orchestrator.steps.health_gate import LEADERS
 from orchestrator.steps.poll import poll_until_clear
-from orchestrator.text import names
+from orchestrator.text import names, shorten
 
 #: Source: client-go `transport/token_source.go`: a token is read from its file again after a minute.
 REREAD_S = 70.0
 #: For the pods of one controller to be replaced.
 ROLLOUT_S = 900.0
+#: How often a rollout that takes long is asked why.
+CAUSE_S = 20.0
 #: On a Secret, as in list_tokens.sh: the key for which its token was renewed.
 SIGNING_KEY = "kube-orchestrator.io/signing-key"
 
@@ -222,9 +225,15 @@ class RestartPods:
         template = {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": now["since"]}}}
         _patch(hands, step.node, controller, {"spec": {"template": template}})
 
+        cause, asked_at = "", run.clock.now()
+
         def check() -> str:
-            left = self.probe(hands, step).get("controllers", [controller])
-            return f"{controller} still has old pods" if controller in left else ""
+            nonlocal cause, asked_at
+            if controller not in self.probe(hands, step).get("controllers", [controller]):
+                return ""
+            if run.clock.now() - asked_at >= CAUSE_S:
+                cause, asked_at = _why_stuck(hands, controller), run.clock.now()
+            return f"{controller} still has old pods" + (f" ({cause})" if cause else "")
 
         if why := poll_until_clear(run, check, ROLLOUT_S):
             namespace, name = controller.split("/", 1)
@@ -233,3 +242,18 @@ class RestartPods:
                 remedy=f"kubectl -n {namespace} rollout status {name}; repair it, then orchestrator resume {run.run}\n"
                 "or, to continue without restarts, add --no-restart-pods",
             )
+
+
+def _why_stuck(view: ClusterReader, controller: str) -> str:
+    """Return what Kubernetes says about the missing pods of `NAMESPACE/KIND/NAME`; "" if nothing can be read."""
+    namespace, kind, name = controller.split("/")
+    try:
+        for workload in view.workloads():
+            owner = workload.controller if workload.kind == "ReplicaSet" and workload.controller else workload
+            is_part = (workload.namespace, owner.kind, owner.name) == (namespace, kind, name)
+            creates_pods = workload.kind != "Deployment" and workload.wanted != 0
+            if is_part and creates_pods and (says := why_short(view, workload)):
+                return shorten(says, 200)
+    except ApiError:  # this asks with the operator's own credentials, which may not work any more
+        pass
+    return ""

@@ -41,7 +41,7 @@ def check_alarms(etcd: EtcdFacts, *, accepted: bool) -> list[str]:
     # Source: etcd, "Maintenance", "Space quota": the cluster then only accepts reads and deletes. Leases are writes.
     if not any(alarm.startswith(NOSPACE) for alarm in etcd.alarms):
         return []
-    problem = f"etcd has the alarm {NOSPACE} and accepts no writes, so restarted components may not become ready"
+    problem = f"etcd has the alarm {NOSPACE}: it rejects the heartbeats that the run waits for"
     if accepted:
         return [f"{problem}\nto clear it: orchestrator etcd disarm"]
     raise Refused(problem, remedy="clear the alarm: orchestrator etcd disarm", with_flags=[f"--accept {ETCD_ALARM}"])

@@ -4,6 +4,7 @@
 # The processes are ended while the kubelet is stopped. A kubelet that starts runs them again at once, without a back-off,
 # and also without an API server.
 . ./cluster/facts/ask_api.sh; . ./steps/kubelet.sh; . ./certificates/places.sh; . ./steps/detour.sh
+. ./cluster/facts/pod_logs.sh
 take_turn
 [ -e "$pending" ] || exit 0
 
@@ -32,8 +33,10 @@ is_back() {
   systemctl is-active --quiet kubelet || return
   [ -n "$address" ] || return 0
   for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
-    said="$name does not run: crictl ps -a --name $name"
-    [ ! -f "$pods/$name.yaml" ] || runs "$name" || return
+    [ -f "$pods/$name.yaml" ] && ! runs "$name" || continue
+    said=$(last_log_line "$name")
+    said="$name does not run: ${said:-crictl ps -a --name $name}"
+    return 1
   done
   said=$(api get --raw /readyz) || {
     failing=$(failing_checks "$said")

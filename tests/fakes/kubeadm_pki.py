@@ -27,6 +27,7 @@ from orchestrator.cluster.unfinished.facts import STATES
 from orchestrator.engine.host import Completed
 from orchestrator.errors import ApiUnauthorized, HostUnreachable
 from orchestrator.etcd.queries import ETCD
+from orchestrator.kube import model
 from orchestrator.operations import App
 from orchestrator.shell import script
 from orchestrator.steps.hooks import CLEAR
@@ -388,6 +389,10 @@ class PkiHands:
         nodes = [node_at(name, name, control_plane=name != "node-1") for name in self._cluster.hosts]
         save_nodes(self._app.session, nodes)
         return tuple(nodes)
+
+    def workloads(self):
+        owner, failure = model.OwnerRef("Deployment", "web", "apps/v1"), "exceeded quota" if self._cluster.stuck else ""
+        return (model.Workload("ReplicaSet", "shop", "web-2", "web-2", owner, 1, 0, failure=failure),)
 
     def api_server_addresses(self):
         raise ApiUnauthorized("no services here", remedy="none")

@@ -386,4 +386,5 @@ def test_a_rollout_that_hangs_stops_the_run_before_the_old_authority_goes(operat
     run(*REPLACE, "--no-restart-pods")
 
     assert "kubectl -n shop rollout status Deployment/web" in said
+    assert "exceeded quota" in said
     assert (trusted, len(cluster.hosts["cp-1"].certificates(AUTHORITY))) == (2, 1)
