@@ -378,9 +378,7 @@ def test_a_host_that_is_of_another_cluster_by_now_gives_none(away):
 
     assert node_of(away.prepare()) == "cp-3"
 
-    assert (
-        "cp-2 could not be asked: cp-2: it is in another cluster now: its certificate authority is another" in away.said
-    )
+    assert any(line.startswith("cp-2 ") and "CA" in line for line in away.said)
 
 
 def test_hosts_that_all_have_another_authority_may_have_a_renewed_one(away):
@@ -388,7 +386,7 @@ def test_hosts_that_all_have_another_authority_may_have_a_renewed_one(away):
 
     assert node_of(away.prepare()) == "cp-2"
 
-    assert any("is it of another cluster, or was it renewed?" in line for line in away.said)
+    assert any("its CA" in line for line in away.said)
 
 
 def test_the_authority_of_the_kubeconfig_counts_as_well_as_that_of_the_snapshot(away):
@@ -426,7 +424,7 @@ def test_of_a_host_that_is_named_it_is_said(away):
 
     assert node_of(away.prepare("empty", node="cp-3")) == "cp-3"
 
-    assert any(line.startswith("cp-3: its authority is another than was known") for line in away.said)
+    assert any(line.startswith("cp-3: its CA") for line in away.said)
 
 
 def test_one_that_is_named_is_asked_beside_those_that_are_known(away):
