@@ -12,14 +12,14 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts import pod_logs, queries
 from orchestrator.cluster.facts.host import parse_api, parse_endpoint
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.facts.units import UNITS, parse_units
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.clock import Clock
-from orchestrator.engine.parallel import run_all
+from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import GoalNotReached, OrchestratorError
@@ -95,6 +95,7 @@ class HealthGate:
         checks = [check for check in step.params.checks if check not in compared]
         answers = run_all(checks, lambda check: _problems(partial(self._checks[check], view, step)))
         problems = [text for found in answers.values() for text in found]
+        problems = [*_crashes(view, step, answers), *problems]
         try:
             compared |= {name: read(view, step) for name, read in COMPARED.items() if name in step.params.checks}
             if "etcd" in step.params.checks:
@@ -193,6 +194,16 @@ def _problems(check: Callable[[], list[str]]) -> list[str]:
         return check()
     except OrchestratorError as err:
         return waiting_text(err)
+
+
+def _crashes(view: ClusterReader, step: Step[GateParams], answers: Mapping[str, list[str]]) -> list[str]:
+    """Quote the static pods that have exited, on the hosts that the failed checks are about."""
+    hosts = step.params.control_planes
+    if not answers.get("leaders"):
+        hosts = (step.node,) if answers.get("components") or answers.get("etcd") else ()
+    read = attempt_all(hosts, lambda host: pod_logs.crashes(sections(view.ask(host, pod_logs.CRASHES))))
+    quoted = "\n".join(answers.get("api", ()))
+    return [f"{each.item}: {crash}" for each in read for crash in each.value or () if crash not in quoted]
 
 
 # ---- checks ---------------------------------------------------------------------------------------------------------
