@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 import sys
@@ -15,7 +16,7 @@ from orchestrator import __version__
 from orchestrator.cli import command_line
 from orchestrator.cli.commands import Group
 from orchestrator.cli.output import OutputClosed, OutputFailed, prepare, settle, tell
-from orchestrator.errors import BadUsage, Interrupted, OrchestratorError, Paused, describe_error
+from orchestrator.errors import ApiUnreachable, BadUsage, Interrupted, OrchestratorError, Paused, describe_error
 
 if TYPE_CHECKING:
     from orchestrator.operations import App
@@ -95,6 +96,7 @@ def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int
         tell(explain(mistake))
         return BadUsage.exit_code, str(mistake)
     except OrchestratorError as err:
+        _explain_outage(err)
         tell(explain(err))
         return err.exit_code, str(err)
     except OutputClosed:
@@ -107,6 +109,16 @@ def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int
         tell("stopped\n")
         return code, "stopped"
     return code if arguments else BadUsage.exit_code, ""
+
+
+def _explain_outage(err: OrchestratorError) -> None:
+    """Say why the API is down, if that kept a command from starting and the hosts know the reason."""
+    line = command_line.process.line
+    if isinstance(err, ApiUnreachable) and line and line.typed and line.app and line.app.connected and not err.run:
+        from orchestrator.cli.outage import explain_outage  # noqa: PLC0415  only for this error
+
+        with contextlib.suppress(KeyboardInterrupt):  # the error is still worth printing
+            explain_outage(line.app, line.typed, err)
 
 
 def _as_bad_usage(err: typer.TyperException, name: str) -> BadUsage:

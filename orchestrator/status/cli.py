@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
@@ -35,7 +34,7 @@ Wait = Annotated[
         parser=lambda text: duration(text, "--wait"),  # here, so that a playbook is refused before its first step
     ),
 ]
-Hosts = Annotated[bool, typer.Option("--hosts", help="Also ask the host of each node whether it needs a reboot.")]
+Hosts = Annotated[bool, typer.Option("--hosts", help="Also ask each host about reboots and unfinished work.")]
 For = Annotated[
     list[str] | None,
     typer.Option("--for", metavar="COMMAND", help="Check only the permissions of this command. Can be repeated."),
@@ -64,8 +63,8 @@ def status(
     """Show the cluster, and what needs attention.
 
     Nodes: ready, cordoned (by whom, why, since when), outside the version skew, empty. Applications: how many, on which
-    nodes, and why some run on control planes. Also: budgets that allow no eviction, etcd, certificates that expire, and
-    the last verified backup.
+    nodes, and why some run on control planes. Also: budgets that allow no eviction, etcd, certificates that expire, the
+    last verified backup, and unfinished work such as a CA replacement.
 
     Exits with 0 even if something needs attention, except with --check.
     """
@@ -79,7 +78,7 @@ def status(
         progress = sink(common.log_format, live=False)
         cluster = wait_until_clear(lambda: surveys.status(app), app.clock, progress, wait)
     if hosts:
-        cluster = replace(cluster, reboots=surveys.reboots(app, [n.node for n in cluster.seen.nodes]))
+        cluster = surveys.with_hosts(app, cluster)
     if metrics_file:
         _write_metrics(metrics_file, metrics.render(cluster))
     show(common.output, tables.cluster_status(cluster), tables.status(cluster, everything=everything))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
 from orchestrator.cluster.connection import Connection
@@ -16,6 +16,7 @@ from orchestrator.kube.causes import MOST, newest_warning
 from orchestrator.kube.model import Node, Pod, Workload
 from orchestrator.kube.protocols import KubeReader
 from orchestrator.kube.server_info import ServerInfo
+from orchestrator.status import unfinished
 from orchestrator.status.overview import NewestBackup, Overview, StatusReport, overview
 
 
@@ -36,6 +37,7 @@ def status(app: Connection) -> StatusReport:
         nodes, pods, budgets, workloads,
         server_version=info.version(), etcd_answers=info.etcd_answers(), now=app.clock.wall(),
     )  # fmt: skip
+    trial = served_trial(info.server_settings()) if any(map(_is_api_server, pods)) else None
     return StatusReport(
         server=app.session.server,
         context=app.session.choice.context,
@@ -45,7 +47,8 @@ def status(app: Connection) -> StatusReport:
         credentials=info.credentials(),
         backup=last_backup(app),
         stopped_runs=_stopped_runs({node.cordon.run for node in seen.nodes if node.cordon} - {""}),
-        trial=served_trial(info.server_settings()) if any(map(_is_api_server, pods)) else None,
+        trial=trial,
+        unfinished=unfinished.without_hosts(app, info, nodes, pods, trial),
     )
 
 
@@ -86,15 +89,18 @@ def _with_warnings(view: KubeReader, seen: Overview) -> Overview:
     return replace(seen, unready=tuple(pods))
 
 
-def reboots(app: Connection, nodes: Sequence[Node]) -> Mapping[str, RebootNeed]:
-    """Ask the hosts of `nodes` whether they need a reboot. For a host that cannot be asked, the error says why."""
+def with_hosts(app: Connection, report: StatusReport) -> StatusReport:
+    """Add which hosts need a reboot, and their unfinished states. A host that cannot be asked shows its error."""
 
     def ask(node: Node) -> RebootNeed:
         app.machines.add_nodes([node])  # its address is known
         return parse_reboot(app.view.ask(node.name, REBOOT))
 
     _ = app.pool  # one for all threads, so that a passphrase is asked for once
-    return {o.item.name: o.value or RebootNeed(required=None, unknown=str(o.error)) for o in attempt_all(nodes, ask)}
+    answers = attempt_all([each.node for each in report.seen.nodes], ask)
+    reboots = {each.item.name: each.value or RebootNeed(required=None, unknown=str(each.error)) for each in answers}
+    answering = [each.item.name for each in answers if each.value]
+    return replace(report, reboots=reboots, unfinished=unfinished.with_hosts(app, report.unfinished, answering))
 
 
 def last_backup(app: Connection) -> NewestBackup:

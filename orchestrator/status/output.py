@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TypeVar
 
 from orchestrator.cluster.facts.reboot import RebootNeed
+from orchestrator.cluster.unfinished.facts import Unfinished
 from orchestrator.drain.moves.pods import way_back
 from orchestrator.drain.placement import OUT_OF_SERVICE, NodeCordon
 from orchestrator.drain.unmanaged import Consequence, Unmanaged, UnmanagedResult
@@ -59,6 +60,7 @@ def status(result: StatusReport, *, everything: bool) -> str:
     )
     lines = [line for label, text in head for line in wrapped(f"{label:<{_LABEL}}{text}", _LABEL)]
     sections = (
+        ("UNFINISHED", _unfinished(result.unfinished)),
         ("ATTENTION", bullets(_attention(seen, result.stopped_runs, at, rows))),
         ("REBOOTS", bullets(limited(_reboots(result.reboots), rows))),
         ("NODES", _nodes_table(seen.nodes, at, rows)),
@@ -67,6 +69,11 @@ def status(result: StatusReport, *, everything: bool) -> str:
         ("APPLICATIONS", _applications_table(seen.applications, rows)),
     )
     return "\n".join(lines + [line for title, section in sections if section for line in ("", title, *section)])
+
+
+def _unfinished(states: Iterable[Unfinished]) -> list[str]:
+    """List each state with the commands that end it. Commands are not wrapped, so that they can be pasted."""
+    return [line for each in states for line in (*bullets([str(each)]), *(f"    {way}" for way in each.remedies))]
 
 
 def _backup_line(last: NewestBackup, at: float) -> str:
@@ -366,6 +373,10 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
         ),
         backup=schema.BackupShape(iso(status.backup.at), status.backup.name),
         trial=trials.document(status.trial),
+        unfinished=[
+            schema.UnfinishedShape(each.state.value, each.text, list(each.nodes), list(each.remedies))
+            for each in status.unfinished
+        ],
     )
 
 

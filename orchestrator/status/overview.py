@@ -10,6 +10,7 @@ from enum import StrEnum
 
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.facts.reboot import RebootNeed
+from orchestrator.cluster.unfinished.facts import Unfinished
 from orchestrator.drain.budgets import ClosedBudget, closed, with_missing_pods
 from orchestrator.drain.placement import REPELLING, NodeCordon, cordon_of, obstacles, shut_out
 from orchestrator.kube import rancher, versions
@@ -159,6 +160,7 @@ class StatusReport:
     #: Runs of this user that left a node cordoned -> the run to resume: itself, or its playbook.
     stopped_runs: Mapping[str, str] = field(default_factory=dict)
     trial: Trial | None = None  # the upgrade that is on trial
+    unfinished: tuple[Unfinished, ...] = ()  # the states that have to be ended, in that order
 
 
 def overview(

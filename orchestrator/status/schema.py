@@ -191,6 +191,15 @@ class BackupShape(Shape):
     name: str  # The name of this snapshot. Empty without one.
 
 
+class UnfinishedShape(Shape):
+    """An [unfinished state](states.md) of the cluster."""
+
+    state: str  # `stopped`, `restoring`, `stray-manifest`, `replacing-ca`, `partly-stopped` or `trial`.
+    text: str  # The same in words.
+    nodes: list[str]  # Where it was seen. Empty if that is not known.
+    remedies: list[str]  # Each of these commands ends the state.
+
+
 class ClusterStatus(Document):
     """The result of `status`."""
 
@@ -206,6 +215,8 @@ class ClusterStatus(Document):
     etcd: EtcdShape  # Etcd, as the API shows it.
     certificates: CertificatesShape  # When certificates expire.
     backup: BackupShape  # The last verified backup.
+    #: The unfinished states, in the order in which they have to be ended. Some are only seen with `--hosts`.
+    unfinished: list[UnfinishedShape]
     trial: TrialShape | None = None  # The trial of `upgrade apply --trial`. Null without one.
 
 

@@ -10,6 +10,7 @@ import typer
 from lab.versions import KUBERNETES
 from orchestrator.cli.main import app
 from orchestrator.cli.settings_file import settings
+from orchestrator.cluster.unfinished.facts import stopped
 from orchestrator.drain.unmanaged import UnmanagedResult, unmanaged
 from orchestrator.etcd.backup import metrics, retention
 from orchestrator.etcd.backup.destinations import object_store
@@ -141,7 +142,7 @@ def test_the_example_of_a_check_is_what_it_tells_of_the_same_cluster():
 def test_the_sections_that_the_page_names_are_those_of_the_output():
     nodes, pods, budgets, workloads = facts()
     seen = overview(nodes, pods, budgets, workloads, server_version="v1.36.3", etcd_answers=True)
-    status = StatusReport("", "", NOW, seen, None, Credentials("none", None), reboots={})
+    status = StatusReport("", "", NOW, seen, None, Credentials("none", None), reboots={}, unfinished=(stopped(),))
 
     shown = tables.status(status, everything=False).splitlines()
 

@@ -1,0 +1,38 @@
+"""Explain an unreachable API by the cluster's unfinished states, such as a stop."""
+
+from __future__ import annotations
+
+from orchestrator.cli.command_line import ParsedCommand
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.topology import saved_hosts
+from orchestrator.cluster.unfinished.check import read_states, way_out
+from orchestrator.cluster.unfinished.facts import State
+from orchestrator.cluster.unfinished.table import REFUSED_IN
+from orchestrator.engine.parallel import attempt_all
+from orchestrator.errors import ApiUnreachable
+
+#: The states that take the API down.
+_WITHOUT_API = (State.STOPPED, State.RESTORING)
+
+
+def explain_outage(app: Connection, typed: ParsedCommand, err: ApiUnreachable) -> None:
+    """Add the state that keeps the API down to an error, with the command that ends it.
+
+    Only commands that would have used the hosts anyway connect to them. `status` says how to make it do so.
+    """
+    command = " ".join(typed.path)
+    control_planes = [host for host in saved_hosts(app).values() if host.control_plane]
+    if not control_planes:
+        return
+    if command == "status" and not typed.value_of("--hosts"):
+        err.remedy += "\nto see whether the cluster is stopped or being restored: orchestrator status --hosts"
+        return
+    if command not in (*REFUSED_IN, "upgrade plan", "status"):
+        return
+    app.machines.add_nodes(control_planes)
+    answers = attempt_all([host.name for host in control_planes], app.view.ask_whether_up)
+    found = read_states(app.view, [each.item for each in answers if each.value and each.value.alive])
+    for each in found:
+        err.add_note(str(each))
+    if causes := [each for each in found if each.state in _WITHOUT_API]:
+        err.remedy = way_out(causes)

@@ -1,0 +1,48 @@
+"""The unfinished states of a cluster for `status`: what can be seen without SSH, and what the hosts add."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.emulation import Trial
+from orchestrator.cluster.inventory import is_of_cluster
+from orchestrator.cluster.unfinished import facts
+from orchestrator.cluster.unfinished.check import read_states
+from orchestrator.cluster.unfinished.facts import State, Unfinished
+from orchestrator.engine import journal, runs
+from orchestrator.errors import BadUsage, FactUnreadable
+from orchestrator.kube.model import Node, Pod
+from orchestrator.kube.server_info import ServerInfo
+
+#: The kinds of runs that stop components, and the step by which each does.
+_STOPPING = {"restore": "restore.stop", "replace-member": "member.stop"}
+
+
+def without_hosts(
+    app: Connection, info: ServerInfo, nodes: Sequence[Node], pods: Sequence[Pod], trial: Trial | None
+) -> tuple[Unfinished, ...]:
+    """Return the states that the API and this user's journals show."""
+    found = [*facts.states_of_nodes(nodes), *_interrupted_restores(app)]
+    if any(pod.mirror and pod.key.startswith("kube-system/kube-controller-manager-") for pod in pods):
+        found += facts.states_of_controller_managers(info.server_settings("kube-controller-manager"))
+    if trial:
+        found.append(facts.on_trial(trial))
+    return facts.merge(found)
+
+
+def with_hosts(app: Connection, known: Sequence[Unfinished], answering: Sequence[str]) -> tuple[Unfinished, ...]:
+    """Add what these hosts show. They know better than a journal whether a restore still keeps something down."""
+    kept = [each for each in known if each.state is not State.RESTORING or not answering]
+    return facts.merge([*kept, *read_states(app.view, answering)])
+
+
+def _interrupted_restores(app: Connection) -> Iterator[Unfinished]:
+    for kind, action in _STOPPING.items():
+        for directory in runs.root().glob(f"{kind}-*"):
+            with contextlib.suppress(BadUsage, FactUnreadable):  # `doctor` reports damaged journals
+                run = journal.read(directory)
+                began = any(step.action == action and step.id in run.past for step in run.plan.steps())
+                if began and not run.ended and is_of_cluster(run, app.session) and not journal.locked(directory):
+                    yield facts.restoring(run.run)
