@@ -112,7 +112,9 @@ def plan_rollout(
     serving = run_all(planes, lambda node: not planes[node].has_invalid_server() and serves(app.reader, node))
     at_once, now = not any(serving.values()), app.clock.wall()
     locked_out = {n for n, host in found.hosts.items() if any(not f.is_valid(now) for f in host.leaves if f.users)}
-    etcd = preflight.read_etcd(app.reader, sorted(planes, key=lambda node: not serving[node]))
+    # With invalid certificates, each call of etcdctl would only wait for its timeout.
+    valid = [node for node, host in planes.items() if not host.has_invalid_server()]
+    etcd = preflight.read_etcd(app.reader, sorted(valid, key=lambda node: not serving[node]))
     # Nothing delays the repair of invalid certificates: `etcd disarm` may need them itself.
     needed = [f for host in found.hosts.values() for f in host.files if f.users and not f.is_self_signed]
     urgent = not all(file.is_valid(now) for file in needed)

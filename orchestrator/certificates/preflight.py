@@ -29,7 +29,7 @@ _BINARIES = ("awk", "base64", "chown", "flock", "readlink", "sync", "systemctl",
 
 
 def read_etcd(reader: ClusterReader, control_planes: Sequence[str]) -> EtcdFacts:
-    """Return the members of etcd; none if they cannot be read, as with expired certificates."""
+    """Return the members of etcd; none if they cannot be read."""
     try:
         return read_members(reader, control_planes)
     except (FactUnreadable, HostError):
