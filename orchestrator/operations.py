@@ -135,7 +135,12 @@ class App(Connection):
         known = read(place)
         self.use_cluster_of_run(known)
 
-        plan = registry.undo(known.run, known.plan, known.past)
+        try:
+            plan = registry.undo(known.run, known.plan, known.past)
+        except Refused:
+            if not abandon or known.ended:
+                raise
+            plan = Plan("release", f"release {known.run}", ())
         if self.settings.dry_run is DryRun.NONE and (begun := runs.unfinished(plan)):
             return self.resume(begun)
         dead = runs.owner_process_dead(known.run)  # cannot be told while this process has the journal

@@ -11,11 +11,12 @@ from typing import Any
 from orchestrator.child_process import SHELL_LINES, ChildProcess, own_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine import runs
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import CommandFailed, Interrupted, Paused
 from orchestrator.playbook.held_output import program_output
 from orchestrator.runs.saved import save
+from orchestrator.steps.release import would_stay_open
 
 #: Seconds between two looks at a command that runs.
 _POLL_S = 0.2
@@ -141,15 +142,21 @@ class ReleaseCommand:
 
     def probe(self, view: ClusterReader, step: Step[ReleaseParams]) -> Facts:
         child = run_of(step.params.plan, step.params.step)
-        return {"open": child.id if child and child.open else ""}
+        if child is None or not child.open:
+            return {"open": ""}
+        return {"open": child.id, "stays": would_stay_open(child.id)}
 
     def decide(self, now: Facts, step: Step[ReleaseParams], past: Past) -> Decision:
         """Done when no run is open."""
+        if now.get("stays"):
+            why = f"`release` cannot take back what run {now['open']} changed; nothing was undone"
+            resume = f"orchestrator resume {step.params.of_run}"
+            return Blocked(why, f"{resume}\nor give it up: orchestrator release {now['open']} --abandon, then repeat")
         return Needed(f"release {now['open']}") if now["open"] else Done("no command was under way")
 
     def apply(self, hands: ClusterWriter, step: Step[ReleaseParams], now: Facts, run: StepContext) -> None:
         run.guard()
-        argv = own_command("release", now["open"], "--yes", "--abandon")  # the playbook is given up as a whole
+        argv = own_command("release", now["open"], "--yes", "--abandon")  # even if somebody has undone it by hand
         code = _wait(argv, {**os.environ, ON_END: "", runs.PLAYBOOK_RUN: run.run}, run, {"stdout": sys.stderr})
         check_exit(code, f"release {now['open']}", run)
 

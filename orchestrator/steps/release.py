@@ -13,6 +13,8 @@ from orchestrator.features import Run, load, run_kind
 from orchestrator.steps.package_holds import hold_again
 
 _CORDON, _RETURN = "node.cordon", "node.return"
+#: The step by which a playbook releases the run of its current command.
+_RELEASE_COMMAND = "playbook.release"
 
 
 def undo(run: str, plan: Plan, past: Past) -> Plan:
@@ -44,10 +46,23 @@ def would_undo(run: str) -> bool:
         return False
     except KeyError:  # the journal lacks a fact. That must not hide the error that is being reported
         return True
+    if any(step.action == _RELEASE_COMMAND for step in release.steps()):
+        return any(would_undo(each.id) for each in runs.listing() if each.playbook == run and each.open)
     changed = {step.node for step in release.steps()}
     if run_kind(known.plan.kind).keeps_versions:
         changed -= _back_in_service(known)
     return bool(changed)
+
+
+def would_stay_open(run: str) -> bool:
+    """Return whether the run has made changes, and its release would undo none of them."""
+    known = journal.read(runs.directory(run))
+    if not known.past or would_undo(run):
+        return False
+    try:
+        return not undoes_everything(known.plan.kind, undo(run, known.plan, known.past))
+    except Refused:
+        return True
 
 
 def _back_in_service(run: Contents) -> set[str]:

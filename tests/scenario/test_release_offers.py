@@ -10,6 +10,7 @@ from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal, read
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.errors import GoalNotReached
+from orchestrator.playbook.steps import CommandParams
 from orchestrator.steps.hooks import TidyParams
 from tests.fakes.power import PowerApp, PowerCluster
 from tests.fakes.time import FakeClock
@@ -32,13 +33,13 @@ def cli(tmp_path, monkeypatch, capsys):
     return run
 
 
-def failed_run(kind, *steps):
+def failed_run(kind, *steps, **meta):
     """Write the journal of a run on one node whose last step failed. Return the run, and its error as printed."""
     build, run = PlanBuilder(), f"{kind}-20270114-0200-7f3a"
     build.wave([build.step("worker-1", params, 60.0) for params in steps])
     plan, err = build.plan(kind, kind), GoalNotReached("late", remedy="fix the cause")
     *finished, last = plan.steps()
-    with Journal.create(runs.directory(run), run, plan, meta={}, wall=lambda: 0.0) as journal:
+    with Journal.create(runs.directory(run), run, plan, meta=meta, wall=lambda: 0.0) as journal:
         for step in plan.steps():
             journal.started(step.id, {"unschedulable": False})
         for step in finished:
@@ -89,3 +90,17 @@ def test_drain_whose_node_was_uncordoned_by_hand_is_released(cli):
     assert cli("release", run).code == 0
 
     assert read(runs.directory(run)).state == "released"
+
+
+@pytest.mark.parametrize("kind", ["upgrade", "certificates-renew"])
+def test_playbook_stays_open_while_its_command_cannot_be_undone(cli, kind):
+    command, _ = failed_run(kind, HOST_WORK, playbook=["play-20270114-0200-7f3a", "p 1/worker-1/playbook.command"])
+    playbook, error = failed_run("play", CommandParams(plan="p", name=kind, words=(kind,)))
+
+    assert "orchestrator release" not in error
+    assert cli("release", playbook, "--yes").code == 20
+    assert [run.open for run in runs.listing()] == [True, True]
+
+    assert cli("release", command, "--abandon").code == 0
+    assert cli("release", playbook, "--yes").code == 0
+    assert [run.open for run in runs.listing()] == [False, False]
