@@ -22,6 +22,7 @@ from orchestrator.etcd import restore_tool
 from orchestrator.etcd.decryption import check as decryption
 from orchestrator.etcd.members import EtcdFacts
 from orchestrator.etcd.quorum import read_members
+from orchestrator.hosts.locate import network_address, provider_of
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
 from orchestrator.steps.static_pods import find_other_data
@@ -104,8 +105,9 @@ def _prepare_node(
     """Prepare the rollback of one of kubeadm's control plane nodes. With `cached`, the only API server is down."""
     view = app.reader
     planes = (node,) if cached else tuple(n.name for n in nodes if n.control_plane)
-    if node not in (names := [n.name for n in nodes]):
-        raise BadUsage(f"there is no node {node!r}", remedy=f"known nodes: {', '.join(names)}")
+    by_name = {n.name: n for n in nodes}
+    if node not in by_name:
+        raise BadUsage(f"there is no node {node!r}", remedy=f"known nodes: {', '.join(by_name)}")
     if cached:
         refuse_unfinished(view, _COMMAND, [node])
     host, kept, to = _target(view, node, nodes, cached=cached is not None)
@@ -140,6 +142,8 @@ def _prepare_node(
         settings=all(parse_api(view.ask(n, queries.API, "0"))[1] == to for n in others),
         packages=host.source != "files",
         away=bool(cached),
+        address=network_address(by_name[node]),
+        provider=provider_of(by_name[node]),
         keep_settings=choice.keeps,
         lacks_images=bool(missing_images) and not cached,  # kubeadm needs the API to list them
     )

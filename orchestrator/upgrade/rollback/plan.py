@@ -42,6 +42,8 @@ class RollbackRequest:
     snapshot: bool  # take a snapshot of etcd first
     etcd: str  # the version of etcd's manifest, if that is restored; else ""
     settings: bool  # set the cluster's version in kubeadm's ClusterConfiguration
+    address: str = ""  # the node's address and provider id, for a release while the API server is down
+    provider: str = ""
     keep_settings: bool = False  # the older version gets the settings of today's manifests
     lacks_images: bool = False  # the kubelet has deleted images of the older version
     packages: bool = True  # the programs come from packages
@@ -87,6 +89,8 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
                 control_planes=planes,
                 etcd=request.etcd,
                 keep_settings=request.keep_settings,
+                address=request.address,
+                provider=request.provider,
                 turns_back=bool(request.data),
             )
             yield step(manifests, upgrade.KUBEADM_S)

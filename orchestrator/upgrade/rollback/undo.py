@@ -69,6 +69,8 @@ def _static_pods(build: PlanBuilder, step: Step[StaticPodsParams], past: Past, *
     params = ReinstateParams(
         plan=_name(step),
         lock=lock,
+        address=step.params.address,
+        provider=step.params.provider,
         control_planes=step.params.control_planes,
         rollback=step.params.plan,
         step=step.id,

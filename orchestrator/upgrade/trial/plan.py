@@ -116,6 +116,8 @@ class ReturningControlPlane:
     lacks_images: bool = False  # the kubelet has deleted images of the old version
     packages: bool = True  # its programs come from packages
     uncopied: tuple[str, ...] = ()  # components that go back although kubeadm's copy is gone
+    address: str = ""  # its address and provider id, for a release while the API server is down
+    provider: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,6 +155,8 @@ def rollback(request: TrialRollback) -> Plan:
             detour=request.detour,
             keep_settings=request.keep_settings,
             uncopied=node.uncopied,
+            address=node.address,
+            provider=node.provider,
         )
         yield build.step(node.name, manifests, KUBEADM_S)
         # Only API servers that are back have to answer: the new version may be broken on the others.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
@@ -11,13 +12,14 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.etcd.quorum import read_members
+from orchestrator.hosts.locate import network_address, provider_of
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
 from orchestrator.upgrade.rollback.checks import check_kubectl, check_kubelets, check_spare_programs, read_control_plane
 from orchestrator.upgrade.rollback.decryption import check_decryption
 from orchestrator.upgrade.rollback.settings import SettingsChoice, check_settings, read_manifests
 from orchestrator.upgrade.trial import facts
-from orchestrator.upgrade.trial.plan import TrialRollback, rollback
+from orchestrator.upgrade.trial.plan import ReturningControlPlane, TrialRollback, rollback
 
 
 def prepare(
@@ -44,7 +46,11 @@ def prepare(
         )
     # API servers that do not answer go first, so that those that serve go on serving.
     serves = run_all([node] if node else planes, lambda plane: not parse_api(view.ask(plane, queries.API, "0"))[0])
-    returning = tuple(facts.way_back(*read[plane], trial.emulated) for plane in sorted(serves, key=serves.__getitem__))
+    by_name = {each.name: each for each in nodes}
+    returning = tuple(
+        _with_location(facts.way_back(*read[plane], trial.emulated), by_name[plane])
+        for plane in sorted(serves, key=serves.__getitem__)
+    )
     to = min(each.version for each in returning)
     check_kubelets(nodes, to, "the cluster")
     for each in returning:
@@ -68,6 +74,10 @@ def prepare(
     if request.ends:
         check_kubectl(view, returning[0].name, to)
     return to, rollback(request)
+
+
+def _with_location(returning: ReturningControlPlane, node: Node) -> ReturningControlPlane:
+    return replace(returning, address=network_address(node), provider=provider_of(node))
 
 
 def _is_back(host: HostFacts, to: Version) -> bool:

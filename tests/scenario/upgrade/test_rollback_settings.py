@@ -4,8 +4,10 @@ import pytest
 
 from orchestrator import registry
 from orchestrator.cluster.facts.layout import LAYOUT
+from orchestrator.engine.plan import Params
 from orchestrator.errors import Refused
 from orchestrator.etcd.decryption.facts import LIST_STORED
+from orchestrator.kube.model import NodeAddress
 from tests.fakes import encryption
 from tests.fakes.crash import Crash
 from tests.fakes.rollbacks import NEW_FLAG
@@ -154,6 +156,17 @@ def test_release_returns_manifests_packages_and_pods_after_an_ordinary_upgrade(o
 
     assert (operator.planes(), operator.site.nodes["cp-1"].unschedulable) == (upgraded, False)
     assert (node.server, operator.site.rules.broken) == (NEW, [])
+
+
+def test_rollback_and_its_release_can_find_the_host_without_the_api(operator, node):
+    operator.site.change_node("cp-1", addresses=(NodeAddress("InternalIP", node.address),))
+    interrupt_rollback(operator, after=("start", "cp-1", "1/cp-1/kubeadm.rollback"))
+    run = operator.world.read("run-2")
+
+    release = registry.undo("run-2", run.plan, run.past)
+
+    for plan in (run.plan, release):
+        assert node.address in {step.read(Params).params.address for step in plan.steps()}
 
 
 def test_release_is_refused_once_the_trial_has_ended(operator, node):
