@@ -1,0 +1,41 @@
+"""Before a rollback starts the API server on kubeadm's copy of etcd's data, it checks the keys against that copy."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from orchestrator.errors import Refused
+from orchestrator.kube.versions import parse
+from orchestrator.upgrade.rollback.decryption import check_decryption
+from orchestrator.upgrade.rollback.settings import NodeManifests, SettingsChoice
+from tests.fakes import boltfiles, hosts
+from tests.fakes.encryption import NEW, OLD, SECRET, configuration, encrypted, provider
+from tests.fakes.site import FakeSite
+from tests.fakes.time import FakeClock
+
+
+def check(directory, **keys):
+    """Check a copy of the data whose Secret is encrypted with `k1`. Returns the warnings."""
+    database = directory / "etcd/member/snap/db"
+    database.parent.mkdir(parents=True)
+    database.write_bytes(boltfiles.database(boltfiles.Keys().put(SECRET, encrypted("aescbc", "k1")).pairs))
+    (directory / "keys.yaml").write_text(configuration(provider("aescbc", **keys)))
+    flag = f"--encryption-provider-config={directory}/keys.yaml"
+    server = {
+        "kube-apiserver": f"spec:\n  containers:\n  - command:\n    - kube-apiserver\n    - {flag}\n    image: a\n"
+    }
+    view = FakeSite(FakeClock(), directory / "site").view()
+    app = SimpleNamespace(reader=view, view=view, machines=view.machines, host=lambda _: hosts.local())
+    manifests = NodeManifests("cp-1", parse("1.36.3"), tuple(server), server, server, frozenset())
+    warnings = []
+    check_decryption(app, manifests, SettingsChoice(), warnings.append, data=str(directory / "etcd"))
+    return warnings
+
+
+def test_key_that_was_removed_since_the_upgrade_refuses_the_rollback(tmp_path):
+    with pytest.raises(Refused, match='"k1"'):
+        check(tmp_path, k2=NEW)
+
+
+def test_rotation_that_kept_the_old_key_passes(tmp_path):
+    assert check(tmp_path, k2=NEW, k1=OLD) == []
