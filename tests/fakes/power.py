@@ -38,6 +38,7 @@ class PowerHost:
     client: str = "ctr"
     powers_off: bool = False
     swap: str = ""  # comes back with a boot, and keeps the kubelet from starting
+    api_server_log: str = ""  # its API server exits with this log
     container: bool = False
     own_boot_id: bool = False  # of a container
 
@@ -199,7 +200,10 @@ class PowerHands(FakeHands):
     def _readiness(self, host):
         yield _section("kubelet", "kubelet") + _section("swap", host.swap)
 
-    def _api(self, _host, _seconds):
+    def _api(self, host, _seconds):
+        if host.api_server_log:
+            yield _section("broken readyz", "refused") + _section("crashed kube-apiserver", host.api_server_log)
+            return
         ready = _section("version", json.dumps({"gitVersion": "v1.34.3"}))
         yield ready if self._cluster.serves() else _section("broken readyz", "connection refused")
 

@@ -269,6 +269,15 @@ def test_start_quotes_why_a_controller_cannot_create_its_pod(run, cluster):
     assert f"shop/web 1/2; web: {POD_SECURITY}" in said
 
 
+def test_start_quotes_an_api_server_that_crashes(run, cluster):
+    run(cluster, *STOP)
+    cluster.hosts["cp-1"].api_server_log = "2026-12-26T17:00:00Z stderr F Error: unknown flag: --mistyped"
+
+    said = run(cluster, *START, "--timeout", "10s", code=30)
+
+    assert "unknown flag: --mistyped" in said.partition("error:")[2]
+
+
 # ---- hosts ----------------------------------------------------------------------------------------------------------
 
 
