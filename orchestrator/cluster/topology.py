@@ -110,10 +110,12 @@ def discover_offline(
         return replace(chosen, nodes=saved, source=SAVED)
     if record := recorded():
         return replace(chosen, nodes=record.hosts, source=record.source)
-    if saved:
+    runs = list(inventory.runs_on(app.session))
+    with_roles = [run for run in runs if any(node.control_plane for node in inventory.nodes_of_run(run))]
+    if saved and not with_roles:
         return replace(chosen, nodes=saved, source=SAVED)
-    if runs := list(inventory.runs_on(app.session)):
-        run = next((run for run in runs if any(node.control_plane for node in inventory.nodes_of_run(run))), runs[0])
+    if runs:
+        run = (with_roles or runs)[0]
         inventory.use_ssh_like(app, run)
         return replace(chosen, nodes=inventory.nodes_of_run(run), source=f"run {run.run}")
     if app.settings.service_hosts and not named:

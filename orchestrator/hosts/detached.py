@@ -143,12 +143,19 @@ def _without_result(host: Host, unit: Unit, state: str) -> HostError:
     )
 
 
+def _after_last_script(argv: Sequence[str]) -> Sequence[str]:
+    """Return the words that identify a command. An earlier release may have started it with older scripts."""
+    for index in reversed(range(2, len(argv))):
+        if list(argv[index - 2 : index]) == ["sh", "-c"] and "\n" in argv[index]:
+            return argv[index + 1 :]
+    return argv
+
+
 def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Completed:
     words = shlex.join([unit.directory, str(int(timeout_s)), *commands.with_timeout(argv, timeout_s=timeout_s)])
     run = f"#!/bin/sh\nset -- {words}\n{script(__file__, 'detached_run.sh')}".encode()
     digest = hashlib.sha256(run).hexdigest()
-    # Another version of this program may have started the command, with another text of the same script.
-    same = argv[3:] if list(argv[:2]) == ["sh", "-c"] and "\n" in argv[2] else argv
+    same = _after_last_script(argv)
     args = [unit.directory, unit.name, shlex.join(argv), digest, "yes" if unit.systemd else "no", shlex.join(same)]
     start = ["sh", "-c", script(__file__, "detached_start.sh"), "sh", *args]
     done = host.run(start, stdin=run, timeout_s=ASK_S, repeatable=True)

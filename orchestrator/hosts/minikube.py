@@ -8,6 +8,8 @@ from pathlib import Path
 
 import msgspec
 
+from orchestrator.decoding import decoder
+
 
 class _Profile(msgspec.Struct, rename="pascal"):
     driver: str = ""
@@ -20,5 +22,5 @@ def read_driver(profile: str) -> str:
     for directory in (Path(home, ".minikube"), Path(home)):
         with contextlib.suppress(OSError, RuntimeError, msgspec.MsgspecError):  # RuntimeError: no home directory
             content = (directory / "profiles" / profile / "config.json").expanduser().read_bytes()
-            return msgspec.json.decode(content, type=_Profile).driver
+            return decoder(_Profile).decode(content).driver
     return ""

@@ -95,9 +95,10 @@ def test_a_unit_of_another_command_is_refused(host, unit):
 
 def test_a_script_that_another_version_has_written_differently_is_the_same_command(host, unit):
     one = unit("version")
-    first = detached(host, one, "sh", "-c", "# released\necho $$ $1", "sh", "kubelet=1.37.2-*")
+    around = ("sh", "-c", '# as a detour does\nexec "$@"', "sh")
+    first = detached(host, one, *around, "sh", "-c", "# released\necho $$ $1", "sh", "kubelet=1.37.2-*")
 
-    second = detached(host, one, "sh", "-c", "printf '%s\n' $$ $1\n", "sh", "kubelet=1.37.2-*")
+    second = detached(host, one, *around, "sh", "-c", "printf '%s\n' $$ $1\n", "sh", "kubelet=1.37.2-*")
 
     assert second.stdout == first.stdout
     with pytest.raises(Refused, match="another command"):

@@ -51,12 +51,15 @@ def record_run():
         (("saved", "record", "run"), ["saved"]),
         (("record", "run"), ["recorded"]),
         (("run",), ["of-run"]),
+        (("saved workers", "run"), ["of-run"]),
         ((), []),
     ],
 )
 def test_named_hosts_come_first_then_those_of_the_first_source(app, sources, found):
     if "saved" in sources:
         inventory.save_nodes(app.session, [control_plane("saved")])
+    if "saved workers" in sources:
+        inventory.save_nodes(app.session, [inventory.node_at("worker", "198.18.0.21", control_plane=False)])
     if "run" in sources:
         record_run()
 

@@ -20,7 +20,10 @@ _API_SERVER_FILES = {"kubelet-client-certificate": "apiserver-kubelet-client.crt
 
 @dataclass(frozen=True, slots=True)
 class HostLayout:
-    """The paths on a host. The defaults are kubeadm's, and apply where the host shows nothing else."""
+    """The paths on a host. The defaults are kubeadm's, and apply where the host shows nothing else.
+
+    Recovery sets store this: only add fields, with defaults.
+    """
 
     pki: str = "/etc/kubernetes/pki"  # kubeadm's `certificatesDir`
     kubelet_config: str = "/var/lib/kubelet/config.yaml"

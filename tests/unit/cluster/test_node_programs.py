@@ -143,7 +143,7 @@ def test_the_authority_is_found_before_the_kubelet_runs(host, kind):
 
 def readiness(host):
     """The part of `READINESS` that needs no root."""
-    around = "".join(map(scripts.whole, ("cluster/facts/frame.sh", "cluster/facts/node_programs.sh")))
+    around = "".join(scripts.whole(f"cluster/facts/{name}.sh") for name in ("frame", "node_programs", "layout"))
     return sections(host.run(f"{around}dir={host.root} family=none\n{scripts.alone('system/readiness.sh')}"))
 
 

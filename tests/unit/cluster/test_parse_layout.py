@@ -1,8 +1,11 @@
 """Where things are on hosts of kubeadm, Kubespray and minikube."""
 
+import re
+
 import pytest
 
-from orchestrator.cluster.facts.layout import HostLayout, parse_layout
+from orchestrator.cluster.facts.layout import MARK, HostLayout, parse_layout
+from tests.fakes import scripts
 
 KUBEADM_KUBELET = "@@flags kubelet\n kubeconfig=/etc/kubernetes/kubelet.conf\n"
 
@@ -27,6 +30,7 @@ def test_bare_host_has_the_defaults_and_no_binaries():
         (f"{KUBEADM_KUBELET} client-ca-file=/srv/ssl/ca.crt\n@@default-ca\n /srv/ssl/ca.crt\n", "/srv/ssl"),
         (f"{KUBEADM_KUBELET} client-ca-file=ca.crt\n", "/etc/kubernetes/pki"),
         ("@@flags kubelet\n kubeconfig=/k\n client-ca-file=/var/lib/kubelet/ca.crt\n", "/etc/kubernetes/pki"),
+        (f"{KUBEADM_KUBELET} client-ca-file=/srv/ca.crt\n@@default-ca\n /etc/ca.crt\n", "/etc/kubernetes/pki"),
     ],
 )
 def test_certificate_directory(answer, pki):
@@ -47,3 +51,10 @@ def test_only_binaries_off_the_path_extend_it():
         extra_path=("/binaries",),
         container=True,
     )
+
+
+def test_environment_has_exactly_the_variables_that_the_script_reads():
+    variables = HostLayout(pki="/srv/pki").environment()
+
+    assert variables[MARK] == "/srv/pki"
+    assert set(variables) == set(re.findall(r"ORCHESTRATOR_\w+", scripts.whole("cluster/facts/layout.sh")))
