@@ -302,7 +302,7 @@ def rollback(
     ] = None,
     accept: Annotated[
         list[str] | None,
-        typer.Option("--accept", metavar="CHECK", help="Skip the check undecryptable-data or unknown-flags."),
+        typer.Option("--accept", metavar="CHECK", help="Skip a check that refused the rollback. Can be repeated."),
     ] = None,
     detour: Detour = True,
     drains: DrainFlags,
@@ -321,7 +321,7 @@ def rollback(
     """
     accepted = _accepted(accept)
     if unknown := [name for name in accepted if name not in rollbacks.ACCEPTABLE]:
-        raise BadUsage(f'invalid --accept "{unknown[0]}"', remedy=f"use {' or '.join(rollbacks.ACCEPTABLE)}")
+        raise BadUsage(f'invalid --accept "{unknown[0]}"', remedy=f"use one of: {', '.join(rollbacks.ACCEPTABLE)}")
     choice = SettingsChoice(keep_settings, accepted, f"orchestrator upgrade rollback {node}".rstrip())
     app = application(common)
     timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None

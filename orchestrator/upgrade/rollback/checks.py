@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import HostFacts, parse_api, parse_at_work, parse_look
@@ -12,6 +12,9 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version, parse
+
+#: The value of --accept that skips `check_kubectl`.
+MISSING_KUBECTL = "missing-kubectl"
 
 
 def read_control_plane(view: ClusterReader, node: str, query: Query) -> tuple[HostFacts, tuple[KubeadmBackup, ...]]:
@@ -25,12 +28,13 @@ def read_control_plane(view: ClusterReader, node: str, query: Query) -> tuple[Ho
     return parse_look(node, view.ask(node, query)), parse_kept(answer)
 
 
-def check_kubectl(view: ClusterReader, node: str, to: Version) -> None:
+def check_kubectl(view: ClusterReader, node: str, to: Version, accept: Collection[str]) -> None:
     """Raise if the node that sets the version in kubeadm's configuration has no kubectl to do that with."""
-    if not view.layout(node).kubectl:
+    if not view.layout(node).kubectl and MISSING_KUBECTL not in accept:
         raise Refused(
             f"{node} has no kubectl, which a rollback needs to change kubeadm's configuration; nothing was changed",
-            remedy=f"install kubectl {to} on {node}: https://kubernetes.io/docs/tasks/tools/",
+            remedy=f"install kubectl {to} on {node}: https://kubernetes.io/docs/tasks/tools/\n"
+            f"or roll back the static pods now, and resume once it is there: --accept {MISSING_KUBECTL}",
         )
 
 

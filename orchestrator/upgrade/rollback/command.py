@@ -27,6 +27,7 @@ from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
 from orchestrator.steps.static_pods import find_other_data
 from orchestrator.upgrade.rollback.checks import (
+    MISSING_KUBECTL,
     check_kubectl,
     check_kubelets,
     check_spare_programs,
@@ -41,7 +42,7 @@ from orchestrator.upgrade.services import rollback as services
 from orchestrator.upgrade.trial import rollback as trials
 
 #: The values of --accept.
-ACCEPTABLE = (decryption.ACCEPT, UNKNOWN_FLAGS)
+ACCEPTABLE = (decryption.ACCEPT, UNKNOWN_FLAGS, MISSING_KUBECTL)
 _COMMAND = "upgrade rollback"
 _DEFAULT_CHOICE = SettingsChoice()
 
@@ -148,7 +149,7 @@ def _prepare_node(
         lacks_images=bool(missing_images) and not cached,  # kubeadm needs the API to list them
     )
     if request.settings and not cached:
-        check_kubectl(view, node, to)
+        check_kubectl(view, node, to, choice.accept)
     return PreparedRollback(to, rollback(node, to, kept, request), losses)
 
 

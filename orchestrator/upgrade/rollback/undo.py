@@ -58,9 +58,15 @@ def _check_reversible(run: str, plan: Plan, past: Past) -> None:
         reasons.append("it has begun to replace etcd's data")
     if not reasons:
         return
-    remedies = [f"orchestrator resume {run}    # finish it", "orchestrator upgrade plan    # then upgrade again"]
-    cordoned = (step.node for step in plan.steps_of(CordonParams) if step.id in past)
-    remedies += [f"orchestrator uncordon {node}    # or only put the node back into service" for node in cordoned]
+    remedies = ["orchestrator upgrade plan    # to upgrade again"]
+    *_, last = plan.steps()
+    if last.id not in past:
+        remedies = [
+            f"orchestrator resume {run}    # finish it",
+            f"orchestrator release {run} --abandon    # give it up",
+        ]
+        cordoned = (step.node for step in plan.steps_of(CordonParams) if step.id in past)
+        remedies += [f"orchestrator uncordon {node}    # only put the node back into service" for node in cordoned]
     raise Refused(f"run {run} cannot be undone: {reasons[0]}", remedy="\n".join(remedies))
 
 

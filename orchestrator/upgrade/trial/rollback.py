@@ -72,7 +72,7 @@ def prepare(
         keep_settings=choice.keeps,
     )
     if request.ends:
-        check_kubectl(view, returning[0].name, to)
+        check_kubectl(view, returning[0].name, to, choice.accept)
     return to, rollback(request)
 
 

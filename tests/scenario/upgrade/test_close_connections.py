@@ -83,7 +83,7 @@ def test_connections_are_closed_beside_kubeadm_where_that_is_wanted(host, word, 
     (manifests / "kube-apiserver.yaml").write_text("    - --secure-port=7443\n")
     host.program("pidof", "echo 7")
     host.program("sleep", f"[ $(grep -c ^sleep {host.log}) != 7 ] || echo > {enough}")
-    host.program("kubeadm", f"timeout {LONG_S if closes else SHORT_S} cat {enough}; exit 0")
+    host.program("kubeadm", f'[ "$1" != upgrade ] || timeout {LONG_S if closes else SHORT_S} cat {enough}; exit 0')
 
     script = told_by_pidof(RUN_KUBEADM).replace("/etc/kubernetes/manifests", str(manifests))
     assert host.run(script, word, "kubeadm", "upgrade", "node") == 0

@@ -46,6 +46,9 @@ class Hands:
     def kubeadm_configuration(self):
         return self._view.kubeadm_configuration()
 
+    def layout(self, node):
+        return self._view.layout(node)
+
     def ping_api(self):
         self._view.ping_api()
 
@@ -226,7 +229,7 @@ def test_settings_are_kubeadms_own_words(site):
     assert RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(hands, it), it, {}) == Needed(
         f"v1.37.2 to {OLD}"
     )
-    assert carried_out(RestoreKubeadmSettings(), hands, it)[0][1][0] == "kubectl"
+    assert carried_out(RestoreKubeadmSettings(), hands, it)[0][1][0] == "/usr/bin/kubectl"
     assert f"kubernetesVersion: {OLD}" in hands.stdin
 
 

@@ -121,6 +121,7 @@ def test_rollback_is_refused_up_front_without_kubectl(operator, node):
     refused = operator.type(*ROLLBACK)
 
     assert (refused.code, refused.plan, "kubectl" in refused.err) == (20, None, True)
+    assert operator.type(*ROLLBACK, "--accept", "missing-kubectl").plan
 
 
 def test_unknown_check_cannot_be_accepted(operator):

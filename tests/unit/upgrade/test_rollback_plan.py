@@ -181,3 +181,10 @@ def test_release_is_refused_if_it_would_not_undo_the_rollback(changes, last):
         release(plan(**changes), last)
 
     assert "orchestrator uncordon cp-1" in refused.value.remedy
+
+
+def test_release_of_a_finished_rollback_points_to_a_new_upgrade():
+    with pytest.raises(Refused) as refused:
+        release(plan(), "host.tidy")
+
+    assert refused.value.remedy.startswith("orchestrator upgrade plan")
