@@ -16,7 +16,7 @@ from tests.fakes.power import PowerApp, PowerCluster
 from tests.fakes.time import FakeClock
 
 CORDON = CordonParams(owner="ann@laptop", reason="maintenance")
-RETURN = RestoreCordonStateParams(cordon="1/worker-1/node.cordon", owner="ann@laptop")
+RETURN = RestoreCordonStateParams(cordon="0/worker-1/node.cordon", owner="ann@laptop")
 HOST_WORK = TidyParams()
 
 
@@ -94,8 +94,8 @@ def test_drain_whose_node_was_uncordoned_by_hand_is_released(cli):
 
 @pytest.mark.parametrize("kind", ["upgrade", "certificates-renew"])
 def test_playbook_stays_open_while_its_command_cannot_be_undone(cli, kind):
-    command, _ = failed_run(kind, HOST_WORK, playbook=["play-20270114-0200-7f3a", "p 1/worker-1/playbook.command"])
-    playbook, error = failed_run("play", CommandParams(plan="p", name=kind, words=(kind,)))
+    command, _ = failed_run(kind, HOST_WORK, playbook=["play-20270114-0200-7f3a", "p 0/worker-1/playbook.command"])
+    playbook, error = failed_run("play", CommandParams(plan="p", name=kind, when="ok", variables={}, words=(kind,)))
 
     assert "orchestrator release" not in error
     assert cli("release", playbook, "--yes").code == 20
