@@ -117,6 +117,17 @@ def test_any_other_runtime_gets_what_matters_of_them(plane, host, prepare, setti
     assert cri["containerd"]["runtimes"]["runc"]["options"]["SystemdCgroup"] is True
 
 
+def test_settings_behind_a_symlink_are_copied_and_stay_on_the_control_plane_node(plane, host, prepare):
+    settings = plane.write("/data/containerd/config.toml", f"version = 2\n{MIRROR}")
+    plane.write("/data/containerd/certs.d/mirror.example/hosts.toml", "a mirror")
+    plane.path("/etc/containerd").symlink_to(settings.parent)
+
+    prepare()
+
+    assert settings.read_text() == host.read("/etc/containerd/config.toml") == f"version = 2\n{MIRROR}"
+    assert host.read("/etc/containerd/certs.d/mirror.example/hosts.toml") == "a mirror"
+
+
 def test_settings_come_from_the_file_that_the_control_plane_nodes_runtime_reads(plane, host, prepare, monkeypatch):
     plane.write("/etc/containerd/config.toml", "version = 2\n# not in use\n")
     used = plane.write("/usr/share/containerd/config.toml", f"version = 2\n{MIRROR}")
