@@ -38,6 +38,11 @@ _RUN_LOCK = f"{_LEASES}/{permissions.NAME}"
 _NO_API = "once the API answers"
 
 
+def start_command(without: Sequence[str]) -> str:
+    """Return the command that starts the cluster without these hosts."""
+    return " ".join(["orchestrator cluster start", *(f"--without {name}" for name in without)])
+
+
 def _is_tainted(node: Node) -> bool:
     return any(taint.key == STOPPED.key for taint in node.taints)
 
@@ -193,6 +198,7 @@ class AwaitNodesParams(Params, frozen=True):
     ON_NODE = False
 
     nodes: dict[str, tuple[str, ...]]  # name -> the units that were started there
+    absent: tuple[str, ...] = ()  # the hosts that were left out
 
 
 class AwaitNodes:
@@ -238,11 +244,11 @@ class AwaitNodes:
 
         problem = poll_until_clear(run, problems, step.timeout_s or math.inf)
         if 0 < len(now["late"]) < len(step.params.nodes):  # all applications wait for these few
-            flags = " ".join(f"--without {name}" for name in now["late"])
+            without_them = start_command([*step.params.absent, *now["late"]])
             raise GoalNotReached(
                 f"not every node is Ready after {step.timeout_s:g} s: {problem}",
                 remedy=f"fix that, then: orchestrator resume {run.run}\n"
-                f"or start the applications on the other nodes: orchestrator cluster start {flags}",
+                f"or start the applications on the other nodes: {without_them}",
             )
 
 

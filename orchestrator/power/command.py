@@ -26,7 +26,7 @@ from orchestrator.kube.model import Node
 from orchestrator.output.bodies import utc
 from orchestrator.output.text import ago, day
 from orchestrator.power import checks, order
-from orchestrator.power.api_steps import START, STOP
+from orchestrator.power.api_steps import START, STOP, start_command
 from orchestrator.power.facts import ClusterHost, StopRecord
 from orchestrator.power.host_steps import ForgetRecordParams, WriteRecordParams, read_notes
 from orchestrator.power.order import RunningCluster
@@ -164,13 +164,9 @@ def prepare_start(
     if first and first[0] < now:
         warn(f"{first[1]} expired on {day(first[0])}: {RENEWAL}")
         if found.silence and not obstacle:
-            obstacle = Blocked("certificates have expired", f"{RENEWAL}\nthen: {_start_command(without)}")
+            obstacle = Blocked("certificates have expired", f"{RENEWAL}\nthen: {start_command(without)}")
     name = runs.plan_name(START, now)
     return StartRequest(name, found.hosts, record, tuple(without), not found.silence, obstacle, timeout_s)
-
-
-def _start_command(without: Sequence[str]) -> str:
-    return " ".join(["orchestrator cluster start", *(f"--without {name}" for name in without)])
 
 
 def _data_warnings(record: StopRecord | None, without: Sequence[str]) -> Iterator[str]:
@@ -201,7 +197,7 @@ def _lack_of_quorum(hosts: Sequence[ClusterHost], without: Sequence[str]) -> Blo
     return Blocked(
         f"etcd needs {needed} of its {len(members)} members, and has {left}",
         f"power on {names(dead)}, then: orchestrator cluster start\n"
-        f"or restore the snapshot: {restore}\nthen: {_start_command(without)}",
+        f"or restore the snapshot: {restore}\nthen: {start_command(without)}",
     )
 
 

@@ -153,7 +153,8 @@ def start(request: StartRequest) -> Plan:
     if request.obstacle:
         return build.plan(START, "start the services of the cluster")
 
-    build.on_cluster(api_steps.AwaitNodesParams(nodes={host.name: host.all_units for host in build.nodes}))
+    units = {host.name: host.all_units for host in build.nodes}
+    build.on_cluster(api_steps.AwaitNodesParams(nodes=units, absent=request.absent))
     if record or not request.api_answers:  # without a controller manager, Services keep the addresses of old pods
         # The gate quotes a controller manager or scheduler that crashes on these hosts.
         planes = tuple(host.name for host in servers)

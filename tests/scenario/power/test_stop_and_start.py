@@ -377,6 +377,17 @@ def test_swap_that_comes_back_is_told_at_the_stop_and_its_kubelet_is_named_at_th
     assert "shop/web clients 2 2" in run(cluster, *START, "--without", "worker-2")
 
 
+def test_command_that_leaves_out_a_failing_node_keeps_the_hosts_that_were_left_out_before(run):
+    cluster = shop(planes=3)
+    run(cluster, *STOP)
+    cluster.power("cp-3", on=False)
+    cluster.hosts["worker-2"].swap = "/swap.img"
+
+    failed = run(cluster, *START, "--without", "cp-3", "--timeout", "10s", code=30)
+
+    assert "orchestrator cluster start --without cp-3 --without worker-2" in failed
+
+
 def test_a_certificate_that_ends_meanwhile_is_told_at_the_stop_and_at_the_start(run, cluster, tmp_path):
     certificate, _ = Certificates(tmp_path).issue("server", valid_s=5 * DAY_S)
     cluster.hosts["cp-1"].certificate = certificate.read_text()
