@@ -12,11 +12,25 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.errors import FactUnreadable, HostError, Refused
 from orchestrator.etcd.members import NOSPACE
 from orchestrator.etcd.quorum import ask_members
+from orchestrator.hosts.locate import MINIKUBE
+from orchestrator.kube.managed import managed_cluster
+from orchestrator.kube.model import Node
 from orchestrator.power.facts import ClusterHost
 from orchestrator.power.host_steps import read_activity
 from orchestrator.power.order import RunningCluster
 from orchestrator.system.containers import find_unbootable
 from orchestrator.text import names
+
+
+def check_not_managed(nodes: Sequence[Node]) -> None:
+    """Refuse a cluster that a provider or a distribution stops and starts."""
+    managed = managed_cluster(nodes)
+    if managed is None:
+        return
+    remedy = "stop and start it with its own tools; `cluster` needs kubeadm, or components that are services"
+    if profile := next((node.labels[MINIKUBE] for node in nodes if MINIKUBE in node.labels), ""):
+        remedy = f"minikube stop --profile {profile}\nminikube start --profile {profile}"
+    raise Refused(f"{managed.name} runs this cluster: {managed.evidence}", remedy=remedy)
 
 
 def check_stoppable(reader: ClusterReader, hosts: Sequence[ClusterHost], running: RunningCluster) -> None:
@@ -51,7 +65,7 @@ def check_etcd_accepts_writes(reader: ClusterReader, hosts: Sequence[ClusterHost
 
 
 def check_can_power_off(reader: ClusterReader, hosts: Sequence[ClusterHost]) -> None:
-    """Refuse `--poweroff` for the containers of kind and minikube."""
+    """Refuse `--poweroff` for containers such as the nodes of kind."""
     # Source: kind, `providers/docker/provision.go`: the restart policy is `on-failure:1`. Docker assigns addresses in
     # the order in which containers start.
     if containers := find_unbootable(reader, [host.name for host in hosts]):
