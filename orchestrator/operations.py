@@ -26,7 +26,7 @@ from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.protocols import EvictionAnswer
 from orchestrator.output.console import stopping_text
 from orchestrator.playbook.lock import PlaybookLock
-from orchestrator.steps.release import undoes_everything, would_undo
+from orchestrator.steps.release import undo_or_abandon, undoes_everything, would_undo
 
 DONE = 0
 WORK_NEEDED = 3
@@ -135,12 +135,8 @@ class App(Connection):
         known = read(place)
         self.use_cluster_of_run(known)
 
-        try:
-            plan = registry.undo(known.run, known.plan, known.past)
-        except Refused:
-            if not abandon or known.ended:
-                raise
-            plan = Plan("release", f"release {known.run}", ())
+        make_plan = undo_or_abandon if abandon and not known.ended else registry.undo
+        plan = make_plan(known.run, known.plan, known.past)
         if self.settings.dry_run is DryRun.NONE and (begun := runs.unfinished(plan)):
             return self.resume(begun)
         dead = runs.owner_process_dead(known.run)  # cannot be told while this process has the journal

@@ -6,13 +6,13 @@ from orchestrator.cli.command_line import ParsedCommand
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.topology import saved_hosts
 from orchestrator.cluster.unfinished.check import read_states, way_out
-from orchestrator.cluster.unfinished.facts import State
+from orchestrator.cluster.unfinished.facts import UnfinishedState
 from orchestrator.cluster.unfinished.table import REFUSED_IN
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiUnreachable
 
 #: The states that take the API down.
-_WITHOUT_API = (State.STOPPED, State.RESTORING)
+_WITHOUT_API = (UnfinishedState.STOPPED, UnfinishedState.RESTORING)
 
 
 def explain_outage(app: Connection, typed: ParsedCommand, err: ApiUnreachable) -> None:

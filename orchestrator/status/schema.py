@@ -197,7 +197,7 @@ class UnfinishedShape(Shape):
     state: str  # `stopped`, `restoring`, `stray-manifest`, `replacing-ca`, `partly-stopped` or `trial`.
     text: str  # The same in words.
     nodes: list[str]  # Where it was seen. Empty if that is not known.
-    remedies: list[str]  # Each of these commands ends the state.
+    remedies: list[str]  # Each of these commands ends the state, or finds out whether that is still needed.
 
 
 class ClusterStatus(Document):

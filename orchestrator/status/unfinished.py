@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.inventory import is_of_cluster
 from orchestrator.cluster.unfinished import facts
 from orchestrator.cluster.unfinished.check import read_states
-from orchestrator.cluster.unfinished.facts import State, Unfinished
+from orchestrator.cluster.unfinished.facts import Unfinished, UnfinishedState
 from orchestrator.engine import journal, runs
 from orchestrator.errors import BadUsage, FactUnreadable
 from orchestrator.kube.model import Node, Pod
@@ -18,6 +19,7 @@ from orchestrator.kube.server_info import ServerInfo
 
 #: The kinds of runs that stop components, and the step by which each does.
 _STOPPING = {"restore": "restore.stop", "replace-member": "member.stop"}
+_ASK_HOSTS = "orchestrator status --hosts    # shows whether they are still stopped"
 
 
 def without_hosts(
@@ -34,15 +36,27 @@ def without_hosts(
 
 def with_hosts(app: Connection, known: Sequence[Unfinished], answering: Sequence[str]) -> tuple[Unfinished, ...]:
     """Add what these hosts show. They know better than a journal whether a restore still keeps something down."""
-    kept = [each for each in known if each.state is not State.RESTORING or not answering]
+    kept = [each for each in known if each.state is not UnfinishedState.RESTORING or not answering]
     return facts.merge([*kept, *read_states(app.view, answering)])
 
 
 def _interrupted_restores(app: Connection) -> Iterator[Unfinished]:
-    for kind, action in _STOPPING.items():
-        for directory in runs.root().glob(f"{kind}-*"):
-            with contextlib.suppress(BadUsage, FactUnreadable):  # `doctor` reports damaged journals
-                run = journal.read(directory)
-                began = any(step.action == action and step.id in run.past for step in run.plan.steps())
-                if began and not run.ended and is_of_cluster(run, app.session) and not journal.locked(directory):
-                    yield facts.restoring(run.run)
+    """Yield the runs that stopped components, and have not finished since the last restore that did.
+
+    Somebody may have repaired the hosts by hand, and `resume` would then restore an old snapshot. So only the hosts
+    justify that remedy.
+    """
+    known = [run for kind in _STOPPING for run in _runs_of_cluster(app, kind)]
+    restored = max((run.started for run in known if run.plan.kind == "restore" and run.last == "ended"), default=0.0)
+    for run in known:
+        began = any(step.action == _STOPPING[run.plan.kind] and step.id in run.past for step in run.plan.steps())
+        if began and not run.ended and run.started > restored and not journal.locked(runs.directory(run.run)):
+            yield replace(facts.restoring(run.run), remedies=(_ASK_HOSTS,))
+
+
+def _runs_of_cluster(app: Connection, kind: str) -> Iterator[journal.Contents]:
+    for directory in runs.root().glob(f"{kind}-*"):
+        with contextlib.suppress(BadUsage, FactUnreadable):  # `doctor` reports damaged journals
+            run = journal.read(directory)
+            if is_of_cluster(run, app.session):
+                yield run

@@ -21,7 +21,27 @@ def undo(run: str, plan: Plan, past: Past) -> Plan:
     """Return the plan that undoes `run`, as far as it came."""
     if not run_kind(plan.kind).undo:
         raise Refused(f"run {run} cannot be undone: {plan.title}", remedy=f"finish it: orchestrator resume {run}")
-    undone: Plan = load(run_kind(plan.kind).undo)(run, plan, past)
+    return _plan_with(run_kind(plan.kind).undo, run, plan, past)
+
+
+def undo_or_abandon(run: str, plan: Plan, past: Past) -> Plan:
+    """Return the plan of `release --abandon`. If maintenance cannot be undone, its nodes still return to service.
+
+    Other runs whose undo refuses cannot be abandoned: they may keep components down that only `resume` starts again.
+    """
+    kind = run_kind(plan.kind)
+    if not kind.undo:
+        return Plan("release", f"release {run}", ())
+    try:
+        return undo(run, plan, past)
+    except Refused:
+        if not kind.maintenance:
+            raise
+    return _plan_with(Run().undo, run, plan, past)
+
+
+def _plan_with(planner: str, run: str, plan: Plan, past: Past) -> Plan:
+    undone: Plan = load(planner)(run, plan, past)
     return replace(undone, waves=(*undone.waves, *hold_again(run, plan, past)))
 
 
@@ -50,33 +70,38 @@ def would_undo(run: str) -> bool:
         return any(would_undo(each.id) for each in runs.listing() if each.playbook == run and each.open)
     changed = {step.node for step in release.steps()}
     if run_kind(known.plan.kind).keeps_versions:
-        changed -= _back_in_service(known)
+        changed -= {node for node, cordoned in _cordons(known).items() if not cordoned}
     return bool(changed)
 
 
 def would_stay_open(run: str) -> bool:
-    """Return whether the run has made changes, and its release would undo none of them."""
+    """Return whether the run has made changes, and its release would undo none of them.
+
+    Raise Refused if the run is past the point at which it can be released or abandoned.
+    """
     known = journal.read(runs.directory(run))
     if not known.past or would_undo(run):
         return False
-    try:
-        return not undoes_everything(known.plan.kind, undo(run, known.plan, known.past))
-    except Refused:
+    if not run_kind(known.plan.kind).undo:
         return True
+    return not undoes_everything(known.plan.kind, undo(run, known.plan, known.past))
 
 
-def _back_in_service(run: Contents) -> set[str]:
-    """Return the nodes that the run cordoned, and has uncordoned since."""
+def _cordons(run: Contents) -> dict[str, bool]:
+    """Return each node that the run began to cordon, and whether the run has left it cordoned."""
     last = {step.node: step for step in run.plan.steps() if step.id in run.past and step.action in (_CORDON, _RETURN)}
-    return {node for node, step in last.items() if step.action == _RETURN and step.id in run.done}
+    return {node: step.action == _CORDON or step.id not in run.done for node, step in last.items()}
 
 
 def next_commands(run: str) -> list[tuple[str, str]]:
     """Return a label and a command for each thing that can be done with a run that stopped."""
     commands = [("go on", f"orchestrator resume {run}")]
+    kind = run_kind(runs.kind_of(run))
     if not would_undo(run):
+        if kind.maintenance and any(_cordons(journal.read(runs.directory(run))).values()):
+            commands.append(("give up", f"orchestrator release {run} --abandon    # only uncordons nodes"))
         return commands
-    if run_kind(runs.kind_of(run)).keeps_versions:
+    if kind.keeps_versions:
         return [*commands, ("give up", f"orchestrator release {run}    # uncordons nodes; keeps their versions")]
     return [*commands, ("go back", f"orchestrator release {run}")]
 

@@ -1,5 +1,6 @@
 """`release` is only offered if it undoes something, and never costs a run that it cannot undo."""
 
+import shlex
 from types import SimpleNamespace
 
 import pytest
@@ -10,8 +11,11 @@ from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal, read
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.errors import GoalNotReached
+from orchestrator.etcd.replace_member import steps as members
+from orchestrator.kube.model import CordonRecord
 from orchestrator.playbook.steps import CommandParams
 from orchestrator.steps.hooks import TidyParams
+from orchestrator.upgrade.rollback.steps import KubeadmSettingsParams
 from tests.fakes.power import PowerApp, PowerCluster
 from tests.fakes.time import FakeClock
 
@@ -30,6 +34,7 @@ def cli(tmp_path, monkeypatch, capsys):
             main(words, make_app=lambda *args, **kwargs: PowerApp(cluster, None, *args, **kwargs))
         return SimpleNamespace(code=end.value.code, out=capsys.readouterr().out)
 
+    run.cluster = cluster
     return run
 
 
@@ -104,3 +109,26 @@ def test_playbook_stays_open_while_its_command_cannot_be_undone(cli, kind):
     assert cli("release", command, "--abandon").code == 0
     assert cli("release", playbook, "--yes").code == 0
     assert [run.open for run in runs.listing()] == [False, False]
+
+
+def test_member_replacement_that_cannot_be_undone_cannot_be_abandoned(cli):
+    member = {"data": "/var/lib/etcd", "member": "worker-1", "peers": (), "others": (), "old": ()}
+    steps = (
+        members.StopMemberParams(names=("etcd",), **member),
+        members.StartMemberParams(names=("etcd",), aside="", **member),
+    )
+    run, _ = failed_run("replace-member", *steps, members.PromoteLearnerParams(**member))
+
+    assert cli("release", run, "--abandon").code == 20
+
+    assert runs.last().open
+
+
+def test_rollback_that_cannot_be_undone_is_abandoned_with_its_cordon(cli):
+    run, error = failed_run("rollback", CORDON, KubeadmSettingsParams(version="v1.36.3"))
+    cli.cluster.change_node("worker-1", unschedulable=True, cordon=CordonRecord("ann@laptop", "back", run, 0.0))
+    [offer] = [line.partition("orchestrator ")[2] for line in error.splitlines() if line.startswith("give up")]
+
+    assert cli(*shlex.split(offer, comments=True)).code == 0
+
+    assert not cli.cluster.nodes["worker-1"].unschedulable

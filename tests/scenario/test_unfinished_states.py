@@ -13,7 +13,7 @@ from orchestrator.certificates.facts import ADMIN_CONF
 from orchestrator.cli.main import main
 from orchestrator.cluster.unfinished import facts
 from orchestrator.cluster.unfinished.check import IGNORE_VARIABLE, read_states, refuse_unfinished
-from orchestrator.cluster.unfinished.facts import STATES, State
+from orchestrator.cluster.unfinished.facts import STATES, UnfinishedState
 from orchestrator.cluster.unfinished.table import REFUSED_IN
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
@@ -35,12 +35,12 @@ pytestmark = pytest.mark.usefixtures("kubeconfig")
 RUN = "restore-20270114-0200-7f3a"
 #: State -> what a host shows, and how the first remedy begins.
 SHOWN = {
-    State.STOPPED: ({"stopped": True}, "orchestrator cluster start"),
-    State.RESTORING: ({"holds": [RUN]}, f"orchestrator resume {RUN}"),
-    State.STRAY_MANIFEST: ({"files": [f"{MANIFESTS}/etcd.yaml.bak"]}, f"mv {MANIFESTS}/etcd.yaml.bak"),
-    State.REPLACING_CA: ({"replacing_ca": True}, "orchestrator certificates replace-ca"),
-    State.PARTLY_STOPPED: ({}, "orchestrator cluster start"),
-    State.TRIAL: ({"emulates": "1.36"}, "orchestrator upgrade finish"),
+    UnfinishedState.STOPPED: ({"stopped": True}, "orchestrator cluster start"),
+    UnfinishedState.RESTORING: ({"holds": [RUN]}, f"orchestrator resume {RUN}"),
+    UnfinishedState.STRAY_MANIFEST: ({"files": [f"{MANIFESTS}/etcd.yaml.bak"]}, f"mv {MANIFESTS}/etcd.yaml.bak"),
+    UnfinishedState.REPLACING_CA: ({"replacing_ca": True}, "orchestrator certificates replace-ca"),
+    UnfinishedState.PARTLY_STOPPED: ({}, "orchestrator cluster start"),
+    UnfinishedState.TRIAL: ({"emulates": "1.36"}, "orchestrator upgrade finish"),
 }
 ARGUMENTS = {
     "upgrade rollback": ("cp-1",),
@@ -95,7 +95,7 @@ class InState:
         return self._view.ask(node, query, *words, **more)
 
     def nodes(self):
-        if self._state is State.PARTLY_STOPPED:
+        if self._state is UnfinishedState.PARTLY_STOPPED:
             return tuple(replace(node, ready=True, taints=(STOPPED,)) for node in self._view.nodes())
         return self._view.nodes()
 
@@ -116,9 +116,11 @@ def cluster_for(command, directory):
 FINDINGS = {
     (command, state)
     for command in ("upgrade apply", "upgrade apply --trial", "upgrade finish")
-    for state in (State.TRIAL, State.STRAY_MANIFEST)
+    for state in (UnfinishedState.TRIAL, UnfinishedState.STRAY_MANIFEST)
 }
-REFUSED = [(c, s) for c, states in REFUSED_IN.items() for s in State if s in states and (c, s) not in FINDINGS]
+REFUSED = [
+    (c, s) for c, states in REFUSED_IN.items() for s in UnfinishedState if s in states and (c, s) not in FINDINGS
+]
 
 
 @pytest.mark.parametrize(("command", "state"), REFUSED)
@@ -140,7 +142,7 @@ def test_dry_run_is_refused_with_the_command_that_ends_the_state(cli, tmp_path, 
 @pytest.mark.parametrize("command", REFUSED_IN)
 def test_command_passes_the_check_in_all_other_states(command):
     cluster = PowerCluster(FakeClock())
-    for state in set(State) - REFUSED_IN[command]:
+    for state in set(UnfinishedState) - REFUSED_IN[command]:
         view = InState(SimpleNamespace(nodes=cluster.nodes.values), state)
 
         refuse_unfinished(view, command, ["cp-1"], view.nodes())
@@ -149,7 +151,7 @@ def test_command_passes_the_check_in_all_other_states(command):
 
 
 def test_state_can_be_ignored_in_an_emergency(monkeypatch):
-    view = InState(None, State.TRIAL)
+    view = InState(None, UnfinishedState.TRIAL)
 
     monkeypatch.setenv(IGNORE_VARIABLE, "stopped,trial")
     refuse_unfinished(view, "certificates replace-ca", ["cp-1"])
@@ -167,7 +169,7 @@ def test_host_that_cannot_be_read_shows_no_state():
 
     found = read_states(SimpleNamespace(ask=ask), ["cp-1", "cp-2"])
 
-    assert [(each.state, each.nodes) for each in found] == [(State.STOPPED, ("cp-2",))]
+    assert [(each.state, each.nodes) for each in found] == [(UnfinishedState.STOPPED, ("cp-2",))]
 
 
 def test_interrupted_release_of_a_restore_is_the_run_to_resume():
@@ -175,7 +177,7 @@ def test_interrupted_release_of_a_restore_is_the_run_to_resume():
     build.add("cp-1", TidyParams(), 60.0)
     Journal.create(runs.directory(release), release, build.plan("release", "release"), meta={}).close()
 
-    assert refusal(InState(None, State.RESTORING), "etcd restore")[0] == f"orchestrator resume {release}"
+    assert refusal(InState(None, UnfinishedState.RESTORING), "etcd restore")[0] == f"orchestrator resume {release}"
 
 
 # ---- the printed commands -------------------------------------------------------------------------------------------
@@ -262,7 +264,9 @@ def host(tmp_path):
     return Host(tmp_path / "cp-1")
 
 
-@pytest.mark.parametrize(("plan", "state"), [("cluster-stop", State.STOPPED), (RUN, State.RESTORING)])
+@pytest.mark.parametrize(
+    ("plan", "state"), [("cluster-stop", UnfinishedState.STOPPED), (RUN, UnfinishedState.RESTORING)]
+)
 def test_unit_that_is_held_down_is_a_state_until_it_is_let_go(host, plan, state):
     units = f"plan={plan} units=kubelet=kubelet\n{scripts.whole('steps/static_pod_units.sh')}"
 
@@ -284,7 +288,7 @@ def test_stage_of_a_ca_replacement_is_a_state_until_it_is_removed(host):
     staged = host.states()
     host.run(scripts.whole("certificates/remove_stage.sh"))
 
-    assert (staged, host.states()) == ([State.REPLACING_CA], [])
+    assert (staged, host.states()) == ([UnfinishedState.REPLACING_CA], [])
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished import facts, table
-from orchestrator.cluster.unfinished.facts import State, Unfinished
+from orchestrator.cluster.unfinished.facts import Unfinished, UnfinishedState
 from orchestrator.engine import runs
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.engine.plan import Params
@@ -36,7 +36,7 @@ def refuse_unfinished(
     hosts: Iterable[str],
     nodes: Iterable[Node] = (),
     *,
-    as_findings: Collection[State] = (),
+    as_findings: Collection[UnfinishedState] = (),
 ) -> None:
     """Raise Refused if the table does not let `command` run now. Call it before other checks, also in a dry run.
 
@@ -58,11 +58,11 @@ def way_out(found: Sequence[Unfinished]) -> str:
     return "\n".join([*remedies, HELP])
 
 
-def _ignored_states() -> set[State]:
+def _ignored_states() -> set[UnfinishedState]:
     named = os.environ.get(IGNORE_VARIABLE, "").replace(",", " ").split()
-    if unknown := [name for name in named if name not in tuple(State)]:
-        raise BadUsage(f'invalid {IGNORE_VARIABLE} "{unknown[0]}"', remedy=f"use some of: {', '.join(State)}")
-    return {State(name) for name in named}
+    if unknown := [name for name in named if name not in tuple(UnfinishedState)]:
+        raise BadUsage(f'invalid {IGNORE_VARIABLE} "{unknown[0]}"', remedy=f"use some of: {', '.join(UnfinishedState)}")
+    return {UnfinishedState(name) for name in named}
 
 
 def _with_run_to_resume(found: Unfinished) -> Unfinished:
@@ -72,4 +72,4 @@ def _with_run_to_resume(found: Unfinished) -> Unfinished:
     for run in runs.journals():
         if not run.ended and any(step.read(Params).params.plan == found.run for step in run.plan.steps()):
             return replace(facts.restoring(run.run), nodes=found.nodes)
-    return replace(found, remedies=(f"{found.remedies[0]}    # as the user, and on the machine, that started it",))
+    return replace(found, text=f"{found.text}; its journal is with the user and on the machine that started it")

@@ -30,7 +30,7 @@ _HOLD = re.compile(r"/orchestrator-hold-([^/\s]+)\.conf$", re.MULTILINE)
 _MOVED = re.compile(r"/orchestrator-([^/\s]+)/([^/\s]+)\.yaml$", re.MULTILINE)
 
 
-class State(StrEnum):
+class UnfinishedState(StrEnum):
     """An unfinished state. If a cluster is in several, they have to be ended in this order.
 
     The values are in JSON documents, and never change.
@@ -44,11 +44,14 @@ class State(StrEnum):
     TRIAL = "trial"
 
 
+State = UnfinishedState
+
+
 @dataclass(frozen=True, slots=True)
 class Unfinished:
     """A state that the cluster is in."""
 
-    state: State
+    state: UnfinishedState
     text: str  # what is unfinished, without the nodes
     remedies: tuple[str, ...]  # each of these commands ends the state
     nodes: tuple[str, ...] = ()  # where it was seen; () if that is not known
@@ -60,13 +63,16 @@ class Unfinished:
 
 def stopped() -> Unfinished:
     """Return the state in which `cluster stop` keeps kubelets and services down."""
-    return Unfinished(State.STOPPED, "the cluster is stopped", _START)
+    return Unfinished(UnfinishedState.STOPPED, "the cluster is stopped", _START)
 
 
 def restoring(run: str) -> Unfinished:
     """Return the state in which a restore, a rebuild or a member replacement has stopped components."""
     text = f"run {run} stopped control plane components and has not finished"
-    return Unfinished(State.RESTORING, text, (f"orchestrator resume {run}",), run=run)
+    remedies = [f"orchestrator resume {run}"]
+    if run.startswith(("restore-", "rebuild-")):  # with a bad snapshot, only the release can finish
+        remedies.append(f"orchestrator release {run}")
+    return Unfinished(UnfinishedState.RESTORING, text, tuple(remedies), run=run)
 
 
 def stray_manifest(node: str, component: str, path: str, *, only_manifest: bool) -> Unfinished:
@@ -76,19 +82,19 @@ def stray_manifest(node: str, component: str, path: str, *, only_manifest: bool)
     else:
         text, target = f"{path} is a second manifest of {component}, which the kubelet may run", "/etc/kubernetes/"
     move = f"mv {shlex.quote(path)} {target}    # on {node}; {component} may restart"
-    return Unfinished(State.STRAY_MANIFEST, text, (move,), (node,))
+    return Unfinished(UnfinishedState.STRAY_MANIFEST, text, (move,), (node,))
 
 
 def replacing_ca() -> Unfinished:
     """Return the state in which the old and the new CAs are both trusted."""
     text = "a CA replacement has not finished, and the old CAs may still be trusted"
-    return Unfinished(State.REPLACING_CA, text, ("orchestrator certificates replace-ca",))
+    return Unfinished(UnfinishedState.REPLACING_CA, text, ("orchestrator certificates replace-ca",))
 
 
 def on_trial(trial: Trial) -> Unfinished:
     """Return the state in which the control plane emulates the previous minor version."""
     text = f"an upgrade is on trial, and the control plane emulates {minor(trial.emulated)}"
-    return Unfinished(State.TRIAL, text, END_TRIAL)
+    return Unfinished(UnfinishedState.TRIAL, text, END_TRIAL)
 
 
 def states_of_host(node: str, answer: str) -> tuple[Unfinished, ...]:
@@ -122,7 +128,7 @@ def states_of_nodes(nodes: Iterable[Node]) -> tuple[Unfinished, ...]:
     """
     tainted = tuple(n.name for n in nodes if n.ready and any(taint.key == CLUSTER_STOPPED for taint in n.taints))
     text = "a cluster stop or start has not finished, and nodes accept no pods"
-    return (Unfinished(State.PARTLY_STOPPED, text, _START, tainted),) if tainted else ()
+    return (Unfinished(UnfinishedState.PARTLY_STOPPED, text, _START, tainted),) if tainted else ()
 
 
 def states_of_controller_managers(flags: Iterable[Mapping[str, str]]) -> tuple[Unfinished, ...]:
@@ -137,4 +143,4 @@ def merge(found: Iterable[Unfinished]) -> tuple[Unfinished, ...]:
     for each in found:
         nodes.setdefault(replace(each, nodes=()), set()).update(each.nodes)
     merged = (replace(each, nodes=tuple(sorted(seen_on))) for each, seen_on in nodes.items())
-    return tuple(sorted(merged, key=lambda each: list(State).index(each.state)))
+    return tuple(sorted(merged, key=lambda each: list(UnfinishedState).index(each.state)))

@@ -4,35 +4,35 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from orchestrator.cluster.unfinished.facts import State, Unfinished
+from orchestrator.cluster.unfinished.facts import Unfinished, UnfinishedState
 
-_COMPONENTS_DOWN = frozenset({State.STOPPED, State.RESTORING})
-_ANY = frozenset(State)
+_COMPONENTS_DOWN = frozenset({UnfinishedState.STOPPED, UnfinishedState.RESTORING})
+_ANY = frozenset(UnfinishedState)
 
 #: Command -> the states in which it is refused. All other commands run in every state.
-REFUSED_IN: Mapping[str, frozenset[State]] = {
+REFUSED_IN: Mapping[str, frozenset[UnfinishedState]] = {
     "upgrade apply": _ANY,
-    "upgrade apply --trial": _ANY - {State.TRIAL},
-    "upgrade finish": _ANY - {State.TRIAL},
+    "upgrade apply --trial": _ANY - {UnfinishedState.TRIAL},
+    "upgrade finish": _ANY - {UnfinishedState.TRIAL},
     # A start cannot finish if the new version is what is broken.
-    "upgrade rollback": _ANY - {State.TRIAL, State.PARTLY_STOPPED},
-    "node add": _ANY - {State.STRAY_MANIFEST},
-    "os-upgrade": _COMPONENTS_DOWN | {State.PARTLY_STOPPED},
-    "reboot": _COMPONENTS_DOWN | {State.PARTLY_STOPPED},
-    "certificates replace-ca": _ANY - {State.REPLACING_CA},
+    "upgrade rollback": _ANY - {UnfinishedState.TRIAL, UnfinishedState.PARTLY_STOPPED},
+    "node add": _ANY - {UnfinishedState.STRAY_MANIFEST},
+    "os-upgrade": _COMPONENTS_DOWN | {UnfinishedState.PARTLY_STOPPED},
+    "reboot": _COMPONENTS_DOWN | {UnfinishedState.PARTLY_STOPPED},
+    "certificates replace-ca": _ANY - {UnfinishedState.REPLACING_CA},
     # Neither a start nor a restore can finish with expired certificates.
-    "certificates renew": frozenset({State.STOPPED}),
-    "etcd restore": _COMPONENTS_DOWN | {State.STRAY_MANIFEST},
-    "etcd replace-member": _COMPONENTS_DOWN | {State.STRAY_MANIFEST},
-    "cluster start": frozenset({State.RESTORING}),
+    "certificates renew": frozenset({UnfinishedState.STOPPED}),
+    "etcd restore": _COMPONENTS_DOWN | {UnfinishedState.STRAY_MANIFEST},
+    "etcd replace-member": _COMPONENTS_DOWN | {UnfinishedState.STRAY_MANIFEST},
+    "cluster start": frozenset({UnfinishedState.RESTORING}),
 }
 
 #: Command -> the states that it ends.
-ENDS: Mapping[str, frozenset[State]] = {
-    "cluster start": frozenset({State.STOPPED, State.PARTLY_STOPPED}),
-    "certificates replace-ca": frozenset({State.REPLACING_CA}),
-    "upgrade finish": frozenset({State.TRIAL}),
-    "upgrade rollback": frozenset({State.TRIAL}),
+ENDS: Mapping[str, frozenset[UnfinishedState]] = {
+    "cluster start": frozenset({UnfinishedState.STOPPED, UnfinishedState.PARTLY_STOPPED}),
+    "certificates replace-ca": frozenset({UnfinishedState.REPLACING_CA}),
+    "upgrade finish": frozenset({UnfinishedState.TRIAL}),
+    "upgrade rollback": frozenset({UnfinishedState.TRIAL}),
 }
 
 

@@ -50,6 +50,24 @@ def test_ca_replacement_and_half_finished_stop_are_shown_with_their_commands(sta
         assert "\n    orchestrator certificates replace-ca --kubeconfig " in status(api)
 
 
+def test_journal_alone_never_suggests_to_resume_a_restore_and_a_later_restore_supersedes_it(status, tmp_path):
+    build = PlanBuilder(plan=RUN)
+    stop, later = build.add("n1", StopParams(names=("etcd",)), 60.0), "restore-20270115-0200-1c2d"
+    plan = build.plan("restore", "restore")
+
+    with Api(nodes=[wire.node("n1")]) as api:
+        meta = {"server": connect(str(api.kubeconfig(tmp_path)), None).server}
+        with Journal.create(runs.directory(RUN), RUN, plan, meta=meta, wall=lambda: 1.0) as journal:
+            journal.started(stop, {})
+        shown = status(api)
+        with Journal.create(runs.directory(later), later, plan, meta=meta, wall=lambda: 2.0) as journal:
+            journal.mark("ended")
+
+        assert "orchestrator status --hosts" in shown
+        assert "orchestrator resume" not in shown
+        assert unfinished(status, api) == []
+
+
 @pytest.mark.parametrize(("end", "ours", "shown"), [("", True, True), ("released", True, False), ("", False, False)])
 def test_restore_that_was_interrupted_on_this_machine_is_shown(status, tmp_path, end, ours, shown):
     build = PlanBuilder(plan=RUN)

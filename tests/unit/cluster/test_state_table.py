@@ -8,7 +8,7 @@ import pytest
 
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.unfinished import facts, table
-from orchestrator.cluster.unfinished.facts import State
+from orchestrator.cluster.unfinished.facts import UnfinishedState
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import parse
 from orchestrator.power.order import STOPPED
@@ -17,12 +17,12 @@ from tests.fakes.unfinished import MANIFESTS, states_answer
 RUN = "restore-20270114-0200-7f3a"
 TAINTED = replace(Node.at("node-1", "198.18.0.2", ""), ready=True, taints=(STOPPED,))
 EXAMPLES = {
-    State.STOPPED: facts.stopped(),
-    State.RESTORING: facts.restoring(RUN),
-    State.STRAY_MANIFEST: facts.stray_manifest("cp-1", "etcd", f"{MANIFESTS}/etcd.bak", only_manifest=False),
-    State.REPLACING_CA: facts.replacing_ca(),
-    State.PARTLY_STOPPED: facts.states_of_nodes([TAINTED])[0],
-    State.TRIAL: facts.on_trial(Trial(parse("1.33"), None)),
+    UnfinishedState.STOPPED: facts.stopped(),
+    UnfinishedState.RESTORING: facts.restoring(RUN),
+    UnfinishedState.STRAY_MANIFEST: facts.stray_manifest("cp-1", "etcd", f"{MANIFESTS}/etcd.bak", only_manifest=False),
+    UnfinishedState.REPLACING_CA: facts.replacing_ca(),
+    UnfinishedState.PARTLY_STOPPED: facts.states_of_nodes([TAINTED])[0],
+    UnfinishedState.TRIAL: facts.on_trial(Trial(parse("1.33"), None)),
 }
 
 
@@ -33,16 +33,21 @@ def states(**host):
 @pytest.mark.parametrize(
     ("host", "state"),
     [
-        ({"stopped": True}, State.STOPPED),
-        ({"moved": [(RUN, "etcd")], "manifests": ()}, State.RESTORING),
-        ({"holds": [RUN]}, State.RESTORING),
-        ({"files": [f"{MANIFESTS}/etcd.yaml.bak"]}, State.STRAY_MANIFEST),
-        ({"replacing_ca": True}, State.REPLACING_CA),
-        ({"emulates": "1.33"}, State.TRIAL),
+        ({"stopped": True}, UnfinishedState.STOPPED),
+        ({"moved": [(RUN, "etcd")], "manifests": ()}, UnfinishedState.RESTORING),
+        ({"holds": [RUN]}, UnfinishedState.RESTORING),
+        ({"files": [f"{MANIFESTS}/etcd.yaml.bak"]}, UnfinishedState.STRAY_MANIFEST),
+        ({"replacing_ca": True}, UnfinishedState.REPLACING_CA),
+        ({"emulates": "1.33"}, UnfinishedState.TRIAL),
     ],
 )
 def test_host_shows_its_state(host, state):
     assert [(each.state, each.nodes) for each in states(**host)] == [(state, ("cp-1",))]
+
+
+@pytest.mark.parametrize(("run", "commands"), [(RUN, ["resume", "release"]), ("replace-member-1-2-3", ["resume"])])
+def test_restore_can_also_be_ended_by_its_release(run, commands):
+    assert [remedy.split()[1] for remedy in facts.restoring(run).remedies] == commands
 
 
 def test_manifest_that_was_copied_back_by_hand_ends_the_restore_state():
@@ -62,7 +67,7 @@ def test_taint_of_a_node_that_never_came_back_is_no_state():
     assert facts.states_of_nodes([replace(TAINTED, ready=False), replace(TAINTED, taints=())]) == ()
 
 
-@pytest.mark.parametrize(("signer", "found"), [("ca.crt", []), ("ca-signer.crt", [State.REPLACING_CA])])
+@pytest.mark.parametrize(("signer", "found"), [("ca.crt", []), ("ca-signer.crt", [UnfinishedState.REPLACING_CA])])
 def test_controller_manager_shows_a_ca_replacement(signer, found):
     flags = [{}, {"--cluster-signing-cert-file": f"/etc/kubernetes/ssl/{signer}"}]
 
@@ -75,21 +80,27 @@ def test_states_of_several_hosts_are_joined_and_sorted():
 
     merged = facts.merge(seen)
 
-    assert [each.state for each in merged] == [State.STOPPED, State.REPLACING_CA, State.TRIAL]
+    assert [each.state for each in merged] == [
+        UnfinishedState.STOPPED,
+        UnfinishedState.REPLACING_CA,
+        UnfinishedState.TRIAL,
+    ]
     assert str(merged[0]).endswith("(cp-1, cp-2)")
     assert str(merged[1]) == merged[1].text
 
 
 @pytest.mark.parametrize("command", table.REFUSED_IN)
 def test_remedies_lead_out_of_every_combination_of_states(command):
-    for present in (chosen for size in range(1, len(State) + 1) for chosen in combinations(State, size)):
+    for present in (
+        chosen for size in range(1, len(UnfinishedState) + 1) for chosen in combinations(UnfinishedState, size)
+    ):
         found = facts.merge(EXAMPLES[state] for state in present)
 
         while blockers := table.blocking(command, found):
             first = table.to_end_first(blockers[0], found)
             for remedy in first.remedies:
                 suggested = remedy.partition("#")[0].removeprefix("orchestrator ").strip()
-                if first.state in (State.RESTORING, State.STRAY_MANIFEST):
+                if first.state in (UnfinishedState.RESTORING, UnfinishedState.STRAY_MANIFEST):
                     assert suggested not in table.REFUSED_IN
                 else:
                     assert first.state in table.ENDS[suggested]
@@ -98,13 +109,13 @@ def test_remedies_lead_out_of_every_combination_of_states(command):
 
 
 def test_state_that_blocks_nothing_does_not_have_to_be_ended_first():
-    found = facts.merge(EXAMPLES[state] for state in (State.REPLACING_CA, State.PARTLY_STOPPED))
+    found = facts.merge(EXAMPLES[state] for state in (UnfinishedState.REPLACING_CA, UnfinishedState.PARTLY_STOPPED))
 
-    assert table.to_end_first(table.blocking("reboot", found)[0], found).state is State.PARTLY_STOPPED
+    assert table.to_end_first(table.blocking("reboot", found)[0], found).state is UnfinishedState.PARTLY_STOPPED
 
 
 def test_expired_cas_can_be_replaced_before_a_start_has_finished():
-    found = facts.merge(EXAMPLES[state] for state in (State.REPLACING_CA, State.PARTLY_STOPPED))
+    found = facts.merge(EXAMPLES[state] for state in (UnfinishedState.REPLACING_CA, UnfinishedState.PARTLY_STOPPED))
 
     assert table.blocking("certificates replace-ca", found) == ()
 
@@ -115,8 +126,8 @@ def test_documented_table_has_every_pair_of_command_and_state():
             return "ends it"
         return "no" if table.blocking(command, [EXAMPLES[state]]) else "yes"
 
-    rows = [["command", *(f"`{state}`" for state in State)]]
-    rows += [[f"`{command}`", *(cell(command, state) for state in State)] for command in table.REFUSED_IN]
+    rows = [["command", *(f"`{state}`" for state in UnfinishedState)]]
+    rows += [[f"`{command}`", *(cell(command, state) for state in UnfinishedState)] for command in table.REFUSED_IN]
     header, *body = (f"| {' | '.join(row)} |" for row in rows)
 
     page = (Path(__file__).parents[3] / "docs/states.md").read_text()
