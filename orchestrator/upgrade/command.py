@@ -9,7 +9,7 @@ from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.facts.services import API_SERVER, ETCD, ClusterServices
 from orchestrator.cluster.unfinished.check import refuse_unfinished
-from orchestrator.cluster.unfinished.facts import State
+from orchestrator.cluster.unfinished.facts import UnfinishedState
 from orchestrator.engine.plan import Plan, PlanBuilder
 from orchestrator.errors import Refused
 from orchestrator.etcd.quorum import leading_nodes
@@ -107,7 +107,13 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
     )
     app.machines.add_nodes(nodes)
     planes = [node.name for node in nodes if node.control_plane]
-    refuse_unfinished(view, _COMMANDS[options.trial], planes, nodes, as_findings=(State.TRIAL, State.STRAY_MANIFEST))
+    refuse_unfinished(
+        view,
+        _COMMANDS[options.trial],
+        planes,
+        nodes,
+        as_findings=(UnfinishedState.TRIAL, UnfinishedState.STRAY_MANIFEST),
+    )
     reboots = options.hosts is not None and options.hosts.policy is not RebootPolicy.NEVER
     # Others who work on hosts change what the checks read.
     ready = check_hosts(app, selected, options.accept, say, rebooting=selected if reboots else (), all_answer=False)

@@ -44,9 +44,6 @@ class UnfinishedState(StrEnum):
     TRIAL = "trial"
 
 
-State = UnfinishedState
-
-
 @dataclass(frozen=True, slots=True)
 class Unfinished:
     """A state that the cluster is in."""
