@@ -49,7 +49,7 @@ _NOT_RESTARTED = "not_restarted"
 ControlPlanes = Annotated[
     list[str] | None,
     typer.Option(
-        "--node", metavar="HOST", help="A control plane for SSH, if the API is down and its nodes were never listed."
+        "--node", metavar="HOST", help="A control plane node to SSH to, if the API is down and no node list is saved."
     ),
 ]
 

@@ -9,13 +9,16 @@ from orchestrator.certificates import queries
 from orchestrator.certificates.copies import find_copies
 from orchestrator.certificates.facts import Authority, HostCertificates, PemCertificate, Phase
 from orchestrator.certificates.host_api import read_through
-from orchestrator.certificates.pods import StalePods, cutoff_of, find_stale_pods, parse_tokens
+from orchestrator.certificates.pods import cutoff_of, find_stale_pods, parse_tokens
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import Query, Sections, sections
 from orchestrator.errors import Refused
 from orchestrator.forecast.lookup import application
 from orchestrator.forecast.replacements import DoubtKind
 from orchestrator.forecast.survey import survey_replacements
+from orchestrator.kube.cluster import ApiReader
+from orchestrator.kube.infrastructure import find_infrastructure
+from orchestrator.kube.model import Pod
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.text import names
 
@@ -32,13 +35,9 @@ class PodRestarts:
     rollouts: tuple[str, ...] = ()  # `NAMESPACE/KIND/NAME`, in their order
     #: Those that are not restarted and do not know the new CAs, each with the reason.
     left: Mapping[str, str] = field(default_factory=dict)
-    in_doubt: tuple[str, ...] = ()  # the workloads in `left` that may lose data or not come back
+    infrastructure: tuple[str, ...] = ()  # those in `left` that other pods depend on, such as the network plugin
+    with_empty_dir: tuple[str, ...] = ()  # those in `left` that `--delete-emptydir-data` would roll out
     warnings: tuple[str, ...] = ()
-
-    @property
-    def infrastructure_in_doubt(self) -> list[str]:
-        """The workloads in doubt that other pods probably need, such as the network plugin."""
-        return [name for name in self.in_doubt if name.startswith("kube-system/") or "/DaemonSet/" in name]
 
 
 def plan_pod_restarts(
@@ -59,34 +58,34 @@ def plan_pod_restarts(
     warnings = []
     if tokens and Authority.SERVICE_ACCOUNTS in authorities:
         warnings.append(f"copies of the tokens in these Secrets stop working: {names(list(tokens), 10)}")
-    if restart:
-        reasons, notes = _find_doubts(app, source, stale, delete_emptydir_data=delete_emptydir_data)
-        warnings += notes
-    else:
-        reasons = dict.fromkeys(stale.controllers, _NOT_ASKED)
-    left = {name: reasons[name] for name in unaware.controllers if name in reasons}
+    if not restart:
+        left = dict.fromkeys(unaware.controllers, _NOT_ASKED) | dict.fromkeys(unaware.others, _NO_ROLLOUT)
+        return PodRestarts(left=left, warnings=tuple(warnings))
+    api = read_through(app, source.node)
+    everything, workloads = api.pods(), set(stale.controllers)
+    replaced = [pod for pod in everything if _name_of(application(pod)) in workloads]
+    forecast = survey_replacements(api, replaced, app.clock.wall(), rollout=True)
+    if delete_emptydir_data:
+        forecast = forecast.accepting(DoubtKind.EMPTY_DIR)
+    doubts = {_name_of(workload): doubt for workload, doubt in forecast.by_application().items()}
+    in_doubt = {name: doubts[name] for name in unaware.controllers if name in doubts}
+    left = {name: doubt.why for name, doubt in in_doubt.items()} | dict.fromkeys(unaware.others, _NO_ROLLOUT)
+    needed = _find_infrastructure(api, everything) if left else set()
     return PodRestarts(
-        rollouts=tuple(name for name in stale.controllers if name not in reasons),
-        left=left | dict.fromkeys(unaware.others, _NO_ROLLOUT),
-        in_doubt=tuple(left) if restart else (),
-        warnings=tuple(warnings),
+        rollouts=tuple(name for name in stale.controllers if name not in doubts),
+        left=left,
+        infrastructure=tuple(name for name in left if name in needed),
+        with_empty_dir=tuple(name for name, doubt in in_doubt.items() if doubt.kind is DoubtKind.EMPTY_DIR),
+        warnings=(*warnings, *forecast.notes),
     )
 
 
-def _find_doubts(
-    app: Connection, source: HostCertificates, stale: StalePods, *, delete_emptydir_data: bool
-) -> tuple[dict[str, str], tuple[str, ...]]:
-    """Return the reason for each workload that must not be rolled out, and what could not be checked."""
-    api, workloads = read_through(app, source.node), set(stale.controllers)
-    pods = [pod for pod in api.pods() if _name_of(application(pod)) in workloads]
-    forecast = survey_replacements(api, pods, app.clock.wall(), rollout=True)
-    if delete_emptydir_data:
-        forecast = forecast.accepting(DoubtKind.EMPTY_DIR)
-    reasons = {}
-    for workload, doubt in forecast.by_application().items():
-        hint = " (--delete-emptydir-data allows that)" if doubt.kind is DoubtKind.EMPTY_DIR else ""
-        reasons[_name_of(workload)] = f"{doubt.why}{hint}"
-    return reasons, forecast.notes
+def _find_infrastructure(api: ApiReader, pods: Collection[Pod]) -> set[str]:
+    """Return the names of the pods that others depend on, and of their workloads. A Job's pod finishes by itself."""
+    hooks = api.webhook_services()
+    webhooks = [service for service in api.services("") if (service.namespace, service.name) in hooks]
+    lasting = [pod for pod in find_infrastructure(pods, webhooks) if application(pod).kind != "Job"]
+    return {name for pod in lasting for name in (pod.key, _name_of(application(pod)))}
 
 
 def _name_of(workload: ApplicationKey) -> str:

@@ -50,7 +50,7 @@ class Options:
 
 
 @dataclass(slots=True)
-class Notes:
+class PlanNotes:
     """What the operator reads about a plan."""
 
     summary: list[str] = field(default_factory=list)
@@ -68,9 +68,11 @@ def choose_source(found: Survey) -> HostCertificates:
     if not found.control_planes:
         refuse_unreached(found, [name for name in found.unreached if found.nodes[name].control_plane])
         if not found.listed and not any("kube-apiserver" in f.users for h in found.hosts.values() for f in h.files):
-            raise Refused(f"no API server on {names(list(found.hosts))}", remedy="name a control plane: --node HOST")
+            raise Refused(
+                f"no API server on {names(list(found.hosts))}", remedy="specify a control plane node: --node HOST"
+            )
         raise Refused(
-            "no host has a control plane of kubeadm, so it is not known who issues the certificates",
+            "no host has a kubeadm control plane, so it is not known who issues the certificates",
             remedy="use the tool that issued them; `orchestrator certificates` lists the files and who uses them",
         )
     return max(found.control_planes, key=lambda host: (len(host.replacement.began), len(host.signers)))
@@ -80,7 +82,7 @@ def refuse_unreached(found: Survey, needed: Sequence[str]) -> None:
     """Raise the error of the first host that is needed and did not answer."""
     if needed:
         err = found.unreached[needed[0]]
-        err.remedy += f"\nor go on without: {' '.join(f'--skip {name}' for name in needed)}"
+        err.remedy += f"\nor continue without them: {' '.join(f'--skip {name}' for name in needed)}"
         for other in needed[1:]:
             err.add_note(str(found.unreached[other]))
         raise err
@@ -103,7 +105,7 @@ def plan_rollout(
     source: HostCertificates,
     kind: str,
     options: Options,
-    notes: Notes,
+    notes: PlanNotes,
     *,
     restarts_servers: bool,
 ) -> planner.Rollout:
@@ -156,7 +158,7 @@ def can_ask_api(app: Connection, host: HostCertificates) -> bool:
     return serves(app.reader, host.node)
 
 
-def read_settings(app: Connection, found: Survey, notes: Notes) -> CertificateSettings:
+def read_settings(app: Connection, found: Survey, notes: PlanNotes) -> CertificateSettings:
     """Read kubeadm's ClusterConfiguration. If that fails, warn and return the defaults."""
     why = "the API is not available"
     if working := next((host for host in found.control_planes if can_ask_api(app, host)), None):
@@ -176,7 +178,7 @@ def with_settings(
     settings: CertificateSettings,
     found: Survey,
     issued: Mapping[str, Collection[str]],
-    notes: Notes,
+    notes: PlanNotes,
 ) -> planner.Rollout:
     """Apply kubeadm's settings. `issued` has the paths of the certificates that the run issues on each node."""
     policy = settings.policy

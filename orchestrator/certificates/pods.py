@@ -19,7 +19,7 @@ class StalePods:
 
 def cutoff_of(began: Mapping[str, str]) -> str:
     """Return since when new containers trust the new CAs, by the beginnings of the phases; "" if they do not yet."""
-    return began.get(Phase.SWITCH) or began.get(Phase.PODS, "")
+    return began.get(Phase.SWITCH) or began.get(Phase.DROP, "")  # a replacement without the API has no switch
 
 
 def find_stale_pods(answer: Sections, since: str, token_secrets: Collection[str]) -> StalePods:

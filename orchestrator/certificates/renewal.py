@@ -8,8 +8,8 @@ from dataclasses import replace
 from orchestrator.certificates import plan as planner
 from orchestrator.certificates import preflight
 from orchestrator.certificates.command import (
-    Notes,
     Options,
+    PlanNotes,
     PreparedRun,
     can_ask_api,
     choose_source,
@@ -49,7 +49,7 @@ def prepare_renewal(app: Connection, found: Survey, only: Collection[str], optio
     needed = [name for name in found.unreached if name in only or (not only and found.nodes[name].control_plane)]
     refuse_unreached(found, needed)
     refuse_wrong_clocks(app, found)
-    now, notes = app.clock.wall(), Notes(warnings=list(left_out(found)))
+    now, notes = app.clock.wall(), PlanNotes(warnings=list(left_out(found)))
     _refuse_invalid_or_external_ca(source, now)
     hosts = [host for host in found.hosts.values() if not only or host.node in only]
     renewals = {host.node: _find_renewals(host, source, now, notes) for host in hosts}
@@ -77,7 +77,9 @@ def prepare_renewal(app: Connection, found: Survey, only: Collection[str], optio
     return PreparedRun(plan, tuple(notes.summary), tuple(notes.warnings))
 
 
-def _find_renewals(host: HostCertificates, source: HostCertificates, now: float, notes: Notes) -> tuple[Renewal, ...]:
+def _find_renewals(
+    host: HostCertificates, source: HostCertificates, now: float, notes: PlanNotes
+) -> tuple[Renewal, ...]:
     """Return the certificates to renew on a host, and warn of those that are due but not kubeadm's."""
     renewals, foreign = [], []
     for file in (file for file in host.leaves if is_due(file, now)):
@@ -119,7 +121,7 @@ def _why_invalid(file: CertificateFile, now: float) -> str:
 
 
 def _with_renewed_kubeconfig(
-    app: Connection, rollout: planner.Rollout, source: HostCertificates, notes: Notes
+    app: Connection, rollout: planner.Rollout, source: HostCertificates, notes: PlanNotes
 ) -> planner.Rollout:
     """Add the step for the operator's kubeconfig, if that is a copy of admin.conf."""
     own = read_own_kubeconfig(app)

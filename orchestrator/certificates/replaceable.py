@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from orchestrator.certificates.facts import SIGNER, SIGNER_FLAG, Authority, HostCertificates
 from orchestrator.errors import Refused
 
-#: The flags that have to name kubeadm's files, for each CA that is replaced.
+#: The flags that have to point to kubeadm's files, for each CA that is replaced.
 _FLAGS = (
     (Authority.CLUSTER, "kube-apiserver", "client-ca-file", (Authority.CLUSTER.public,)),
     (Authority.CLUSTER, "kube-controller-manager", SIGNER_FLAG, (Authority.CLUSTER.public, SIGNER)),

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import NoReturn
 
 from orchestrator.certificates import clients, preflight
 from orchestrator.certificates import plan as planner
 from orchestrator.certificates.cluster_steps import RestartPodsParams
 from orchestrator.certificates.command import (
-    Notes,
     Options,
+    PlanNotes,
     PreparedRun,
     choose_source,
     kubeconfig_params,
@@ -30,6 +31,7 @@ from orchestrator.certificates.facts import (
     replacement_changes,
 )
 from orchestrator.certificates.hosts import Survey
+from orchestrator.certificates.pods import cutoff_of
 from orchestrator.certificates.replaceable import default_authorities, refuse_unreplaceable
 from orchestrator.cluster.connection import Connection
 from orchestrator.errors import BadUsage, Refused
@@ -59,7 +61,7 @@ def prepare_replacement(app: Connection, found: Survey, options: ReplacementOpti
     """Plan a replacement, or the rest of the one that is in progress."""
     source = choose_source(found)
     refuse_unreached(found, list(found.unreached))
-    staged, notes = source.replacement, Notes(warnings=list(left_out(found)))
+    staged, notes = source.replacement, PlanNotes(warnings=list(left_out(found)))
     authorities = staged.authorities or options.only or default_authorities(source)
     if options.only and set(options.only) != set(authorities):
         raise BadUsage(f"a replacement of {', '.join(authorities)} is in progress", remedy="leave --only out")
@@ -80,6 +82,8 @@ def prepare_replacement(app: Connection, found: Survey, options: ReplacementOpti
     pods = clients.PodRestarts()
     if drops_first:
         notes.summary.append("once the API is available, the remaining nodes and the pods follow")
+        if options.restart_pods and not options.delete_emptydir_data:
+            notes.summary.append("workloads with an emptyDir are only restarted with --delete-emptydir-data")
     else:
         if Authority.CLUSTER in authorities:
             rollout = _with_own_kubeconfig(app, rollout, source, notes, wanted=options.kubeconfig)
@@ -132,7 +136,7 @@ def _find_reissued(found: Survey, source: HostCertificates, authorities: Collect
 
 
 def _with_own_kubeconfig(
-    app: Connection, rollout: planner.Rollout, source: HostCertificates, notes: Notes, *, wanted: bool
+    app: Connection, rollout: planner.Rollout, source: HostCertificates, notes: PlanNotes, *, wanted: bool
 ) -> planner.Rollout:
     """Add the steps for the operator's kubeconfig, or a warning if the operator will be locked out."""
     own, old = read_own_kubeconfig(app), clients.old_ca(source, Authority.CLUSTER)
@@ -152,21 +156,23 @@ def _look_at_clients(
     source: HostCertificates,
     authorities: Sequence[Authority],
     options: ReplacementOptions,
-    notes: Notes,
+    notes: PlanNotes,
 ) -> clients.PodRestarts:
     """Decide which pods restart, and say who loses access when the old CAs are removed."""
     began = source.replacement.began
     pods = clients.plan_pod_restarts(
         app, source, authorities, restart=options.restart_pods, delete_emptydir_data=options.delete_emptydir_data
     )
-    removes_ca = Authority.CLUSTER in authorities and not options.keep_old and Phase.DROP not in began
-    if removes_ca and preflight.STALE_PODS not in options.accept:
-        _refuse_cutting_off(pods, can_pause=Phase.SWITCH not in began)
+    removes_ca = Authority.CLUSTER in authorities and not options.keep_old
+    if removes_ca and pods.infrastructure and preflight.STALE_PODS not in options.accept:
+        _refuse_cutting_off(pods, began)
     if pods.rollouts:
         when = "when you finish" if options.keep_old else "one after another"
         notes.summary.append(f"rollouts, {when}: {names(pods.rollouts, 10)}")
     if pods.left:
         notes.warnings.append(clients.describe_left(pods.left, old_is_trusted=Phase.DROP not in began))
+    if pods.with_empty_dir:
+        notes.warnings.append(f"--delete-emptydir-data would also roll out {names(pods.with_empty_dir, 10)}")
     notes.warnings += [*pods.warnings, *clients.warn_of_copies(app, source, authorities)]
     if Authority.CLUSTER in authorities:
         notes.warnings.append(clients.warn_of_users(app, source))
@@ -175,16 +181,19 @@ def _look_at_clients(
     return pods
 
 
-def _refuse_cutting_off(pods: clients.PodRestarts, *, can_pause: bool) -> None:
-    """Raise if a workload that others depend on would keep only the old CA."""
-    if workloads := pods.infrastructure_in_doubt:
-        lines = [f"  {name}: {pods.left[name]}" for name in workloads]
-        pause = "pause while both CAs work: orchestrator certificates replace-ca --keep-old\n" if can_pause else ""
-        raise Refused(
-            "\n".join(
-                ["these system workloads cannot be rolled out safely, and would lose access to the API:", *lines]
-            ),
-            remedy=f"{pause}restart them yourself: kubectl -n NAMESPACE rollout restart KIND/NAME\n"
-            "or, to leave them running with the old CA:",
-            with_flags=[f"--accept {preflight.STALE_PODS}"],
-        )
+def _refuse_cutting_off(pods: clients.PodRestarts, began: Mapping[str, str]) -> NoReturn:
+    """Refuse to finish while workloads that others depend on trust only the old CA."""
+    lines = [f"  {name}: {pods.left[name]}" for name in pods.infrastructure]
+    steps = [] if cutoff_of(began) else ["pause while both CAs work: orchestrator certificates replace-ca --keep-old"]
+    steps += [
+        "restart each of them: kubectl -n NAMESPACE delete pod POD",
+        "finish: orchestrator certificates replace-ca",
+    ]
+    remedies = [f"{number}. {step}" for number, step in enumerate(steps, start=1)]
+    if not set(pods.with_empty_dir).isdisjoint(pods.infrastructure):
+        remedies.append(f"or use --delete-emptydir-data, which deletes that data in {names(pods.with_empty_dir, 10)}")
+    remedies.append(f"or, if they do not need the API, use --accept {preflight.STALE_PODS}")
+    raise Refused(
+        "\n".join(["other pods depend on these, which need the new CA and cannot be rolled out safely:", *lines]),
+        remedy="\n".join(remedies),
+    )

@@ -268,6 +268,7 @@ class PkiCluster:
         self.add_workload("shop/Deployment/web")
         self.configuration = ""  # kubeadm's ClusterConfiguration
         self.scheduler_stopped = ""  # when it last renewed its lease, if it no longer does
+        self.dead_members = ()  # of etcd, besides those of the hosts
         self.copies = {}  # `NAMESPACE/KIND/NAME` of a Secret or ConfigMap -> its certificates
         self.alarm, self.forbidden = False, False  # etcd is out of space; admin.conf has lost its permissions
         self.left = set()  # hosts, and the plans whose commands left files there
@@ -317,11 +318,23 @@ class PkiCluster:
         return broken
 
     def etcd(self):
-        """The answer to `ETCD`, which only tells of an alarm."""
-        if not self.alarm:
+        """The answer to `ETCD`. It is empty unless there is an alarm or a dead member."""
+        if not self.alarm and not self.dead_members:
             return ""
-        alarms = {"alarms": [{"memberID": 1, "alarm": 1}]}
-        return section("members", json.dumps({"members": [{"ID": 1}]})) + section("alarms", json.dumps(alarms))
+        living = [name for name in self.hosts if name != "node-1"]
+        members = [{"ID": n, "name": name} for n, name in enumerate([*living, *self.dead_members], start=1)]
+        for member in members:
+            member["clientURLs"] = [member["name"]]
+        answers = {
+            "members": {"members": members},
+            "status": [
+                {"Endpoint": m["name"], "Status": {"member_id": m["ID"], "version": "3.5.21"}}
+                for m in members[: len(living)]
+            ],
+            "health": [{"endpoint": name, "health": True} for name in living],
+            "alarms": {"alarms": [{"memberID": 1, "alarm": 1}] if self.alarm else []},
+        }
+        return "".join(section(name, json.dumps(answer)) for name, answer in answers.items())
 
     def nodes(self):
         role = {"node-role.kubernetes.io/control-plane": ""}
@@ -423,7 +436,10 @@ class PkiHands:
                 stopped=host.stopped, replacing_ca=bool(host.describe_stage()), files=host.files
             ),
             ETCD: self._cluster.etcd,
-            LOOK: lambda: section("left", "\n".join(plan for at, plan in self._cluster.left if at == host.name)),
+            LOOK: lambda: (
+                section("left", "\n".join(plan for at, plan in self._cluster.left if at == host.name))
+                + section(f"manifest {MANIFESTS}/etcd.yaml", f"- --name={host.name}")
+            ),
             CLOCK: lambda: section("clock", f"{self._cluster.clock.wall() + host.ahead_s}"),
         }
         return own[query]() if query in own else self._cluster.answer(host, query)

@@ -16,6 +16,8 @@ class Workload:
     started: str
     volumes: list = field(default_factory=list)
     refusal: str = ""  # what admission says about a new pod
+    on_delete: bool = False  # no rollout replaces its pod
+    webhook: bool = False  # it serves an admission webhook
 
     @property
     def owner(self):
@@ -46,6 +48,10 @@ class Workload:
         found = {"pods": pod, f"{self.kind.lower()}s": {"metadata": self.metadata(self.name), "spec": spec}}
         if self.kind == "Deployment":
             found["replicasets"] = {"metadata": self.metadata(self.owner[1], (self.kind, self.name)), "spec": spec}
+        if self.webhook:
+            found["services"] = {"metadata": self.metadata(self.name), "spec": {"selector": {"app": self.name}}}
+            hook = {"name": self.name, "clientConfig": {"service": {"namespace": self.namespace, "name": self.name}}}
+            found["validatingwebhookconfigurations"] = {"metadata": {"name": self.name}, "webhooks": [hook]}
         return found
 
 
@@ -55,7 +61,7 @@ def listed_rows(workloads):
     for each in workloads:
         kind, name = each.owner
         rows["pods"].append(f"{each.namespace}|{name}-a|{kind}/{name}|{each.started}|{each.started} |token ")
-        rows["controllers"].append(f"{each.namespace}|{each.kind}/{each.name}|")
+        rows["controllers"].append(f"{each.namespace}|{each.kind}/{each.name}|{'held' if each.on_delete else ''}")
         if each.kind == "Deployment":
             rows["replicasets"].append(f"{each.namespace}|{name}|Deployment/{each.name}")
     return rows

@@ -167,4 +167,4 @@ def test_without_kubeadm_the_certificates_of_services_are_listed_and_not_renewed
         users = {user for each in by_file(site.command).values() if not each["authority"] for user in each["usedBy"]}
 
         assert users >= {"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy"}
-        assert "no host has a control plane of kubeadm" in site.command(*RENEW, code=20).stderr
+        assert "no host has a kubeadm control plane" in site.command(*RENEW, code=20).stderr

@@ -22,8 +22,8 @@ def with_workloads_in_doubt(**settings):
     return cluster
 
 
-def with_network_in_doubt():
-    cluster = PkiCluster(1)
+def with_network_in_doubt(**settings):
+    cluster = PkiCluster(**settings)
     cluster.add_workload(NETWORK, volumes=EMPTY_DIR)
     cluster.clock.sleep(5)
     return cluster
@@ -76,23 +76,56 @@ def test_a_resumed_run_spares_and_lists_the_same_workloads_and_a_later_one(opera
     assert "shop/Deployment/late" in result
 
 
-def test_the_old_ca_is_not_taken_from_a_system_workload_unless_that_is_accepted(operate):
-    cluster = with_network_in_doubt()
+@pytest.mark.parametrize(
+    ("name", "traits", "listed"),
+    [
+        (NETWORK, {"volumes": EMPTY_DIR}, NETWORK),
+        ("net/DaemonSet/cni", {"on_delete": True}, "net/cni-a"),
+        ("policy/Deployment/gate", {"volumes": EMPTY_DIR, "webhook": True}, "policy/Deployment/gate"),
+        ("csi/Deployment/controller", {"volumes": EMPTY_DIR}, "csi/Deployment/controller"),
+    ],
+)
+def test_the_old_ca_is_not_taken_from_a_system_workload_unless_that_is_accepted(operate, name, traits, listed):
+    cluster, plugin = PkiCluster(1), "csi/DaemonSet/plugin"
+    cluster.add_workload(
+        plugin, volumes=[{"name": "registry", "hostPath": {"path": "/var/lib/kubelet/plugins_registry"}}]
+    )
+    cluster.add_workload(name, **traits)
+    cluster.clock.sleep(5)
     run = operate(cluster)
 
     refusal = run(*REPLACE, code=20).err
     changes = list(cluster.changes)
-    result = run(*last_command(refusal)).out
+    result = run(*REPLACE, "--accept", "stale-pods").out
 
-    assert (changes, cluster.rollouts) == ([], [WEB])
+    assert (changes, cluster.rollouts) == ([], [plugin, WEB])
+    assert listed in refusal
+    assert listed in result
+    assert "--delete-emptydir-data" not in result
+
+
+@pytest.mark.parametrize("by_hand", [False, True])
+def test_after_the_ca_has_expired_the_hosts_are_repaired_and_no_rollout_begins_without_the_network(operate, by_hand):
+    cluster = with_network_in_doubt(days=(-400, -35), authority_days=(-3685, -35))
+    run, before, words = operate(cluster), files_of(cluster), (*REPLACE, "--node", "cp-1")
+
+    refusal = run(*words, code=20).err
+    stopped_at = (cluster.hosts["cp-1"].serves(), list(cluster.rollouts))
+    if by_hand:
+        cluster.workloads[NETWORK].started = cluster.time()
+    run(*words, *([] if by_hand else ["--delete-emptydir-data"]))
+
     assert NETWORK in refusal
-    assert NETWORK in result
+    assert stopped_at == (True, [])
+    assert cluster.rollouts == ([WEB] if by_hand else [NETWORK, WEB])
+    assert_replaced(cluster, run, before)
 
 
 def test_a_workload_that_the_operator_restarts_during_the_pause_is_not_listed_again(operate):
     cluster = with_network_in_doubt()
     run = operate(cluster)
-    paused = run(*REPLACE, "--keep-old").out
+    first_remedy = run(*REPLACE, code=20).err.partition("remedy: ")[2].splitlines()[0]
+    paused = run(*last_command(first_remedy), "--yes").out
     run(*REPLACE, code=20)
 
     cluster.workloads[NETWORK].started = cluster.time()

@@ -189,7 +189,7 @@ def test_a_named_host_of_another_cluster_is_refused(operate):
 def test_a_worker_does_not_do_for_the_control_plane_to_begin_with(operate):
     said = operate(PkiCluster(1, days=ENDED))(*RENEW, "--node", "node-1", code=20).err
 
-    assert "name a control plane" in said
+    assert "--node HOST" in said
 
 
 def test_a_saved_address_that_leads_to_another_node_is_refused(operate):
@@ -238,7 +238,7 @@ def edited(path, old, new):
     ("words", "change", "why"),
     [
         (RENEW, without(f"{PKI}/ca.key"), "an external CA"),
-        (RENEW, without(f"{MANIFESTS}/kube-apiserver.yaml"), "no host has a control plane of kubeadm"),
+        (RENEW, without(f"{MANIFESTS}/kube-apiserver.yaml"), "no host has a kubeadm control plane"),
         (RENEW, lambda host: vars(host).update(rancher="k3s"), "systemctl restart k3s"),
         (RENEW, lambda host: vars(host).update(ahead_s=-900), "clocks"),
         (REPLACE, without(f"{PKI}/ca.key"), "--only etcd,front-proxy,service-accounts"),

@@ -89,6 +89,14 @@ def test_no_file_is_written_if_the_only_working_api_server_would_have_to_restart
     assert changes == []
 
 
+def test_no_file_is_written_if_etcd_would_lose_its_quorum(operate):
+    cluster = PkiCluster(3)
+    cluster.dead_members = ("cp-4",)
+
+    assert "cp-4" in operate(cluster)(*RENEW, code=20).err
+    assert cluster.changes == []
+
+
 def test_certificates_that_are_not_valid_yet_fail_the_check_and_are_renewed(operate):
     cluster = PkiCluster(1, days=TOMORROW)
     run = operate(cluster)

@@ -230,7 +230,7 @@ def test_pods_with_tokens_that_started_before_are_rolled_out_with_the_network_fi
 
 
 @pytest.mark.parametrize(
-    ("began", "cutoff"), [({"trust": "01"}, ""), ({"switch": "02", "pods": "03"}, "02"), ({"pods": "03"}, "03")]
+    ("began", "cutoff"), [({"trust": "01"}, ""), ({"switch": "02", "pods": "03"}, "02"), ({"drop": "03"}, "03")]
 )
 def test_containers_trust_the_new_ca_from_the_switch_on(began, cutoff):
     assert cutoff_of(began) == cutoff
