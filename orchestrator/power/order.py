@@ -14,7 +14,8 @@ import msgspec
 
 from orchestrator.errors import BadUsage
 from orchestrator.forecast.replacements import Doubt, DoubtKind, ReplacementForecast
-from orchestrator.kube.model import CLUSTER_STOPPED, Node, Pod, Service, StorageKind, Taint, Workload
+from orchestrator.kube.infrastructure import csi_namespaces, is_system, is_webhook
+from orchestrator.kube.model import CLUSTER_STOPPED, Node, Pod, Service, Taint, Workload
 from orchestrator.kube.workloads import LISTED, SYSTEM_NAMESPACE, ApplicationKey, Owners, of_daemon_set
 from orchestrator.text import names
 
@@ -24,12 +25,8 @@ STAGES = CLIENTS, STATEFUL, DATABASES, STORAGE, SYSTEM = ("clients", "stateful",
 STOPPED = Taint(CLUSTER_STOPPED, "", "NoSchedule")
 #: Replaces it on the nodes that a start leaves out. The toleration that the start gives to pods does not cover it.
 LEFT_OUT = Taint(CLUSTER_STOPPED, "left-out", "NoSchedule")
-#: Source: `pkg/apis/scheduling/types.go`, SystemCriticalPriority: the classes `system-…-critical` begin here.
-_CRITICAL = 2_000_000_000
 #: Why pods stay if their stage is reason enough.
 NEEDED = "needed by others"
-#: Source: kubernetes-csi, "Deploying a CSI driver": the node plugin registers in this directory of the kubelet.
-_PLUGIN_REGISTRY = "/plugins_registry"
 _LOCAL_DATA = frozenset({DoubtKind.HOST_PATH, DoubtKind.EPHEMERAL, DoubtKind.EMPTY_DIR})
 
 
@@ -116,7 +113,7 @@ def stage_applications(
     doubts = forecast.by_pod()
     with_data = {doubt.pod.key for doubt in forecast.doubts if doubt.kind in _LOCAL_DATA}
     nodes = {node.name: node for node in cluster.nodes}
-    drivers = {pod.namespace for pod in cluster.pods if _is_csi_driver(pod)}
+    drivers = csi_namespaces(cluster.pods)
     ordered = {ApplicationKey(w.namespace, w.kind, w.name) for w in cluster.workloads if w.ordered}
     found = []
     for key, pods in groups.items():
@@ -151,22 +148,15 @@ def _behind_those_that_stay(applications: Iterable[StagedApplication]) -> tuple[
     return tuple(found)
 
 
-def _is_csi_driver(pod: Pod) -> bool:
-    paths = (each.name for each in pod.storage if each.kind is StorageKind.HOST_PATH)
-    return of_daemon_set(pod) and any(_PLUGIN_REGISTRY in path for path in paths)
-
-
 def _stage(key: ApplicationKey, pods: Sequence[Pod], webhooks: Sequence[Service], drivers: Collection[str]) -> str:
     """Derive the stage of an application. `drivers` are the namespaces of CSI drivers."""
     if key.namespace in drivers and key.namespace != SYSTEM_NAMESPACE:
         return STORAGE
-    hooks = [service.selector.items() for service in webhooks if service.namespace == key.namespace]
-    if any(selector <= pod.labels.items() for selector in hooks for pod in pods):
+    if any(is_webhook(pod, webhooks) for pod in pods):
         return SYSTEM
     if any(pod.claims for pod in pods):
         return STATEFUL if key.kind in ("Deployment", "ReplicaSet", "DaemonSet", "Job", "Pod") else DATABASES
-    critical = any(pod.scheduling.priority >= _CRITICAL for pod in pods)
-    if critical or key.namespace == SYSTEM_NAMESPACE or key.kind == "DaemonSet":
+    if any(map(is_system, pods)) or key.kind == "DaemonSet":  # also one of another API group
         return SYSTEM
     return DATABASES if key.kind == "StatefulSet" else CLIENTS
 
