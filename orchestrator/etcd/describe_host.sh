@@ -21,7 +21,8 @@ if [ "${1:-}" = moved ] && [ -f "$pki/apiserver.crt" ]; then
     report_absent etcd
     etcd_manifest=$(manifest_of etcd)
   fi
-  if [ -n "$stopped_by_hand" ]; then
+  # A run that failed at the API server's health check has only these two left in its directory.
+  if [ -n "$stopped_by_hand" ] || ls /etc/kubernetes/orchestrator-*/kube-*.yaml > /dev/null 2>&1; then
     for name in kube-controller-manager kube-scheduler; do ! is_absent "$name" || report_absent "$name"; done
   fi
 fi

@@ -353,6 +353,11 @@ def _moved_manifests(section: Section) -> tuple[MovedManifest, ...]:
 def refuse_services(host: EtcdHost) -> None:
     """Refuse a host whose services cannot be stopped, or would not start on new data."""
     node, service = host.node, host.service
+    if host.holds:  # only with ORCHESTRATOR_IGNORE_STATES: otherwise the unfinished state was refused before
+        raise Refused(
+            f"{node}: drop-ins of another run would keep its services from starting",
+            remedy=f"on {node}: rm {' '.join(host.holds)}; systemctl daemon-reload",
+        )
     if service is None:
         return
     if service.forced:

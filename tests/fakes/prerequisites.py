@@ -1,6 +1,7 @@
 """What hosts answer to the preflight of a restore or a member replacement."""
 
 from orchestrator.etcd.preflight.facts import PREREQUISITES
+from orchestrator.etcd.restore.kubeadm_config import KUBEADM_CONFIG
 from tests.fakes.services import section
 
 
@@ -10,4 +11,4 @@ def prerequisites(*more, kubelet="LoadState=loaded\nSubState=running", runtimes=
     return lacking + section("kubelet", text=kubelet) + section("runtimes", text=runtimes) + "".join(more)
 
 
-PREREQUISITE_ANSWERS = {PREREQUISITES: prerequisites}
+PREREQUISITE_ANSWERS = {PREREQUISITES: prerequisites, KUBEADM_CONFIG: lambda: ""}

@@ -18,6 +18,7 @@ from orchestrator.cluster.facts import kubeadm
 from orchestrator.cluster.facts.kubeadm import Manifest
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.sections import Section
+from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable, Refused
 
 #: A rebuild creates kubeadm's default layout. A set may have its certificates elsewhere: see `layout_of`.
@@ -93,12 +94,13 @@ class RecoverySetInfo:
     hostname_override: bool  # the kubelet gets the node's name by a flag, not from the host
     restore_tool: str  # the path in the set of the binary that restores snapshots; "" if it has none
     kubelet_files: tuple[str, ...] = KUBELET
+    kubelet_config: str = KUBELET[0]  # the file that the kubelet of the set's node reads
 
 
 def layout_of(texts: Mapping[str, str]) -> HostLayout:
     """Return where the set's host had its files."""
     try:
-        return msgspec.json.decode(texts.get(LAYOUT, "{}"), type=HostLayout)
+        return decoder(HostLayout).decode(texts.get(LAYOUT, "{}"))
     except msgspec.DecodeError as err:
         raise FactUnreadable(f"{LAYOUT} in the recovery set is invalid: {err}", remedy="use another set") from err
 
@@ -110,15 +112,12 @@ def kubelet_files(layout: HostLayout) -> tuple[str, ...]:
 
 def why_not_rebuilt(texts: Mapping[str, str]) -> str:
     """Return how the set's node differs from those that a rebuild can create, as words after its name; "" if not."""
-    layout, etcd = layout_of(texts), _manifests(texts).get("etcd")
-    pki = layout.pki
+    pki, etcd = layout_of(texts).pki, _manifests(texts).get("etcd")
     if pki == PKI and CONFIGMAPS in texts:
         pki = _cluster_configuration(texts[CONFIGMAPS])[2]
     # Kubespray and minikube also bring their own kubelet unit, and names in /etc/hosts. A fresh machine has neither.
     if pki != PKI:
         return f"has its certificates in {pki}"
-    if layout.kubelet_config != KUBELET[0]:
-        return f"has its kubelet configuration in {layout.kubelet_config}"
     if etcd and (etcd.flag("wal-dir") or re.search(r"runAsUser: *[1-9]", etcd.text)):
         return "has a separate WAL directory for etcd, or does not run etcd as root"
     return ""
@@ -154,6 +153,7 @@ def parse_set(texts: Mapping[str, str], files: Collection[str]) -> RecoverySetIn
         hostname_override="--hostname-override" in kubelet,
         restore_tool=_restore_tool(etcd, files),
         kubelet_files=settings,
+        kubelet_config=layout_of(texts).kubelet_config,
     )
 
 
@@ -213,11 +213,18 @@ def rebuild_warnings(info: RecoverySetInfo, texts: Mapping[str, str]) -> tuple[s
     node, warnings = info.node, []
     if not info.restore_tool:
         warnings.append(f"the recovery set of {node} contains no etcdutl: new machines will need their own")
-    if KUBELET[0] not in texts:
+    if info.kubelet_config != KUBELET[0]:
+        warnings.append(kubelet_unit_warning(info))
+    elif KUBELET[0] not in texts:
         warnings.append(f"{node} has no {KUBELET[0]}: the kubelets of new machines need settings of their own")
     if any(_TWO_ADDRESSES.search(text) for text in texts.values()):
         warnings.append(f"{node} has two addresses: only {node} can be made of its set, others have to join it")
     return tuple(warnings)
+
+
+def kubelet_unit_warning(info: RecoverySetInfo) -> str:
+    """Return the warning for a set whose kubelet does not read kubeadm's configuration file."""
+    return f"the kubelet of {info.node} reads {info.kubelet_config}: new machines need the same kubelet unit to use it"
 
 
 def _manifests(texts: Mapping[str, str]) -> dict[str, Manifest]:

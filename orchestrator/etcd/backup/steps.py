@@ -32,7 +32,7 @@ from orchestrator.steps.packages import host_facts
 STAGING = "staging"
 _PROBLEM = ".lacks"
 #: Flags that name files which a component writes.
-_WRITTEN = re.compile(r"log-(path|file|dir)$|^data-dir$")
+_WRITTEN = re.compile(r"log-(path|file|dir|outputs)$|^(data|wal)-dir$")
 
 # With the authorities, the key of service accounts and its configuration, kubeadm creates everything else again. The
 # manifests have only the paths of files that their flags name, such as encryption keys and audit policies: the script

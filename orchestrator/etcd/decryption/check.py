@@ -103,5 +103,5 @@ def refuse_problems(
     """Raise Refused if any node has a problem."""
     texts, remedies = facts.summarize(problems)
     if texts:
-        message = "\n".join((f"the API server would not be able to read {what}", *texts))
+        message = "\n".join((f"the API server would not be able to read {what}", *(f"  {text}" for text in texts)))
         raise Refused(message, remedy="\n".join((*remedies, *more_remedies)))

@@ -25,9 +25,9 @@ def require_prerequisites(
     have so many `members` afterwards. `now` is in seconds since the epoch.
     """
 
-    def find_obstacles(node: str) -> list[facts.Obstacle]:
+    def find_obstacles(node: str) -> list[facts.PreflightFailure]:
         answer = view.ask(node, facts.PREREQUISITES, *facts.BINARIES)
-        obstacles: list[facts.Obstacle] = []
+        obstacles: list[facts.PreflightFailure] = []
         if node in restarted:
             obstacles += facts.host_obstacles(hosts[node], answer, members=members, now=now)
         if hosts[node].servers:

@@ -32,7 +32,7 @@ _ERROR_CHARACTERS = 200
 
 
 @dataclass(frozen=True, slots=True)
-class Obstacle:
+class PreflightFailure:
     """Why a later step would fail."""
 
     name: str  # such as `MissingBinary`
@@ -40,35 +40,35 @@ class Obstacle:
     remedy: str
 
 
-def host_obstacles(host: EtcdHost, answer: str, *, members: int, now: float) -> Iterator[Obstacle]:
+def host_obstacles(host: EtcdHost, answer: str, *, members: int, now: float) -> Iterator[PreflightFailure]:
     """Yield what keeps a run from restarting this host's components. etcd will have so many `members` afterwards."""
     node, parts = host.node, sections(answer)
     if missing := [name for name in _FOR_DATA if name in _missing(parts)]:
-        yield Obstacle(
+        yield PreflightFailure(
             "MissingBinary", f"{node} has no {', '.join(missing)}", f"on {node}, install {' '.join(missing)}"
         )
     has_static_pods = host.manifest is not None or (host.servers and "kube-apiserver" not in host.units)
     if has_static_pods:
         yield from _static_pod_obstacles(node, parts)
     if host.certificate_end is not None and host.certificate_end <= now and host.how:
-        yield Obstacle("ExpiredCertificate", f"etcd's certificate on {node} has expired", host.renewal)
+        yield PreflightFailure("ExpiredCertificate", f"etcd's certificate on {node} has expired", host.renewal)
     # A single member is asked on loopback.
     if host.certificate_mismatch and members > 1:
-        yield Obstacle("CertificateAddress", host.certificate_mismatch, host.renewal)
+        yield PreflightFailure("CertificateAddress", host.certificate_mismatch, host.renewal)
 
 
-def _static_pod_obstacles(node: str, parts: Sections) -> Iterator[Obstacle]:
+def _static_pod_obstacles(node: str, parts: Sections) -> Iterator[PreflightFailure]:
     # Source: systemctl(1): a service is in `auto-restart` between a crash and its next start. A stopped one is fine.
     for state in ("LoadState=masked", "LoadState=not-found", "SubState=auto-restart"):
         if state in parts.text("kubelet").split():
             text = f"the kubelet on {node} would not start static pods ({state})"
-            yield Obstacle("KubeletDown", text, f"on {node}: systemctl status kubelet; journalctl -u kubelet")
+            yield PreflightFailure("KubeletDown", text, f"on {node}: systemctl status kubelet; journalctl -u kubelet")
     if not parts.text("runtimes"):
         text = f"no container runtime is running on {node}"
-        yield Obstacle("RuntimeDown", text, f"on {node}: systemctl start containerd    # or crio, or docker")
+        yield PreflightFailure("RuntimeDown", text, f"on {node}: systemctl start containerd    # or crio, or docker")
 
 
-def api_check_obstacles(node: str, answer: str, error: str, *, now: float) -> Iterator[Obstacle]:
+def api_check_obstacles(node: str, answer: str, error: str, *, now: float) -> Iterator[PreflightFailure]:
     """Yield why the health check of this host's API server can never pass. `error` is its result now, or ""."""
     if not error:
         return
@@ -76,15 +76,21 @@ def api_check_obstacles(node: str, answer: str, error: str, *, now: float) -> It
     expired = [section.words[0] for section in parts.get("certificate", ()) if _has_expired(section.text, now)]
     cannot_check = f"the API server of {node} cannot be checked"
     if set(_API_CLIENTS) <= _missing(parts):
-        yield Obstacle("MissingBinary", f"{cannot_check}: there is no kubectl or curl", f"on {node}, install curl")
+        yield PreflightFailure(
+            "MissingBinary", f"{cannot_check}: there is no kubectl or curl", f"on {node}, install curl"
+        )
     elif "no-kubeconfig" in parts:
         path = parts["no-kubeconfig"][0].words[0]
         remedy = f"copy an admin kubeconfig to {path} on {node}; the recovery set contains one"
-        yield Obstacle("NoKubeconfig", f"{cannot_check}: {path} is missing", remedy)
+        yield PreflightFailure("NoKubeconfig", f"{cannot_check}: {path} is missing", remedy)
     elif expired:
-        yield Obstacle("ExpiredCertificate", f"certificates on {node} have expired: {', '.join(expired)}", RENEWAL)
+        yield PreflightFailure(
+            "ExpiredCertificate", f"certificates on {node} have expired: {', '.join(expired)}", RENEWAL
+        )
     elif _CLIENT_ERROR.search(error):
-        yield Obstacle("ApiCheck", f"{cannot_check}: {shorten(error, _ERROR_CHARACTERS)}", "orchestrator certificates")
+        yield PreflightFailure(
+            "ApiCheck", f"{cannot_check}: {shorten(error, _ERROR_CHARACTERS)}", "orchestrator certificates"
+        )
 
 
 def _missing(parts: Sections) -> set[str]:

@@ -21,7 +21,7 @@ from orchestrator.etcd.backup import records, recovery_archive
 from orchestrator.etcd.backup.encryption import decrypt_to_memory
 from orchestrator.etcd.backup.records import Record
 from orchestrator.etcd.backup.recovery_archive import RecoverySet
-from orchestrator.etcd.backup.recovery_set import PKI, NewMember, provider_id_for
+from orchestrator.etcd.backup.recovery_set import KUBELET, PKI, NewMember, kubelet_unit_warning, provider_id_for
 from orchestrator.etcd.backup.repository import Repository, default_directory
 from orchestrator.etcd.backup.snapshot.snapshot import Snapshot, examine
 from orchestrator.etcd.backup.steps import STAGING
@@ -258,6 +258,8 @@ def _warnings(source: _Source, recovery: RecoverySet, members: Sequence[NewMembe
         for m in source.snapshot.members
         if m.name not in names
     ]
+    if recovery.info.kubelet_config != KUBELET[0]:
+        warnings.append(kubelet_unit_warning(recovery.info))
     if source.record is None:
         warnings.append("the snapshot has no record beside it: nothing proves that the recovery set is of this cluster")
     warnings += [f"the snapshot has the alarm {alarm}; it is cleared" for alarm in source.snapshot.alarms]

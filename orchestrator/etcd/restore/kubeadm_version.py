@@ -14,8 +14,8 @@ from orchestrator.cluster.facts.kubeadm import load_configuration, with_version
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.plan import Decision, Done, Facts, Needed, Past, Step
 from orchestrator.engine.runner import StepContext
-from orchestrator.errors import ApiUnreachable
 from orchestrator.etcd.hosts import EtcdHost
+from orchestrator.etcd.restore.kubeadm_config import read_configuration, require_configuration
 from orchestrator.kube.versions import minor, parse
 from orchestrator.steps.kubeadm_config import write_cluster_configuration
 from orchestrator.steps.static_pod_steps import HostParams
@@ -73,10 +73,8 @@ class KeepKubeadmVersion:
     params = KubeadmVersionParams
 
     def probe(self, view: ClusterReader, step: Step[KubeadmVersionParams]) -> Facts:
-        try:
-            return {"stale": step.params.differs_from(view.kubeadm_configuration())}
-        except ApiUnreachable:
-            return {"stale": True}
+        configuration = read_configuration(view, step.node)
+        return {"stale": configuration is None or step.params.differs_from(configuration)}
 
     def decide(self, now: Facts, step: Step[KubeadmVersionParams], past: Past) -> Decision:
         is_preview = not past  # it has read the present data, not the restored
@@ -87,7 +85,7 @@ class KeepKubeadmVersion:
     def apply(self, hands: ClusterWriter, step: Step[KubeadmVersionParams], now: Facts, run: StepContext) -> None:
         run.guard()
         wanted = step.params
-        configuration = with_version(hands.kubeadm_configuration(), wanted.version)
+        configuration = with_version(require_configuration(hands, step.node), wanted.version)
         if wanted.differs_from(configuration):
             configuration = with_emulation(configuration, wanted.emulated, wanted.since)
         write_cluster_configuration(hands, step.node, configuration)

@@ -32,8 +32,8 @@ def refuse_other_cluster(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapsh
             if not _shares_an_address(snapshot, hosts):
                 raise Refused(f"the snapshot is of another cluster: {cas}", remedy=remedy)
             raise Refused(
-                f"the snapshot is from before a CA replacement, or of another cluster at the same addresses: {cas}\n"
-                f"{_OLD_CA}",
+                f"the snapshot is from before a CA replacement, or from another cluster at the same addresses:\n"
+                f"  {cas}\n  {_OLD_CA}",
                 remedy="use a snapshot from after the replacement: orchestrator etcd list\n"
                 f"or add --accept {OTHER_CLUSTER}, and afterwards run: orchestrator certificates replace-ca",
             )
@@ -55,7 +55,7 @@ def origin_warnings(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, a
     """Return what is in doubt about a snapshot that was not refused."""
     warnings = []
     if verified.record is None:
-        warnings.append(f"the file has no record beside it: {_evidence(verified.snapshot, hosts, accept)}")
+        warnings.append(f"the file has no record next to it: {_evidence(verified.snapshot, hosts, accept)}")
     current = {host.authority for host in hosts.values() if host.authority}
     recorded = verified.record.authority if verified.record else _published_ca(verified)
     if current and recorded and recorded not in current:
@@ -67,12 +67,12 @@ def origin_warnings(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, a
 
 
 def _evidence(snapshot: Snapshot, hosts: Mapping[str, EtcdHost], accept: Collection[str]) -> str:
-    """Say what shows that a snapshot without a record is of this cluster. Many clusters have a member cp-1."""
+    """Say what shows that a snapshot without a record belongs to this cluster. Many clusters have a member cp-1."""
     if not snapshot.members or OTHER_CLUSTER in accept:
-        return "it may be of any cluster"
+        return "it may belong to any cluster"
     if _shares_an_address(snapshot, hosts):
-        return "only its members show that it is of this cluster"
-    return "its members have the names of this cluster's, but not the addresses: check that it is of this cluster"
+        return "only its members show that it belongs to this cluster"
+    return "its members have the same names as this cluster's, but different addresses: check where it comes from"
 
 
 def _published_ca(verified: VerifiedSnapshot) -> str:

@@ -12,7 +12,7 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import STATE, check_result
 from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
 from orchestrator.engine.runner import StepContext
-from orchestrator.errors import ApiUnreachable, BackupError, FactUnreadable, HostError
+from orchestrator.errors import BackupError, FactUnreadable, HostError
 from orchestrator.etcd.backup.snapshot import diff
 from orchestrator.etcd.backup.snapshot.diff import RestoreDiff
 from orchestrator.etcd.backup.take_snapshot import read_record
@@ -21,6 +21,7 @@ from orchestrator.etcd.maintenance import ETCDCTL, FULL
 from orchestrator.etcd.members import NOSPACE, find_problems, keys_differ, serves
 from orchestrator.etcd.queries import ETCD_HASH
 from orchestrator.etcd.quorum import read_members
+from orchestrator.etcd.restore.kubeadm_config import read_configuration, require_configuration
 from orchestrator.shell import script
 from orchestrator.steps.kubeadm_config import write_cluster_configuration
 from orchestrator.steps.static_pod_steps import HostParams, HostStep, needed_unless_running
@@ -297,10 +298,8 @@ class UpdateKubeadmDataDir:
 
     def probe(self, view: ClusterReader, step: Step[DataDirParams]) -> Facts:
         """Read the path in the settings: "" if kubeadm left none, None while no API server answers."""
-        try:
-            return {"path": kubeadm.data_dir(view.kubeadm_configuration())}
-        except ApiUnreachable:
-            return {"path": None}
+        configuration = read_configuration(view, step.node)
+        return {"path": None if configuration is None else kubeadm.data_dir(configuration)}
 
     def decide(self, now: Facts, step: Step[DataDirParams], past: Past) -> Decision:
         path = step.params.path
@@ -310,7 +309,7 @@ class UpdateKubeadmDataDir:
 
     def apply(self, hands: ClusterWriter, step: Step[DataDirParams], now: Facts, run: StepContext) -> None:
         run.guard()
-        changed = kubeadm.with_data_dir(hands.kubeadm_configuration(), step.params.path)
+        changed = kubeadm.with_data_dir(require_configuration(hands, step.node), step.params.path)
         write_cluster_configuration(hands, step.node, changed)
 
 

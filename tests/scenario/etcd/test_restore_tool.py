@@ -170,6 +170,14 @@ def test_identical_copy_does_not_hide_an_unfinished_run(host):
     assert [moved.path for moved in host.describe("moved").absent["kube-apiserver"]] == [str(of_the_run)]
 
 
+def test_scheduler_is_found_in_the_directory_of_a_run_that_failed_after_starting_the_api_server(host):
+    host.write("kubernetes/manifests/kube-apiserver.yaml", SERVER)
+    host.write("kubernetes/manifests/etcd.yaml", manifest("etcd"))
+    of_the_run = host.write("kubernetes/orchestrator-restore-1/kube-scheduler.yaml", manifest("kube-scheduler"))
+
+    assert [moved.path for moved in manifests_to_put_back(host.describe("moved"))] == [str(of_the_run)]
+
+
 def test_scheduler_is_found_if_it_was_moved_with_etcd_but_without_the_api_server(host):
     host.write("kubernetes/manifests/kube-apiserver.yaml", SERVER)
     for component in ("etcd", "kube-scheduler"):

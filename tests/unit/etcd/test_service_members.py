@@ -65,6 +65,13 @@ def test_files_beside_the_data_directory_are_no_obstacle():
     refuse_services(stopped(flags=" key-file=/data/etcd-ssl/key.pem\n"))
 
 
+def test_service_that_another_run_holds_down_is_refused():
+    with pytest.raises(Refused) as caught:
+        refuse_services(stopped(holds=f" {HOLD}\n"))
+
+    assert f"rm {HOLD}" in caught.value.remedy
+
+
 def test_the_status_names_units_holds_and_a_missing_client():
     runs = parse_host("b", f"@@unit etcd etcd.service\n{UNIT}@@process 7\n{FLAGS}@@cgroup\n 0::/etcd.service\n")
     etcd = Etcd("prod", 0.0, {"a": stopped(holds=f" {HOLD}\n"), "b": runs}, EtcdFacts())

@@ -236,7 +236,12 @@ def test_what_new_machines_need_is_here_encrypted_and_never_was_plain(world, rec
 
 
 def test_files_that_the_api_server_is_given_are_asked_for(world, recipients):
-    flags = ("--audit-policy-file=/etc/audit.yaml", "--audit-log-path=/var/log/audit.log", "--secure-port=6443")
+    flags = (
+        "--audit-policy-file=/etc/audit.yaml",
+        "--audit-log-path=/var/log/audit.log",
+        "--log-outputs=/var/log/x",
+        "--secure-port=6443",
+    )
     world.machine("cp-1").server_flags = flags
 
     stage_of(world, "etcd.recovery", recipients=recipients).apply()

@@ -240,7 +240,7 @@ def test_one_whose_members_that_are_left_are_dead_is_this_cluster_s(desk):
 def test_one_that_tells_no_members_is_warned_of(desk):
     desk.store({}, recorded=False)
 
-    assert any("it may be of any cluster" in text for text in desk.prepare().warnings)
+    assert any("it may belong to any cluster" in text for text in desk.prepare().warnings)
 
 
 def test_without_a_record_its_members_say_whose_it_is(desk):
@@ -248,7 +248,7 @@ def test_without_a_record_its_members_say_whose_it_is(desk):
 
     said = desk.prepare().warnings
 
-    assert "the file has no record beside it: only its members show that it is of this cluster" in said
+    assert "the file has no record next to it: only its members show that it belongs to this cluster" in said
 
 
 def test_names_alone_are_those_of_many_clusters(desk):
@@ -256,7 +256,7 @@ def test_names_alone_are_those_of_many_clusters(desk):
 
     [said] = [text for text in desk.prepare().warnings if "record" in text]
 
-    assert "names of this cluster's, but not the addresses" in said
+    assert "different addresses" in said
 
 
 def test_another_authority_is_another_cluster_s(desk):

@@ -1,12 +1,13 @@
 """What a restore asks before it stops anything: keys, binaries, health checks, and changes since the snapshot."""
 
+import json
 from types import SimpleNamespace
 
 import pytest
 
 from orchestrator.cluster.facts.layout import LAYOUT
 from orchestrator.engine.plan import Done, Needed
-from orchestrator.errors import Refused
+from orchestrator.errors import ApiForbidden, Refused
 from orchestrator.etcd.backup.repository import VerifiedSnapshot
 from orchestrator.etcd.backup.snapshot.snapshot import examine
 from orchestrator.etcd.hosts import EtcdHost
@@ -134,14 +135,17 @@ def version_steps(desk):
 
 
 class Restored:
-    """The restored kubeadm-config, and the host that patches it."""
+    """The restored kubeadm-config, which does not know the operator, and the host that reads and patches it."""
 
     def __init__(self, site, text):
         self.site = site
         site.stored = text
 
     def kubeadm_configuration(self):
-        return self.site.stored
+        raise ApiForbidden("the user is unknown", remedy="ask")
+
+    def ask(self, node, query):
+        return json.dumps({"data": {"ClusterConfiguration": self.site.stored}})
 
     def layout(self, _):
         return SimpleNamespace(kubectl="kubectl")

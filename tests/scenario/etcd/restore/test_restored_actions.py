@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.engine.runner import StepContext
@@ -46,6 +47,12 @@ class Site:
         if self.away:
             raise ApiUnreachable("no answer", remedy="wait")
         return self.settings
+
+    def layout(self, node):
+        return HostLayout()
+
+    def ask(self, node, query):
+        return ""
 
     def host(self, node):
         self.name = node

@@ -22,15 +22,20 @@ def packed(layout, without="", **more):
     return io.BytesIO(sets.with_layout(archive(files), layout))
 
 
-@pytest.mark.parametrize(
-    ("layout", "path"), [(KUBESPRAY, KUBESPRAY.pki), (MINIKUBE, MINIKUBE.pki), (OWN_KUBELET, "/etc/kubelet.yaml")]
-)
+@pytest.mark.parametrize(("layout", "path"), [(KUBESPRAY, KUBESPRAY.pki), (MINIKUBE, MINIKUBE.pki)])
 def test_backup_succeeds_with_a_warning_and_rebuild_is_refused(layout, path):
     (warning,) = sets.check_collected(packed(layout), "cp-1")
 
     assert path in warning
     with pytest.raises(Refused, match=path):
         sets.read(packed(layout), "set")
+
+
+def test_another_kubelet_configuration_is_only_a_warning():
+    (warning,) = sets.check_collected(packed(OWN_KUBELET), "cp-1")
+
+    assert OWN_KUBELET.kubelet_config in warning
+    assert sets.read(packed(OWN_KUBELET), "set").info.kubelet_config == OWN_KUBELET.kubelet_config
 
 
 def test_missing_file_is_reported_with_its_real_path():

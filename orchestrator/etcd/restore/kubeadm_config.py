@@ -1,0 +1,42 @@
+"""Read kubeadm's ClusterConfiguration during a restore, when the operator's own credentials may not work."""
+
+from __future__ import annotations
+
+import msgspec
+
+from orchestrator.cluster.facts.sections import define
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.decoding import decoder
+from orchestrator.errors import ApiError, ApiUnreachable
+from orchestrator.shell import script
+
+#: The ConfigMap `kubeadm-config` from the host's own API server. Takes no words.
+KUBEADM_CONFIG = define("kubeadm-config", script(__file__, "read_kubeadm_config.sh"), 30.0)
+
+
+class _KubeadmConfigMap(msgspec.Struct):
+    data: dict[str, str]
+
+
+def read_configuration(view: ClusterReader, node: str) -> str | None:
+    """Return the ClusterConfiguration; "" if there is none, None if neither the operator nor the node can read it."""
+    # The operator's kubeconfig may have expired, and the restored data may not know its user or its RBAC rules.
+    try:
+        return view.kubeadm_configuration()
+    except ApiError:
+        answer = view.ask(node, KUBEADM_CONFIG)
+    try:
+        return decoder(_KubeadmConfigMap).decode(answer).data.get("ClusterConfiguration", "")
+    except msgspec.DecodeError:
+        return None
+
+
+def require_configuration(view: ClusterReader, node: str) -> str:
+    """Return the same. Raise ApiUnreachable if it cannot be read."""
+    configuration = read_configuration(view, node)
+    if configuration is None:
+        raise ApiUnreachable(
+            f"cannot read the ConfigMap kubeadm-config, neither from here nor on {node}",
+            remedy=f"on {node}: kubectl --kubeconfig=/etc/kubernetes/admin.conf -n kube-system get cm kubeadm-config",
+        )
+    return configuration
