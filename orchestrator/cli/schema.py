@@ -34,6 +34,7 @@ class StepShape(Shape):
     #: `packages.prefetch`, `packages.repository`, `packages.install`, `packages.hold`, `packages.downgrade`,
     #: `kubeadm.upgrade`, `kubeadm.rollback`, `kubeadm.settings`, `kubelet.upgrade`, `cluster.note`, `cluster.gate`,
     #: `run.pause`, `files.stage`, `service.switch`, `hook.run`, `host.tidy`, `replace.create`, `replace.destroy`.
+    #: With kube-proxy on loopback also: `kubeadm.proxy_server`.
     #: Trials also: `kubeadm.emulate`. Releases of rollbacks also: `kubeadm.reinstate`.
     #: Updates and reboots of hosts also: `system.fetch`, `system.install`, `system.update`, `system.check`,
     #: `system.reboot`, `cluster.soak`. Playbooks: `playbook.command`, `playbook.shell`, `playbook.release`. Restored

@@ -36,6 +36,7 @@ from orchestrator.upgrade.kubeadm_cluster import KubeadmCluster
 from orchestrator.upgrade.options import UpgradeOptions
 from orchestrator.upgrade.preflight import all_checks, distribution
 from orchestrator.upgrade.preflight.facts import CLUSTER, Finding, Severity, Situation
+from orchestrator.upgrade.proxy_server import local_proxy_server
 from orchestrator.upgrade.services import command as services
 from orchestrator.upgrade.services.facts import PlacedService
 from orchestrator.upgrade.signing_key import command as signing_key
@@ -177,6 +178,8 @@ def _prepare_kubeadm(
     hosts = [node for node in nodes if node.name in state.selected and node.name in state.hosts]
     leaders = leading_nodes(state.etcd)
     work = read_work(view, hosts, options.hosts, state.control_planes, leaders) if options.hosts else HostWork()
+    if path:
+        options = replace(options, proxy_server=local_proxy_server(view, state.planes[0].node))
     plan = _plan(options, state, path, files, work.targets, etcd, keys)
     situation = replace(
         kubeadm_cluster.situation(app, plan, survey, state, packages, files, path),

@@ -14,6 +14,7 @@ def _actions(tools: Tools) -> Actions:
     from orchestrator.steps.soak import Soak
     from orchestrator.steps.stage_files import StageFiles
     from orchestrator.upgrade.health_checks import check_etcd, find_absent_members, has_pods_to_drain
+    from orchestrator.upgrade.proxy_server import KeepProxyServer
     from orchestrator.upgrade.rollback.steps import (
         DowngradePackages,
         ReinstateStaticPods,
@@ -35,6 +36,7 @@ def _actions(tools: Tools) -> Actions:
         InstallPackages(),
         HoldPackages(),
         UpgradeWithKubeadm(),
+        KeepProxyServer(),
         SetEmulation(),
         RollBackStaticPods(),
         ReinstateStaticPods(),
@@ -82,6 +84,7 @@ FEATURE = Feature(
         "packages.hold": "hold packages",
         "packages.downgrade": "change package versions",
         "kubeadm.upgrade": "kubeadm upgrade",
+        "kubeadm.proxy_server": "keep kube-proxy's API address",
         "kubeadm.emulate": "emulated version",
         "kubeadm.rollback": "put static pods back",
         "kubeadm.reinstate": "put the newer static pods back",

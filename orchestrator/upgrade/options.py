@@ -46,4 +46,5 @@ class UpgradeOptions(MaintenanceOptions):
     # What `prepare` adds:
     trial_since: float | None = None  # when the trial began
     configuration: str = ""  # kubeadm's ClusterConfiguration, as YAML
+    proxy_server: str = ""  # the URL on loopback at which kube-proxy reaches the API, if it does
     replacements: tuple[Replacement, ...] = ()  # the workers that are replaced instead of upgraded

@@ -25,6 +25,7 @@ from orchestrator.steps.hooks import HookParams, PauseParams, TidyParams
 from orchestrator.steps.packages import InstallParams, PrefetchParams, RepositoryParams
 from orchestrator.steps.stage_files import STAGE_FILES_S
 from orchestrator.system.plan import HostTask, download, fetch, in_order, install, install_in_service, maintain, reboot
+from orchestrator.upgrade.proxy_server import ProxyServerParams
 from orchestrator.upgrade.steps import KubeadmParams, KubeletParams
 
 if TYPE_CHECKING:
@@ -119,6 +120,8 @@ class UpgradeBuilder:
             yield gate("before", "api", "etcd")
         yield from self.hook(name, "before", options.before)
         yield from self.kubeadm[name]  # install the new kubeadm, and run `kubeadm upgrade`
+        if control_plane and options.proxy_server:
+            yield self.build.step(name, ProxyServerParams(server=options.proxy_server), FILE_S)
         if control_plane and self.kubelets_last:
             yield gate("static-pods", "components", "api", "etcd", lasting=True)
         if control_plane:

@@ -16,6 +16,7 @@ from orchestrator.steps.package_holds import HOLDS
 from orchestrator.system.facts import INSTALLED, UPDATES
 from orchestrator.system.readiness import OTHERS, READINESS
 from orchestrator.system.reboot_steps import BOOT
+from orchestrator.upgrade.proxy_server import READ_PROXY_SERVER
 from orchestrator.upgrade.read_membership import MEMBERSHIP
 from orchestrator.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
 from tests.fakes import apt_scripts
@@ -70,6 +71,7 @@ def answer(machine, query, words, since):
         queries.ADDONS: lambda: _section("job", text=""),
         FIND_IMAGE: lambda: "".join(_section(n, text=f"k8s.io/kube-apiserver:{words[0]}") for n in ("wanted", "there")),
         TRY_DATA: lambda: "@@objects 300 /registry/\n@@asked new\n@@asked present\n",
+        READ_PROXY_SERVER: lambda: _section("server", text=machine.proxy_server),
         queries.EDITED: lambda: _section("diff", "0", text="") + _section("why", text=""),
     }
     answers |= PREREQUISITE_ANSWERS | rollback_answers(machine, words, _manifest)

@@ -22,6 +22,7 @@ from orchestrator.steps.hooks import CLEAR
 from orchestrator.system.package_steps import FETCH
 from orchestrator.system.package_steps import INSTALL as INSTALL_UPDATES
 from orchestrator.system.reboot_steps import REBOOT_COMMAND
+from orchestrator.upgrade.proxy_server import SET_PROXY_SERVER
 from orchestrator.upgrade.rollback.steps import RESTORE_STATIC_PODS
 from orchestrator.upgrade.steps import RUN_KUBEADM, WITH_DETOUR
 from tests.fakes import apt_scripts, boltfiles, recoverysets
@@ -30,6 +31,7 @@ from tests.fakes.hostupdates import FakeSystem
 from tests.fakes.rollbacks import restore_static_pods
 
 LIST = "/etc/apt/sources.list.d/kubernetes.list"
+ENDPOINT = "https://api.example.org:6443"
 LEFT = "/var/lib/orchestrator"
 MANIFESTS = "/etc/kubernetes/manifests"
 #: The minor in the URL of a repository that is used.
@@ -143,6 +145,7 @@ class FakeMachine:
         readiness: What it says against a boot, as it answers to `READINESS`, and until when.
         down_s: How long it is off when it reboots; None if it does not come back.
         kept: What kubeadm kept of upgrades: when, version by component, whether it copied etcd's data.
+        proxy_server: The API server in kube-proxy's kubeconfig, as this host reads it.
         copied_server_flags: `server_flags` in kubeadm's copies; None for the present ones.
         replaced_manifests: The directory of a rollback -> what it replaced.
         emulates: Component -> the `--emulated-version` of its manifest. `images`: those in the runtime's store.
@@ -176,6 +179,7 @@ class FakeMachine:
         self.fetched = set()
         self.kept, self.emulates = [], {}
         self.copied_server_flags, self.replaced_manifests = None, {}
+        self.proxy_server = ENDPOINT
         self.images, self.detours = (), 0
         self.errands = {}
         self.left = set()
@@ -460,6 +464,7 @@ class FakeMachine:
             self.settings = version
         if "addon" not in skipped and self.plane and {m.server for m in self.site.planes()} == {version}:
             self.site.addons = version
+            self._set_proxy_server(ENDPOINT)
             self.site.rules.look()
         if mode == "apply":
             errand.say(f'[upgrade] SUCCESS! A control plane node of your cluster was upgraded to "v{version}".')
@@ -527,6 +532,8 @@ class FakeMachine:
                 return self._drill(self.files[f"{directory}/snapshot.db"])
             case words if tuple(words[: len(REBOOT_COMMAND)]) == REBOOT_COMMAND:
                 self.reboot()
+            case ["sh", "-c", script, "sh", server] if script == SET_PROXY_SERVER:
+                self._set_proxy_server(server)
             case ["mkdir", *_]:
                 pass
             case ["apt-mark", "hold", *names]:
@@ -542,6 +549,10 @@ class FakeMachine:
             case _:
                 raise AssertionError(f"this host does not know how to run {argv}")
         return 0, b"", b""
+
+    def _set_proxy_server(self, server):
+        for machine in self.site.machines.values():
+            machine.proxy_server = server
 
     def _move(self, path, minor):
         if (old := minors_named(self.files[path])) not in ([], [minor]):

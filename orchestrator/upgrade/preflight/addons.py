@@ -21,6 +21,8 @@ _TARGETS = {"coredns": "corednsdeployment", "kube-proxy": "kubeproxydaemonset"}
 
 #: Addon -> its section in ClusterConfiguration.
 _SECTIONS = {"coredns": "dns", "kube-proxy": "proxy"}
+#: Source: kubeadm 1.32, `cmd/phases/upgrade/addons.go`. Before, `disabled` had no effect on an upgrade.
+_SKIPS_DISABLED_SINCE = (1, 32)
 
 
 def addons(situation: Situation) -> Iterator[Finding]:
@@ -29,6 +31,8 @@ def addons(situation: Situation) -> Iterator[Finding]:
     new = {section.words[0]: section.text for section in parts.get("new", ())}
     for section in parts.get("now", ()):
         name = section.words[0]
+        if disables(situation.configuration, _SECTIONS[name]) and _skips_disabled(situation):
+            continue  # somebody else installed it, as Kubespray does with CoreDNS
         try:
             then = _spec(new.get(name, ""))
         except ValueError:
@@ -57,6 +61,11 @@ def addons(situation: Situation) -> Iterator[Finding]:
             yield Finding("AddonReturns", Severity.ERROR, CLUSTER, text, remedy)
     if reason := parts.text("job"):
         yield _refused("CreateJob", "the Job by which kubeadm tests the cluster", reason)
+
+
+def _skips_disabled(situation: Situation) -> bool:
+    """Return whether every kubeadm on the way leaves a disabled addon alone."""
+    return all(hop.to.line >= _SKIPS_DISABLED_SINCE for hop in situation.hops)
 
 
 def _refused(check: str, what: str, reason: str) -> Finding:

@@ -3,6 +3,9 @@
 import json
 from dataclasses import replace
 
+import pytest
+
+from orchestrator.kube.versions import parse
 from orchestrator.upgrade.preflight.facts import Severity
 from tests.fakes.situations import found, only, situation
 
@@ -58,3 +61,10 @@ def test_a_kube_proxy_that_was_replaced_does_not_come_back_unnoticed():
 
     assert "proxy: {disabled: true}" in only(made, "AddonReturns").remedy
     assert found(replace(made, configuration=disabled), "AddonReturns") == []
+
+
+@pytest.mark.parametrize(("to", "findings"), [("1.33.4", 0), ("1.31.4", 1)])
+def test_disabled_addon_is_not_compared_if_kubeadm_leaves_it_alone(to, findings):
+    made = situation(addons=answer(addon("512Mi"), addon()), configuration="dns: {disabled: true}", to=(parse(to),))
+
+    assert len(found(made, "EditedAddons")) == findings

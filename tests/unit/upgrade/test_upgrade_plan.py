@@ -471,3 +471,10 @@ def test_kubeadm_ignores_system_verification_in_a_container(accept):
     made = plan(planes("cp", container=True), V137, accept=accept)
 
     assert [s.params.accept for s in made.steps() if s.action == "kubeadm.upgrade"] == [("SystemVerification",)]
+
+
+def test_kube_proxy_gets_its_local_api_address_back_after_kubeadm():
+    made = plan([*planes("cp"), *workers("a")], V137, proxy_server="https://127.0.0.1:6443")
+
+    steps = [(step.node, step.action) for step in made.steps() if step.action.startswith("kubeadm.")]
+    assert steps == [("cp", "kubeadm.upgrade"), ("cp", "kubeadm.proxy_server"), ("a", "kubeadm.upgrade")]

@@ -1,0 +1,59 @@
+"""Keep kube-proxy on a load balancer that runs on each node, which kubeadm would replace by the cluster's endpoint.
+
+Source: kubeadm 1.34, `createKubeProxyConfigMap` rewrites the kubeconfig in each upgrade. Kubespray,
+`roles/kubernetes/kubeadm/tasks/main.yml`, points it to loopback afterwards: its endpoint is only the first control
+plane node, a single point of failure.
+"""
+
+from __future__ import annotations
+
+import re
+
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.host import check_result
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.shell import script
+
+READ_PROXY_SERVER = define("proxy-server", script(__file__, "read_proxy_server.sh"), 30.0)
+SET_PROXY_SERVER = script(__file__, "set_proxy_server.sh")
+_LOOPBACK = re.compile(r"https://(127\.[\d.]+|localhost|\[::1\])(:\d+)?")
+
+
+def local_proxy_server(view: ClusterReader, control_plane: str) -> str:
+    """Return the URL at which kube-proxy reaches the API if that is on loopback, else ""."""
+    server = sections(view.ask(control_plane, READ_PROXY_SERVER)).text("server")
+    return server if _LOOPBACK.fullmatch(server) else ""
+
+
+class ProxyServerParams(Params, frozen=True):
+    """The URL that kube-proxy had before the upgrade."""
+
+    ACTION = "kubeadm.proxy_server"
+
+    server: str
+
+
+class KeepProxyServer:
+    """Put the URL back if kubeadm has replaced it."""
+
+    params = ProxyServerParams
+
+    def probe(self, view: ClusterReader, step: Step[ProxyServerParams]) -> Facts:
+        """Read the URL; "" if the API server does not answer."""
+        return {"server": sections(view.ask(step.node, READ_PROXY_SERVER)).text("server")}
+
+    def decide(self, now: Facts, step: Step[ProxyServerParams], past: Past) -> Decision:
+        """Done when the ConfigMap has the URL."""
+        if now["server"] == step.params.server:
+            return Done(f"kube-proxy uses {step.params.server}")
+        return Needed(f"{now['server'] or 'unknown'} to {step.params.server}")
+
+    def apply(self, hands: ClusterWriter, step: Step[ProxyServerParams], now: Facts, run: StepContext) -> None:
+        """Change the ConfigMap, and restart kube-proxy."""
+        run.guard()
+        host = hands.host(step.node)
+        done = host.run(["sh", "-c", SET_PROXY_SERVER, "sh", step.params.server], timeout_s=90.0, repeatable=True)
+        check_result(host, done, remedy=f"see that kubectl works on {step.node}, then resume")
+        hands.host(step.node)  # drops cached facts
