@@ -13,9 +13,9 @@ from orchestrator.engine.events import Event
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiError, ApiForbidden, BadUsage, HostUnreachable, Refused
 from orchestrator.hosts.locate import destination_of
-from orchestrator.kube.managed import managed_cluster
 from orchestrator.kube.model import Node
 from orchestrator.output.bodies import utc
+from orchestrator.power.checks import check_not_managed
 from orchestrator.power.facts import ClusterHost, HostNotes, StopRecord
 from orchestrator.power.host_steps import read_notes
 from orchestrator.text import names
@@ -102,11 +102,8 @@ def _discover(app: Connection, named: str) -> Topology:
         raise cluster.api_error
     if cluster.api_error:
         app.session.answered = True  # so that an API server that comes back gets its time to start
-    elif (managed := managed_cluster(cluster.nodes)) is not None:
-        raise Refused(
-            f"{managed.name} runs this cluster: {managed.evidence}",
-            remedy="stop and start it with its own tools; `cluster` needs kubeadm, or components that are services",
-        )
+    else:
+        check_not_managed(cluster.nodes)
     return cluster
 
 

@@ -122,15 +122,13 @@ def control_plane(host: EtcdHost, place: tuple[str, str], *, api_serves: bool, a
     if SERVERS[0] in host.units or (apart and not host.servers):
         servers = tuple(name for name in SERVERS if name in host.units)
     address, provider = place
+    destination = destination_of(Node.at(host.node, address, provider))
     return ControlPlane(
         host.node,
         host.name,
         next(iter(host.peer_urls), ""),
         host.data,
-        address
-        or destination_of(
-            Node.at(host.node, address, provider)
-        ),  # a resume takes the places of steps that have an address
+        address or destination,  # a resume takes the places of steps that have an address
         provider,
         api_serves,
         components=("etcd", *servers) if host.how else servers,

@@ -521,6 +521,7 @@ def test_what_is_not_valid_is_refused_and_nothing_changes(run, cluster, words, t
     [
         ({"kubelet_version": "v1.34.3+k3s1"}, STOP, "k3s runs this cluster"),
         ({"kubelet_version": "v1.34.3-eks-113cf36"}, START, "(EKS) runs this cluster"),
+        ({"labels": {"minikube.k8s.io/name": "dev"}}, STOP, "minikube stop --profile dev"),
         ({"container_runtime": "cri-o://1.34.0"}, STOP, "crictl does not reach the container runtime of worker-1"),
         ({}, (*STOP, "--without", "cp-1"), "none of these hosts has an API server"),
         ({}, ("cluster", "stop", "--no-snapshot"), "has to be confirmed"),
