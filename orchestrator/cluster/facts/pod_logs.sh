@@ -3,11 +3,14 @@
 # `crash_logs NAME…` prints a section for each of these components that has a manifest and no process.
 # Source: kubelet, `BuildContainerLogsDirectory`: /var/log/pods/NAMESPACE_POD_UID/CONTAINER/RESTARTS.log, which is a link
 # with Docker. A crashing container is restarted after at most 5 minutes, so an older log belongs to an earlier problem.
+# A log from before the kubelet's start ends with a deliberate stop, such as that of `cluster stop`.
 . ./cluster/facts/processes.sh
-log_tail() {
-  find -L /var/log/pods/kube-system_"$1"-*/"$1" -name '*.log' -mmin -6 -printf '%T@ %p\n' 2> /dev/null |
-    sort -n | tail -n 1 | while read -r _ file; do tail -n 60 -- "$file" | cut -c -8000; done
-}
+log_tail() (
+  started=$(TZ=UTC systemctl show kubelet --property=ActiveEnterTimestamp --value 2> /dev/null) || true
+  case $started in *UTC) ;; *) started=1970-01-02 ;; esac
+  find -L /var/log/pods/kube-system_"$1"-*/"$1" -name '*.log' -mmin -6 -newermt "$started" -printf '%T@ %p\n' \
+    2> /dev/null | sort -n | tail -n 1 | while read -r _ file; do tail -n 60 -- "$file" | cut -c -8000; done
+)
 last_log_line() { log_tail "$1" | sed -E 's/^[^ ]+ std(out|err) [FP] ?//' | grep . | tail -n 1 | cut -c -190; }
 crash_logs() {
   for component; do

@@ -78,6 +78,9 @@ def test_only_the_newest_recent_log_of_a_component_with_a_manifest_is_read(tmp_p
 
     assert pod_logs.crashes(sections(run(pod_logs.CRASHES.script))) == ["kube-apiserver exited: Error: new"]
     assert run(scripts.whole("cluster/facts/pod_logs.sh") + "last_log_line kube-apiserver") == "Error: new\n"
+    for kubelet_started, crashes in (("-1 hour", 1), ("+1 hour", 0)):
+        host.program("systemctl", f"date -u -d '{kubelet_started}' '+%a %F %T UTC'")
+        assert len(pod_logs.crashes(sections(run(pod_logs.CRASHES.script)))) == crashes
 
 
 @pytest.mark.parametrize(
