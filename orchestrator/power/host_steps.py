@@ -14,7 +14,7 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import check_result
 from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
 from orchestrator.engine.runner import StepContext
-from orchestrator.errors import HostUnreachable
+from orchestrator.errors import GoalNotReached, HostUnreachable
 from orchestrator.power.facts import (
     HOST_ACTIVITY,
     HOST_NOTES,
@@ -277,4 +277,11 @@ class AwaitServer:
         return Needed(now["problem"] if past else "until it is ready")
 
     def apply(self, hands: ClusterWriter, step: Step[AwaitServerParams], now: Facts, run: StepContext) -> None:
-        poll_until_clear(run, lambda: self.probe(hands, step)["problem"], step.timeout_s or math.inf)
+        problem = poll_until_clear(run, lambda: self.probe(hands, step)["problem"], step.timeout_s or math.inf)
+        if problem:
+            # A kubelet that started without an API server may ignore a changed manifest: see `steps/kubelet.sh`.
+            raise GoalNotReached(
+                f"{step.node}: the API server is not ready after {step.timeout_s:g} s: {problem}",
+                remedy=f"fix the cause; if you change a manifest, also run on {step.node}: systemctl restart kubelet\n"
+                f"then: orchestrator resume {run.run}",
+            )

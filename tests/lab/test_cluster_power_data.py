@@ -100,6 +100,7 @@ class TestOneCluster:
         failed = site.command(*START, "--timeout", "30s", code=30)
         progress.say(failed.stderr)
         site.access.ssh(site.plane, f"sed -i 's/- --mistyped/- --allow-privileged/' {API_SERVER}")
+        site.access.ssh(site.plane, "systemctl restart kubelet")
         site.command(*START)
 
         assert "unknown flag: --mistyped" in " ".join(failed.stderr.partition("error:")[2].split())

@@ -276,6 +276,7 @@ def test_start_quotes_an_api_server_that_crashes(run, cluster):
     said = run(cluster, *START, "--timeout", "10s", code=30)
 
     assert "unknown flag: --mistyped" in said.partition("error:")[2]
+    assert "systemctl restart kubelet" in said
 
 
 # ---- hosts ----------------------------------------------------------------------------------------------------------
