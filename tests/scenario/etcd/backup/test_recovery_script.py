@@ -4,11 +4,14 @@ import io
 import tarfile
 
 from orchestrator.etcd.backup.steps import _COLLECT
+from tests.fakes.processes import told_by_pidof
 from tests.fakes.rootedhost import RootedHost
 
 
 def collect(host, *files):
-    with tarfile.open(fileobj=io.BytesIO(host.run(_COLLECT, *map(str, files)).stdout)) as collected:
+    host.program("pidof", "exit 1")  # other tests run etcd on this machine
+    packed = host.run(told_by_pidof(_COLLECT), *map(str, files)).stdout
+    with tarfile.open(fileobj=io.BytesIO(packed)) as collected:
         return {f"/{name}" for name in collected.getnames()}
 
 
