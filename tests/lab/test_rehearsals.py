@@ -1,13 +1,12 @@
 """Faults that are planted in a saved cluster are found by an upgrade of its copy, on real nodes."""
 
 import json
-import os
 
 import pytest
 
-from lab import aptsite, as_kind, cluster, docker, releasefiles, versions
+from lab import aptsite, releasefiles, versions
 from lab.api import objects
-from tests.api.command import Command
+from tests.lab.imitating import machine_with_kind
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 OLD, NEW = versions.USUAL
@@ -17,12 +16,14 @@ CONTROL_PLANE = {"node-role.kubernetes.io/control-plane": ""}
 
 
 @pytest.fixture
-def rehearse(tmp_path):
+def command(tmp_path):
+    with machine_with_kind(tmp_path) as made:
+        yield made
+
+
+@pytest.fixture
+def rehearse(command, tmp_path):
     """Rehearses an upgrade of a saved cluster with one control plane, one worker and one application."""
-    command = Command(tmp_path / "none", tmp_path)
-    path = f"{as_kind.program(tmp_path)}:{os.environ['PATH']}"
-    runs_on = docker.ensure()
-    command.extra |= {"PATH": path, **{k: v for k, v in runs_on.env().items() if k == "DOCKER_HOST"}}
 
     def upgrade(code, *, needed=1, replicas=2, arguments=(), flags=(), more=()):
         web = objects.deployment("web", replicas, namespace="shop")
@@ -46,8 +47,7 @@ def rehearse(tmp_path):
         )
         return json.loads(done.stdout)
 
-    yield upgrade
-    cluster.down("rehearsal")
+    return upgrade
 
 
 @pytest.mark.parametrize("source", ["packages", "files"])
