@@ -111,9 +111,10 @@ lab-down: $(RUNS) ## stop every cluster, control plane and daemon that the lab s
 bench: $(READY) ## drains beside kubectl's, as ratios (docs/benchmarks.md)
 	$(BIN)/python -m lab bench
 
-docs: $(READY) ## docs/commands.md, docs/output.md and its JSON Schema, from the code
+docs: $(READY) ## docs/commands.md, docs/output.md, its JSON Schema and the README's support table, from the code
 	@$(BIN)/python -m lab.commands_page
 	@$(BIN)/python -m lab.output_page
+	@$(BIN)/python -m lab.support
 
 image: $(READY) ## the container image for `orchestrator schedule manifest` (IMAGE=… its name, BASE=… another base image)
 	@rm -rf build/image && mkdir -p build/image

@@ -1,12 +1,17 @@
 """What a user does on an imitation, and what must be true afterwards. lab/support.py lists these operations."""
 
+import io
 import json
+import tarfile
+from pathlib import Path
 
+import pyrage
 from pyrage import x25519
 
 from lab import cluster, releasefiles
 from lab.like import kind
 from lab.upgrades import application
+from orchestrator.compression import import_zstd
 from tests.lab.real import until
 from tests.lab.upgrading import COMPONENTS, NEW, PATIENCE_S
 
@@ -94,7 +99,11 @@ def encrypted_backup(site):
     run(site, "etcd", "backup", "--recipient", str(identity.to_public()))
 
     [copy] = run(site, "etcd", "verify", "last", "-i", str(key))["copies"]
-    assert copy["recoverySet"] == ""  # it is there, and lacks nothing
+    [recovery_set] = Path(copy["url"]).glob("*.recovery.tar.zst.age")
+    content = import_zstd().decompress(pyrage.decrypt(recovery_set.read_bytes(), [identity]))
+    with tarfile.open(fileobj=io.BytesIO(content)) as archive:
+        stored = {Path(member.name).name for member in archive if member.isfile() and member.size}
+    assert stored >= {"ca.key", "sa.key", "front-proxy-ca.key", "kube-apiserver.yaml"}
 
 
 def drill(site):
@@ -186,9 +195,19 @@ def files_flag(site):
     return f"--files={releasefiles.directory([NEW])}"
 
 
+def _installer_settings(site):
+    """What Kubespray sets, and kubeadm's addon phases would replace: CoreDNS's container, and kube-proxy's server."""
+    [coredns] = site.real.read("deployment", "-n", "kube-system", "coredns")["spec"]["template"]["spec"]["containers"]
+    proxy = site.real.read("configmap", "-n", "kube-system", "kube-proxy")["data"]["kubeconfig.conf"]
+    return coredns["volumeMounts"], [line.strip() for line in proxy.splitlines() if "server:" in line]
+
+
 def upgrade(site):
+    before = _installer_settings(site)
+
     run(site, "upgrade", "apply", "--to", NEW, files_flag(site), "--yes")
 
+    assert _installer_settings(site) == before
     assert site.kubelets() == dict.fromkeys(site.nodes, (f"v{NEW}", False))
     assert {site.running()[name] for name in COMPONENTS} == {f"v{NEW}"}
     assert_working(site)
