@@ -202,8 +202,9 @@ class Rehearsal:
         return code, "".join(errors).strip()
 
     def _runs(self) -> list[RunDetails]:
-        """Return the runs on the copy. They have no IDs here, for they cannot be resumed."""
-        argv = own_command("runs", "show", "last", "--output=json")
+        """Return the runs on the copy. They have no IDs here, because they cannot be resumed."""
+        # `last` would be the playbook's newest command. The copy's state directory has only one playbook.
+        argv = own_command("runs", "show", "play-", "--output=json")
         shown = child_process.run(argv, capture_output=True, env=self._environment())
         if shown.returncode:
             return []
