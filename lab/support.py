@@ -68,7 +68,6 @@ NOT_YET_PASSED = frozenset(
     {
         ("kind", "upgrade"),
         ("kind", "rehearse"),
-        ("minikube", "encrypted-backup"),
         ("minikube", "rehearse"),
         ("kubespray", "upgrade"),
         ("kubespray", "rehearse"),
