@@ -66,7 +66,6 @@ REFUSALS: Mapping[tuple[str, str], Refusal] = {
 #: Cells whose test has not yet run to its end. Remove a cell when its test passes.
 NOT_YET_PASSED = frozenset(
     {
-        ("kind", "upgrade"),
         ("kind", "rehearse"),
         ("minikube", "rehearse"),
         ("kubespray", "upgrade"),
