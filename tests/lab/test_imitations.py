@@ -96,4 +96,4 @@ def test_kind_works_after_its_control_plane_node_gets_a_new_address(tmp_path):
         assert moved.address not in site.access.ssh(site.plane, etcd_names)
         for operation in ("status", "backup", "restore-api-up", "renew"):
             CASES[operation](site)
-        site.command("upgrade", "plan", "--to", NEW, imitation_cases.files_flag(site), code=3)
+        site.command("upgrade", "plan", "--to", NEW, imitation_cases.files_flag(site))
