@@ -68,7 +68,6 @@ NOT_YET_PASSED = frozenset(
     {
         ("kind", "rehearse"),
         ("minikube", "rehearse"),
-        ("kubespray", "upgrade"),
         ("kubespray", "rehearse"),
     }
 )
