@@ -379,7 +379,8 @@ def test_a_kubelet_that_backs_off_from_what_is_to_start_is_restarted_once(tmp_pa
         with pytest.raises(CommandFailed, match="etcd does not start"):
             restored.apply(start)
 
-    assert restored.host.told[told:] == ["start kubelet", *(["restart kubelet"] if restarted else [])]
+    changes = [command for command in restored.host.told[told:] if not command.startswith("show ")]
+    assert changes == ["start kubelet", *(["restart kubelet"] if restarted else [])]
 
 
 def test_while_static_pods_are_ended_no_kubelet_starts_them_again(tmp_path):
