@@ -45,6 +45,8 @@ from orchestrator.paths import replace_file
 _UNIT_S = {"h": 3600, "d": 86400, "w": 7 * 86400, "y": 365 * 86400}
 #: In a run's metadata: the workloads and pods that it does not restart, each with the reason.
 _NOT_RESTARTED = "not_restarted"
+#: The `outcome` of `replace-ca` in JSON. Scripts compare it, so it keeps its wording.
+_REPLACED = "switched to the new authorities"
 
 ControlPlanes = Annotated[
     list[str] | None,
@@ -275,7 +277,7 @@ def replace_ca(
         app.settings = replace(app.settings, yes=True)
         found = hosts.survey(app, flags.named or (), split(flags.skip), discard)
         outcome = _run(app, prepare_replacement(app, found, options), {})
-    perform.finish(app, outcome, common.output, "switched to the new CAs", text=result(app, outcome)[1])
+    perform.finish(app, outcome, common.output, _REPLACED, text=result(app, outcome)[1])
 
 
 def _awaits_other_nodes(outcome: RunOutcome) -> bool:

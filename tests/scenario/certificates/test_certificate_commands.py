@@ -329,6 +329,12 @@ def test_while_the_old_authority_is_kept_it_vouches_for_the_new_one(operate):
     assert_replaced(cluster, run, before)
 
 
+def test_replacement_reports_its_documented_outcome(operate):
+    said = operate(PkiCluster())(*REPLACE, "-o", "json")
+
+    assert json.loads(said.out)["outcome"] == "switched to the new authorities"
+
+
 def test_a_run_that_another_has_overtaken_takes_nothing_back(operate):
     cluster = PkiCluster()
     run = operate(cluster)
