@@ -26,7 +26,7 @@ from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.protocols import EvictionAnswer
 from orchestrator.output.console import stopping_text
 from orchestrator.playbook.lock import PlaybookLock
-from orchestrator.steps.release import undo_or_abandon, undoes_everything, would_undo
+from orchestrator.steps.release import undo, undo_or_abandon, undoes_everything, would_undo
 
 DONE = 0
 WORK_NEEDED = 3
@@ -135,7 +135,7 @@ class App(Connection):
         known = read(place)
         self.use_cluster_of_run(known)
 
-        make_plan = undo_or_abandon if abandon and not known.ended else registry.undo
+        make_plan = undo_or_abandon if abandon and not known.ended else undo
         plan = make_plan(known.run, known.plan, known.past)
         if self.settings.dry_run is DryRun.NONE and (begun := runs.unfinished(plan)):
             return self.resume(begun)

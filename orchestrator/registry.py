@@ -1,4 +1,4 @@
-"""Every kind of step by its name, and how runs are undone, as the features declare it."""
+"""Every kind of step by its name, as the features declare it."""
 
 from __future__ import annotations
 
@@ -9,9 +9,6 @@ from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import Workers
 from orchestrator.engine.runner import Action, Tools
 from orchestrator.features import features
-from orchestrator.steps.release import undo
-
-__all__ = ["actions", "undo"]
 
 
 class _Actions(Mapping[str, "Action[Any, Any]"]):

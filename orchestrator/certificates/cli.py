@@ -26,7 +26,7 @@ from orchestrator.certificates.steps import (
     read_host,
 )
 from orchestrator.cli import perform
-from orchestrator.cli.context import application, split
+from orchestrator.cli.context import application, check_accepted, split
 from orchestrator.cli.declare import command
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.options import PATIENCE_S, UNREACHED, Common, Nodes
@@ -189,8 +189,7 @@ def _changed_nodes(outcome: RunOutcome) -> tuple[str, ...]:
 def _accepted(values: list[str] | None, known: tuple[str, ...]) -> tuple[str, ...]:
     """Return the values of `--accept`."""
     accepted = split(values)
-    if unknown := [value for value in accepted if value not in known]:
-        raise BadUsage(f'invalid --accept "{unknown[0]}"', remedy=f"use one of: {', '.join(known)}")
+    check_accepted(accepted, known)
     return accepted
 
 

@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import sys
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from getpass import getpass
 from typing import Any
@@ -113,6 +114,12 @@ def duration(text: str, flag: str) -> float:
     if seconds is None:
         raise BadUsage(f"{flag}={text} is not a duration", remedy=f"give a unit, such as {flag}=90s or {flag}=5m")
     return seconds
+
+
+def check_accepted(accepted: Sequence[str], known: Sequence[str]) -> None:
+    """Raise BadUsage for a value of `--accept` that the command does not have."""
+    if unknown := [value for value in accepted if value not in known]:
+        raise BadUsage(f'invalid --accept "{unknown[0]}"', remedy=f"use one of: {', '.join(known)}")
 
 
 def split(values: list[str] | None) -> tuple[str, ...]:

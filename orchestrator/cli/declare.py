@@ -76,7 +76,7 @@ def _set_parameters(function: Callable[..., None], parameters: list[inspect.Para
     Typer may read either the signature or the type hints, so both come from the same list. `functools.wraps` would
     expose the hints of the wrapped function, in which a dataclass can have the same name as an option.
     """
-    function.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
+    function.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]  # see PEP 362
     function.__annotations__ = {parameter.name: parameter.annotation for parameter in parameters}
 
 

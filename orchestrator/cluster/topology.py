@@ -128,7 +128,7 @@ def only_named(app: Connection, why: ApiError, named: Sequence[str]) -> Topology
     """Return the topology of just the hosts that the user names, each by its name or as `[USER@]HOST[:PORT]`."""
     check_named(named)
     app.use_offline_session(why)
-    known = known_hosts(app)
+    known = known_hosts(app) if named else {}  # it reads every journal
     hosts = (known.get(text) or _as_control_plane(node_at_destination(text, text)) for text in named)
     return Topology(app, (), NAMED, why, tuple(hosts))
 
@@ -166,7 +166,7 @@ def find_host(app: Connection, name: str, record: RecordedHosts | None) -> tuple
     """Find one host without the API, in the usual order. Return it, and where its address comes from."""
     if saved := saved_hosts(app).get(name):
         return saved, SAVED
-    of_run = known_hosts(app).get(name)
+    of_run = inventory.nodes_of_runs(app.session).get(name)
     recorded = next((host for host in record.hosts if host.name == name), None) if record else None
     if record and recorded and (record.certain or not of_run):
         return recorded, record.source

@@ -18,6 +18,7 @@ from orchestrator.etcd import members
 from orchestrator.etcd.members import EtcdFacts, Member, MemberHash, MemberStatus
 from orchestrator.kube.expiry import of_certificate
 from orchestrator.kube.failures import RENEWAL
+from orchestrator.kube.pem import load_certificates
 from orchestrator.kube.versions import Version, parse
 from orchestrator.text import names
 
@@ -304,15 +305,16 @@ def parse_host(node: str, answer: str) -> EtcdHost:
 
 def _certificate_names(pem: str) -> tuple[str, ...]:
     """Return the subject alternative names of a certificate; none if it cannot be parsed."""
-    if not pem:
+    certificates = load_certificates(pem.encode())
+    if not certificates:
         return ()
     from cryptography import x509  # noqa: PLC0415  slow to import
 
     try:
-        extensions = x509.load_pem_x509_certificate(pem.encode()).extensions
-        return tuple(str(name.value) for name in extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
+        names = certificates[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (ValueError, x509.ExtensionNotFound):
         return ()
+    return tuple(str(name.value) for name in names)
 
 
 def _ip_addresses(hosts: Iterable[str]) -> list[str]:

@@ -53,12 +53,6 @@ FORECAST = (
     *rules("networking.k8s.io", "networkpolicies", "list", optional=True),
     *rules("", "configmaps", "get", namespace=NAMESPACE, name="cluster-autoscaler-status", optional=True),
 )
-#: To check whether pods come back with their data, besides listing the pods. `create` is only for dry runs.
-REPLACEMENTS = (
-    *(replace(rule, optional=True) for rule in (*FINDING, *CONTROLLERS)),
-    *rules("", "persistentvolumes", "list", optional=True),
-    *rules("", "pods", "create", optional=True),
-)
 _LIFECYCLE, _BY_REQUESTS = "lifecycle.k8s.io", "--eviction-requests=auto"
 #: To find eviction requests, with what their responders report, and to withdraw them.
 WITHDRAWAL = (

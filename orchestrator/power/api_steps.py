@@ -17,6 +17,7 @@ from orchestrator.engine.runner import StepContext
 from orchestrator.errors import ApiError, GoalNotReached, Refused
 from orchestrator.kube import permissions
 from orchestrator.kube.causes import MOST, find_causes, why_short
+from orchestrator.kube.evictions import pod_path
 from orchestrator.kube.lease import RUN_ANNOTATION
 from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.protocols import Denied
@@ -367,7 +368,7 @@ class Admit(AwaitApplications):
         """Add the toleration to the pods that are due. Return why one did not get it: that pod starts last."""
 
         def tolerate(pod: Pod) -> None:
-            objects, path = hands.objects(), f"/api/v1/namespaces/{pod.namespace}/pods/{pod.name}"
+            objects, path = hands.objects(), pod_path(pod)
             if found := objects.found(path):
                 added = {"key": STOPPED.key, "operator": "Equal", "value": STOPPED.value, "effect": STOPPED.effect}
                 spec = {"tolerations": [*found["spec"].get("tolerations", ()), added]}

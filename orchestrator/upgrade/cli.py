@@ -10,7 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from orchestrator.cli import perform, run_metrics
-from orchestrator.cli.context import application, attended, duration
+from orchestrator.cli.context import application, attended, check_accepted, duration
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
 from orchestrator.cli.machine_flags import Files, HookTimeout, MachineFlags, Strategy, read_machines
@@ -320,8 +320,7 @@ def rollback(
     are switched back to the programs that the upgrade kept.
     """
     accepted = _accepted(accept)
-    if unknown := [name for name in accepted if name not in rollbacks.ACCEPTABLE]:
-        raise BadUsage(f'invalid --accept "{unknown[0]}"', remedy=f"use one of: {', '.join(rollbacks.ACCEPTABLE)}")
+    check_accepted(accepted, rollbacks.ACCEPTABLE)
     choice = SettingsChoice(keep_settings, accepted, f"orchestrator upgrade rollback {node}".rstrip())
     app = application(common)
     timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None

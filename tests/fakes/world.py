@@ -2,7 +2,6 @@
 
 import msgspec
 
-from orchestrator import registry
 from orchestrator.drain import plan as planners
 from orchestrator.drain.cordon import Cordon, RestoreScheduling, Uncordon
 from orchestrator.drain.eviction_requests import WithdrawRequests
@@ -14,6 +13,7 @@ from orchestrator.engine import journal, runner
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import BadUsage, Refused
+from orchestrator.steps.release import undo as plan_release
 from tests.fakes.cluster import FakeCluster
 from tests.fakes.crash import Life
 from tests.fakes.lease import FakeLeases, unkept
@@ -113,7 +113,7 @@ class World:
         life = life or Life()
         known = self.read(run)
         with Journal.open(self.place(run), self.clock.wall, life.write) as record:
-            plan = registry.undo(run, known.plan, known.past)
+            plan = plan_release(run, known.plan, known.past)
             if any(not isinstance(p.decision, runner.Done) for p in self.preview(plan)):
                 self.start(plan, run=by, life=life, **how)
             record.mark("released")

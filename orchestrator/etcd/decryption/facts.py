@@ -90,7 +90,7 @@ def group_stored(entries: Iterable[tuple[bytes, bytes]], prefix: str = DEFAULT_P
 
 class NamedKey(msgspec.Struct, frozen=True):
     name: str
-    secret: str = ""  # a placeholder if the file was read from a host
+    secret: str = ""  # masked as `hiddenN` if the file was read from a host
 
     def __repr__(self) -> str:
         return f"NamedKey({self.name!r})"

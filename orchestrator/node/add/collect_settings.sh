@@ -2,6 +2,7 @@
 # Print a tar archive with what a new node has to have like the others: the settings of the container runtime, the
 # repositories of Kubernetes and of the runtime with their keys, kernel settings, and whether nodes may swap.
 . ./at_exit.sh; . ./programs/minors.sh; . ./node/add/package_of.sh; . ./cluster/facts/layout.sh
+. ./programs/containerd.sh
 command -v tar > /dev/null || { echo "this host has no tar: install it, then resume" >&2; exit 1; }
 dir=$(mktemp -d /run/orchestrator.XXXXXX) || exit 1
 at_exit 'rm -rf -- "$dir"'
@@ -33,11 +34,7 @@ copy files /etc/systemd/system/containerd.service.d
 # read. Source: containerd, `docs/cri/config.md` and `version/version.go`; Kubernetes' documentation, "Container
 # Runtimes".
 setting() { sed -n -E "s/^ *($1) = \\[?['\"]([^'\"]+)['\"].*/\2/p" "$dir/dump" | sed 1q; }
-if [ -e "$containerd_config" ]; then
-  containerd --config "$containerd_config" config dump
-else
-  containerd config dump
-fi > "$dir/dump" 2> /dev/null
+containerd_dump > "$dir/dump"
 image=$(setting 'sandbox|sandbox_image') registries=$(setting config_path) plugins=$(setting 'bin_dirs?') driver=true
 ! grep -q -s '^cgroupDriver: *cgroupfs' "$kubelet_config" || driver=false
 cri='plugins."io.containerd.grpc.v1.cri"'

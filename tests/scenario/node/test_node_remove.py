@@ -6,13 +6,13 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from orchestrator import registry
 from orchestrator.cluster.facts.kubeadm import control_plane_endpoint
 from orchestrator.engine.plan import Done
 from orchestrator.errors import CommandFailed, Refused
 from orchestrator.node.lost.facts import OUT_OF_SERVICE
 from orchestrator.node.remove import command as removals
 from orchestrator.node.remove.plan import RemoveRequest
+from orchestrator.steps.release import undo as plan_release
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.matrix import sample
 from tests.fakes.removing import ShrinkingWorld
@@ -104,7 +104,7 @@ def test_a_release_uncordons_the_nodes_that_are_whole_and_names_the_others(world
         world.start(plan, life=At(("etcdctl", "member")))
 
     known = world.read()
-    back = registry.undo("run-1", known.plan, known.past)
+    back = plan_release("run-1", known.plan, known.past)
     told = {p.step.node: p.decision for p in world.preview(back)}
     world.clock.sleep(60)
     world.start(back, run="release-1")
@@ -124,7 +124,7 @@ def test_a_release_starts_the_api_server_of_a_control_plane_again_that_has_not_l
 
     known = world.read()
     world.clock.sleep(60)
-    world.start(registry.undo("run-1", known.plan, known.past), run="release-1")
+    world.start(plan_release("run-1", known.plan, known.past), run="release-1")
 
     assert stopped
     assert world.machine("cp-1").up("kube-apiserver")
@@ -150,7 +150,7 @@ def test_a_host_that_was_reset_is_not_whole_for_a_release(world):
         world.start(prepare(world, "node-2").plan, life=At(("start", "node-2")))
 
     known = world.read()
-    [preview] = world.preview(registry.undo("run-1", known.plan, known.past))
+    [preview] = world.preview(plan_release("run-1", known.plan, known.past))
 
     assert "its host was reset" in preview.decision.why
 

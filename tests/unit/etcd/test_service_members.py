@@ -3,7 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from orchestrator import registry
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import Refused
@@ -15,6 +14,7 @@ from orchestrator.etcd.output import document, table
 from orchestrator.etcd.replace_member import plan as replacements
 from orchestrator.etcd.replace_member import steps
 from orchestrator.etcd.restore import plan as restores
+from orchestrator.steps.release import undo as plan_release
 from orchestrator.steps.static_pod_steps import SERVERS, ControlPlane, parse_static_pods
 from tests.fakes.restores import restore_plan
 
@@ -142,7 +142,7 @@ def test_units_that_were_held_down_are_no_packages_that_a_release_holds_again():
     facts = parse_static_pods(sections("@@held etcd\n"))
     past = {step.id: facts for step in plan.steps() if step.action == "restore.swap"}
 
-    assert registry.undo("run-1", plan, past) == restores.undo("run-1", plan, past)
+    assert plan_release("run-1", plan, past) == restores.undo("run-1", plan, past)
 
 
 def test_a_backup_on_a_host_of_etcd_takes_the_recovery_set_of_a_control_plane():
