@@ -62,3 +62,7 @@ def test_only_addresses_that_are_served_with_tls_are_compared(tmp_path, url):
 
 def test_unreadable_certificate_shows_no_mismatch():
     assert host("not a certificate").certificate_mismatch == ""
+
+
+def test_certificate_without_alternative_names_shows_no_mismatch(tmp_path):
+    assert host(Certificates(tmp_path).authority.read_text()).certificate_mismatch == ""
