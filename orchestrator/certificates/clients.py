@@ -17,7 +17,7 @@ from orchestrator.forecast.lookup import application
 from orchestrator.forecast.replacements import DoubtKind
 from orchestrator.forecast.survey import survey_replacements
 from orchestrator.kube.cluster import ApiReader
-from orchestrator.kube.infrastructure import find_infrastructure
+from orchestrator.kube.infrastructure import find_infrastructure, find_webhook_services
 from orchestrator.kube.model import Pod
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.text import names
@@ -82,8 +82,7 @@ def plan_pod_restarts(
 
 def _find_infrastructure(api: ApiReader, pods: Collection[Pod]) -> set[str]:
     """Return the names of the pods that others depend on, and of their workloads. A Job's pod finishes by itself."""
-    hooks = api.webhook_services()
-    webhooks = [service for service in api.services("") if (service.namespace, service.name) in hooks]
+    webhooks = find_webhook_services(api)
     lasting = [pod for pod in find_infrastructure(pods, webhooks) if application(pod).kind != "Job"]
     return {name for pod in lasting for name in (pod.key, _name_of(application(pod)))}
 

@@ -15,6 +15,7 @@ from enum import StrEnum
 import msgspec
 import yaml
 
+from orchestrator.addresses import split_url
 from orchestrator.certificates.facts import HostCertificates
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.durations import parse_duration
@@ -26,7 +27,6 @@ YEAR_S, CA_VALIDITY_S = 365 * DAY_S, 3650 * DAY_S
 #: Source: kubeadm, `pkiutil.appendSANsToAltNames`: a name is an IP address or a DNS name, which may be a wildcard.
 _LABEL = r"[a-z0-9]([-a-z0-9]*[a-z0-9])?"
 _DNS_NAME = re.compile(rf"(\*\.)?{_LABEL}(\.{_LABEL})*")
-_ENDPOINT = re.compile(r"(?:\[(?P<ipv6>[^]]+)]|(?P<host>[^:/]+))(?::\d+)?/?")
 _EDIT = "kubectl -n kube-system edit configmap kubeadm-config"
 
 
@@ -148,13 +148,12 @@ def _period(text: str | None, default_s: float) -> float | None:
 
 
 def _hosts_of(urls: str) -> list[str]:
-    return [_host_of(url.rpartition("//")[2]) for url in urls.split(",")]
+    return [_host_of(url) for url in urls.split(",")]
 
 
 def _host_of(endpoint: str) -> str:
-    """Return the host of `HOST[:PORT]` or `[IPV6][:PORT]`; the text itself if it has another form."""
-    match = _ENDPOINT.fullmatch(endpoint)
-    return (match["ipv6"] or match["host"]) if match else endpoint
+    """Return the host of a URL or of `HOST[:PORT]`; the text itself if it has another form, such as a bare IPv6."""
+    return split_url(endpoint)[0] or endpoint
 
 
 def _valid_names(names: Iterable[str]) -> tuple[str, ...]:

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from orchestrator.addresses import is_loopback, split_url
 from orchestrator.cluster.facts.services import (
     API_SERVER,
     ETCD,
@@ -18,10 +19,8 @@ from orchestrator.cluster.facts.services import (
     ClusterServices,
     HostServices,
     SystemdService,
-    is_loopback,
     known_units,
     parse_services,
-    split_url,
     without_other_etcds,
 )
 from orchestrator.cluster.inventory import save_other_hosts, saved_other_hosts

@@ -1,10 +1,11 @@
-"""Recognize the pods that other pods depend on: CSI drivers, admission webhooks and system components. Pure."""
+"""Recognize the pods that other pods depend on: CSI drivers, admission webhooks and system components."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
 from orchestrator.kube.model import Pod, Service, StorageKind
+from orchestrator.kube.protocols import KubeReader
 from orchestrator.kube.workloads import SYSTEM_NAMESPACE, of_daemon_set
 
 #: Source: `pkg/apis/scheduling/types.go`, SystemCriticalPriority: the classes `system-…-critical` begin here.
@@ -21,6 +22,12 @@ def csi_namespaces(pods: Iterable[Pod]) -> set[str]:
         return of_daemon_set(pod) and any(_PLUGIN_REGISTRY in path for path in paths)
 
     return {pod.namespace for pod in pods if is_node_plugin(pod)}
+
+
+def find_webhook_services(api: KubeReader) -> list[Service]:
+    """Return the Services behind the cluster's admission webhooks."""
+    names = api.webhook_services()
+    return [service for service in api.services("") if (service.namespace, service.name) in names]
 
 
 def is_webhook(pod: Pod, webhooks: Iterable[Service]) -> bool:

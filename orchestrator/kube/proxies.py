@@ -6,6 +6,8 @@ import ipaddress
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
+from orchestrator.addresses import is_loopback, parse_ip
+
 _PORTS = {"http": 80, "https": 443}
 
 
@@ -16,7 +18,7 @@ def of_environment(url: str, environ: Mapping[str, str]) -> str:
     name = f"{parts.scheme}_proxy"
     proxy = environ.get(name.upper()) or environ.get(name) or ""
     host, port = (parts.hostname or "").rstrip(), parts.port or _PORTS.get(parts.scheme, 0)
-    if not proxy or host == "localhost" or ((address := _address(host)) and address.is_loopback):
+    if not proxy or is_loopback(host):
         return ""
     rules = (environ.get("NO_PROXY") or environ.get("no_proxy") or "").lower().split(",")
     if any(_spares(rule.strip(), host, port) for rule in rules):
@@ -44,26 +46,19 @@ def _spares(rule: str, host: str, port: int) -> bool:
     """Return whether an entry of `NO_PROXY` matches: `*`, a network, an address or a domain, with or without port."""
     if rule in ("", "*"):
         return rule == "*"
-    address = _address(host)
+    address = parse_ip(host)
     if "/" in rule:
         try:
             return bool(address) and address in ipaddress.ip_network(rule, strict=False)
         except ValueError:
             return False
     name, colon, only = rule.rpartition(":")
-    if not colon or _address(rule):  # an IPv6 address has colons of its own
+    if not colon or parse_ip(rule):  # an IPv6 address has colons of its own
         name, only = rule, ""
     if only not in ("", str(port)):
         return False
-    meant = _address(name.strip("[]"))
+    meant = parse_ip(name.strip("[]"))
     if address or meant:
         return address == meant
     name = name.removeprefix("*")
     return host.endswith(name if name.startswith(".") else f".{name}") or host == name
-
-
-def _address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
-    try:
-        return ipaddress.ip_address(text)
-    except ValueError:
-        return None

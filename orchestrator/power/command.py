@@ -22,6 +22,7 @@ from orchestrator.etcd.members import quorum
 from orchestrator.forecast.survey import survey_replacements
 from orchestrator.hosts.local import is_this_machine
 from orchestrator.kube.failures import RENEWAL
+from orchestrator.kube.infrastructure import find_webhook_services
 from orchestrator.kube.model import Node
 from orchestrator.output.bodies import utc
 from orchestrator.output.text import ago, day
@@ -110,13 +111,12 @@ def _read_cluster(app: Connection, nodes: Sequence[Node], without: Sequence[str]
     """Read what the order of the applications is derived from."""
     reader = app.reader
     pods = [pod for pod in reader.pods() if pod.node not in without]
-    webhooks = reader.webhook_services()
     return RunningCluster(
         nodes,
         pods,
         reader.workloads(),
         survey_replacements(reader, pods, app.clock.wall(), rollout=False),
-        webhooks=[service for service in reader.services("") if (service.namespace, service.name) in webhooks],
+        webhooks=find_webhook_services(reader),
         volumes={volume.claim: volume.attached_as for volume in reader.volumes() if volume.attached_as},
     )
 

@@ -7,8 +7,7 @@ plane node, a single point of failure.
 
 from __future__ import annotations
 
-import re
-
+from orchestrator.addresses import is_loopback_url
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import check_result
@@ -18,13 +17,12 @@ from orchestrator.shell import script
 
 READ_PROXY_SERVER = define("proxy-server", script(__file__, "read_proxy_server.sh"), 30.0)
 SET_PROXY_SERVER = script(__file__, "set_proxy_server.sh")
-_LOOPBACK = re.compile(r"https://(127\.[\d.]+|localhost|\[::1\])(:\d+)?")
 
 
 def local_proxy_server(view: ClusterReader, control_plane: str) -> str:
     """Return the URL at which kube-proxy reaches the API if that is on loopback, else ""."""
     server = sections(view.ask(control_plane, READ_PROXY_SERVER)).text("server")
-    return server if _LOOPBACK.fullmatch(server) else ""
+    return server if is_loopback_url(server) else ""
 
 
 class ProxyServerParams(Params, frozen=True):

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 
 import yaml
 
+from orchestrator.addresses import is_loopback, parse_ip, split_url
 from orchestrator.cluster.facts.sections import Section, Sections, define, sections
 from orchestrator.errors import BadUsage
 from orchestrator.kube.model import Node
@@ -24,7 +25,6 @@ SERVICES = define("services", script(__file__, "services.sh"), 90.0)
 
 _VERSION = re.compile(r"v?(\d+\.\d+\.\d+\S*)")
 _OWN_ADDRESS = re.compile(r"\sinet6? ([0-9a-f.:]+)")
-_URL = re.compile(r"(?:\w+://)?(?:[^/@]*@)?(?:\[(?P<v6>[^]]+)\]|(?P<host>[^:/]+))(?::(?P<port>\d+))?/?")
 _UNIT = re.compile(r"(?:(?P<host>[^/=\s]+)/)?(?P<component>[^/=\s]+)=(?P<unit>\w[\w@.:\\-]*)")
 #: Source: etcd's `etcd.conf.yml.sample`: the keys have the names of the flags, those for TLS in two sections.
 _TLS_SECTIONS = {"client-transport-security": "", "peer-transport-security": "peer-"}
@@ -99,7 +99,7 @@ class HostServices:
     def has_address(self, address: str) -> bool:
         """Return whether an address or a name in a URL of another host stands for this host."""
         names = (self.name.lower(), self.hostname.lower())
-        short = not is_address(address) and address.lower().partition(".")[0] in (n.partition(".")[0] for n in names)
+        short = parse_ip(address) is None and address.lower().partition(".")[0] in (n.partition(".")[0] for n in names)
         return not is_loopback(address) and (short or address in (*self.addresses, self.name))
 
 
@@ -211,22 +211,6 @@ def _etcd_file(text: str) -> dict[str, str]:
 def _version(text: str) -> Version | None:
     match = _VERSION.search(text)
     return parse(match[1]) if match else None
-
-
-def split_url(url: str) -> tuple[str, str]:
-    """Return the host and the port of a URL; "" for what it lacks."""
-    match = _URL.fullmatch(url)
-    return (match["v6"] or match["host"], match["port"] or "") if match else ("", "")
-
-
-def is_address(text: str) -> bool:
-    """Return whether the host of a URL is an IP address, not a name."""
-    return ":" in text or text.replace(".", "").isdigit()
-
-
-def is_loopback(address: str) -> bool:
-    """Return whether an address means the same host."""
-    return address in ("localhost", "::1") or address.startswith("127.")
 
 
 def without_other_etcds(host: HostServices, servers: Iterable[str]) -> HostServices:

@@ -6,6 +6,7 @@ import re
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
+from orchestrator.addresses import is_loopback_url
 from orchestrator.cluster.facts.host import cgroup_version, go_architecture
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.errors import FactUnreadable
@@ -245,7 +246,7 @@ def parse_cluster(node: str, answer: str) -> ClusterToJoin:
         raise FactUnreadable(f"{node}: its API server does not answer", remedy="orchestrator status, then repeat")
     settings = parts.text("kubelets")
     resolver = re.search(r"^resolvConf: *(/\S+)", settings, re.MULTILINE)
-    local_proxy = re.fullmatch(r"https://((localhost|127\.[\d.]+|\[::1\])(:\d+)?)/?", parts.text("proxy"))
+    proxy = parts.text("proxy")
     return ClusterToJoin(
         endpoint=parts.text("endpoint").removeprefix("https://").rstrip("/"),
         authority=parts.text("authority"),
@@ -256,7 +257,7 @@ def parse_cluster(node: str, answer: str) -> ClusterToJoin:
         resolver=resolver[1] if resolver else "",
         enforcing=parts.text("selinux") == "Enforcing",
         firewalld="firewalld" in parts,
-        local_proxy=local_proxy[1] if local_proxy else "",
+        local_proxy=proxy.removeprefix("https://").rstrip("/") if is_loopback_url(proxy) else "",
     )
 
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from orchestrator.addresses import split_url
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
-from orchestrator.cluster.facts.services import API_SERVER, ETCD, SystemdService, split_url
+from orchestrator.cluster.facts.services import API_SERVER, ETCD, SystemdService
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.services import read_service
 from orchestrator.drain.filters import PodAction

@@ -12,7 +12,6 @@ from orchestrator.cluster.facts.services import (
     known_units,
     parse_services,
     parse_unit,
-    split_url,
     without_other_etcds,
 )
 from orchestrator.errors import BadUsage
@@ -85,12 +84,6 @@ def test_of_several_etcds_the_one_on_the_port_of_the_api_servers_counts():
 )
 def test_a_host_is_known_by_its_addresses_and_its_short_name(address, own):
     assert HostServices("cp", hostname="cp", addresses=("127.0.0.1", "10.0.0.1")).has_address(address) is own
-
-
-def test_urls_are_split_with_and_without_brackets():
-    assert [split_url(url) for url in ("https://[fd00::1]:2379", "etcd-1", "a:b:c")] == [
-        ("fd00::1", "2379"), ("etcd-1", ""), ("", ""),
-    ]  # fmt: skip
 
 
 def test_a_unit_for_one_host_wins_over_one_for_all():

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import ipaddress
 import os
 import re
 import threading
@@ -22,6 +21,7 @@ import obstore
 from obstore.exceptions import BaseError
 from obstore.store import from_url
 
+from orchestrator.addresses import is_loopback
 from orchestrator.cluster.stores import RECORD_BYTES, StoreEntry
 from orchestrator.errors import BadUsage, StoreError
 from orchestrator.etcd.backup.destinations.base import StoreBase, read_pieces, save
@@ -272,18 +272,12 @@ def _is_unencrypted(url: str, endpoint: str, settings: Mapping[str, str]) -> boo
         raise BadUsage("the endpoint of the object store must not hold credentials", remedy=remedy)
     if parts.scheme == "https":
         return False
-    if settings.get("allow_http") != "true" and not _is_loopback(parts.hostname):
+    if settings.get("allow_http") != "true" and not is_loopback(parts.hostname):
         raise BadUsage(
             f"{url}: backups would cross the network to {parts.hostname} in the clear",
             remedy="use an https:// endpoint, or add allow_http=true to the destination to send them without TLS",
         )
     return True
-
-
-def _is_loopback(name: str) -> bool:
-    with contextlib.suppress(ValueError):
-        return ipaddress.ip_address(name).is_loopback
-    return name == "localhost"
 
 
 def _certificates(settings: Mapping[str, str]) -> bytes:
