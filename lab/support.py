@@ -62,15 +62,8 @@ REFUSALS: Mapping[tuple[str, str], Refusal] = {
     ("minikube", "reboot"): Refusal("nodes are containers", "container"),
     ("minikube", "stop-and-start"): Refusal("use `minikube stop`", "minikube.k8s.io/name"),
     ("minikube", "upgrade"): Refusal("use `minikube start`", "minikube start"),
+    ("minikube", "rehearse"): Refusal("use `minikube start`", "minikube start"),
 }
-#: Cells whose test has not yet run to its end. Remove a cell when its test passes.
-NOT_YET_PASSED = frozenset(
-    {
-        ("kind", "rehearse"),
-        ("minikube", "rehearse"),
-        ("kubespray", "rehearse"),
-    }
-)
 
 _UNTESTED, _UNSUPPORTED = "no test", "not supported"
 _COLUMNS = ("drain, status", "host updates, reboots", "etcd backup, restore", "upgrade")
@@ -124,8 +117,6 @@ def with_tables(readme: str) -> str:
 
 
 def _cell(like: str, operation: str) -> str:
-    if (like, operation) in NOT_YET_PASSED:
-        return "not tested"
     refusal = REFUSALS.get((like, operation))
     return f"refused: {refusal.reason}" if refusal else "passes"
 

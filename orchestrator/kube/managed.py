@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from orchestrator.errors import Refused
 from orchestrator.kube.rancher import K3S, RKE2, Rancher
 
 if TYPE_CHECKING:
@@ -218,6 +219,13 @@ def managed_cluster(nodes: Sequence[Node]) -> ManagedCluster | None:
     """Return what manages the cluster, if a node shows that another tool than kubeadm does."""
     matches = ((signs, evidence) for signs in _KNOWN for node in nodes if (evidence := _evidence(signs, node)))
     return next((ManagedCluster(signs.name, evidence, signs.remedy) for signs, evidence in matches), None)
+
+
+def check_kubeadm_upgrades(nodes: Sequence[Node]) -> None:
+    """Raise Refused if the cluster has to be upgraded with another tool than kubeadm."""
+    if managed := managed_cluster(nodes):
+        text = f"kubeadm does not run this cluster: {managed.name} does ({managed.evidence})"
+        raise Refused(text, remedy=managed.remedy)
 
 
 def _evidence(signs: _Signs, node: Node) -> str:

@@ -30,7 +30,7 @@ from orchestrator.paths import replace_file
 from orchestrator.playbook.commands import OF_PLAY
 from orchestrator.playbook.file import Task, Text
 from orchestrator.rehearse import output, production
-from orchestrator.rehearse.command import REPOSITORY, Rehearsal, Settings
+from orchestrator.rehearse.command import REPOSITORY, Rehearsal, Settings, check_upgrades
 from orchestrator.rehearse.copy import read_production
 from orchestrator.rehearse.production import Production
 from orchestrator.rehearse.steps import rehearsed
@@ -110,6 +110,7 @@ def rehearse(
         raise BadUsage(f"--report={report} has no known format", remedy=f"end it with one of {', '.join(_FORMATS)}")
     tasks = _upgrade(to, flags or ()) if what == UPGRADE else _playbook(what, to, flags, variable or ())
     known = _known(common, saved)
+    check_upgrades(known, tasks)
     # `--files` is for hosts without packages, as kind's nodes are.
     repository = "" if any("files" in task.flags for task in tasks) else packages
     rehearsal = Rehearsal(known, Settings(max_nodes, node_image, repository, keep), SystemClock(), say)

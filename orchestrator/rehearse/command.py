@@ -11,8 +11,8 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from typing import Any
 
 import msgspec
@@ -26,11 +26,14 @@ from orchestrator.engine.events import NullSink
 from orchestrator.engine.stopping import stopping
 from orchestrator.errors import CommandFailed, Refused
 from orchestrator.kube import session
+from orchestrator.kube.managed import check_kubeadm_upgrades
+from orchestrator.kube.model import Node
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.kube.session import Session
 from orchestrator.output.bodies import utc
 from orchestrator.output.text import count
 from orchestrator.paths import user_directory
+from orchestrator.playbook.file import Task
 from orchestrator.rehearse import copy_plan
 from orchestrator.rehearse.copy import READY_S, ClusterCopy
 from orchestrator.rehearse.copy_plan import CopyPlan
@@ -58,6 +61,12 @@ class Settings:
     image: str  # kind's node image; "" for the one of the cluster's version
     repository: str  # the URL of Kubernetes' packages, with `{minor}` in it; "" to keep the image's programs
     keep: bool  # leave the copy there
+
+
+def check_upgrades(known: Production, tasks: Iterable[Task]) -> None:
+    """Raise Refused if a step would upgrade a cluster that kubeadm does not manage. That needs no copy to find out."""
+    if any(task.command.startswith("upgrade ") for task in tasks):
+        check_kubeadm_upgrades([replace(Node.at(node.name, ""), labels=node.labels) for node in known.nodes])
 
 
 class Rehearsal:

@@ -13,6 +13,7 @@ from orchestrator.cluster.unfinished.facts import UnfinishedState
 from orchestrator.engine.plan import Plan, PlanBuilder
 from orchestrator.errors import Refused
 from orchestrator.etcd.quorum import leading_nodes
+from orchestrator.kube.managed import check_kubeadm_upgrades
 from orchestrator.kube.versions import (
     Stage,
     UpgradePath,
@@ -34,7 +35,7 @@ from orchestrator.upgrade import kubeadm_cluster, offers
 from orchestrator.upgrade import plan as planner
 from orchestrator.upgrade.kubeadm_cluster import KubeadmCluster
 from orchestrator.upgrade.options import UpgradeOptions
-from orchestrator.upgrade.preflight import all_checks, distribution
+from orchestrator.upgrade.preflight import all_checks
 from orchestrator.upgrade.preflight.facts import CLUSTER, Finding, Severity, Situation
 from orchestrator.upgrade.proxy_server import local_proxy_server
 from orchestrator.upgrade.services import command as services
@@ -94,9 +95,7 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
     if app.settings.dry_run is DryRun.NONE:
         app.check_not_locked()
     nodes = view.nodes()  # workers are upgraded in this order
-    if managed := distribution.managed_cluster(nodes):
-        text = f"kubeadm does not run this cluster: {managed.name} does ({managed.evidence})"
-        raise Refused(text, remedy=managed.remedy)
+    check_kubeadm_upgrades(nodes)
     known = tuple(node.name for node in nodes)
     if options.nodes and options.trial is TrialPhase.FINISH:
         options = replace(options, nodes=(*options.nodes, *(node.name for node in nodes if node.control_plane)))

@@ -112,6 +112,17 @@ def test_a_cluster_that_kubeadm_cannot_upgrade_is_refused(orchestrator, producti
     assert "prod has Kubernetes 1.36.3+k3s1" in done.stderr
 
 
+def test_upgrade_of_minikube_is_refused_before_a_copy_is_made(orchestrator, production, tmp_path):
+    saved = json.loads(Path(production(2)).read_text())
+    saved["nodes"][0]["labels"]["minikube.k8s.io/name"] = "minikube"
+    (tmp_path / "minikube.json").write_text(json.dumps(saved))
+
+    done = orchestrator("rehearse", "upgrade", "--saved", str(tmp_path / "minikube.json"), code=20)
+
+    assert "minikube start" in done.stderr
+    assert not (tmp_path / "asked").exists()
+
+
 def test_a_cluster_is_saved_without_what_is_private(world, orchestrator, tmp_path):
     world.client.create(objects.deployment("web", 1, node="n1", spec={"containers": [
         {"name": "web", "image": "hunter2", "env": [{"name": "PASSWORD", "value": "hunter2"}]}

@@ -9,7 +9,7 @@ from lab import aptsite, readdress, support
 from lab.state import IMITATIONS
 from tests.lab import imitation_cases
 from tests.lab.imitating import imitation, machine_with_kind
-from tests.lab.imitation_cases import CASES, RefusedUpFrontError
+from tests.lab.imitation_cases import CASES, REFUSED, RefusedUpFrontError
 from tests.lab.imitation_traits import TRAITS
 from tests.lab.upgrading import NEW, PATIENCE_S
 
@@ -70,17 +70,22 @@ def test_operation_passes_or_is_refused_up_front(shared, site, operation):
 
 
 def test_rehearsal_upgrades_a_copy_of_the_cluster(shared, tmp_path):
-    assert (shared.like, "rehearse") not in support.REFUSALS
+    refusal = support.REFUSALS.get((shared.like, "rehearse"))
     if not shared.saved.exists():
         shared.get()
     shared.remove()  # one cluster at a time
 
     with machine_with_kind(tmp_path) as command:
         source = ("--saved", str(shared.saved), "--packages", aptsite.url("{minor}"))
-        done = command("rehearse", "upgrade", "--to", NEW, *source, "-o", "json", timeout_s=2 * PATIENCE_S)
+        words = ("rehearse", "upgrade", "--to", NEW, *source, "-o", "json")
+        done = command(*words, code=REFUSED if refusal else 0, timeout_s=2 * PATIENCE_S)
 
-    result = json.loads(done.stdout)
-    assert (result["ok"], result["wrong"]) == (True, [])
+    if refusal:
+        assert refusal.evidence in done.stderr
+        assert "kindest/node" not in done.stderr
+    else:
+        result = json.loads(done.stdout)
+        assert (result["ok"], result["wrong"]) == (True, [])
 
 
 def test_kind_works_after_its_control_plane_node_gets_a_new_address(tmp_path):

@@ -1,16 +1,14 @@
-"""Recognise clusters that kubeadm does not manage: by their nodes, or by their hosts. Pure."""
+"""Recognise clusters that kubeadm does not manage: by their hosts; `kube/managed.py` goes by their nodes. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from orchestrator.kube.managed import ManagedCluster, managed_cluster
+from orchestrator.kube.managed import ManagedCluster
 
 if TYPE_CHECKING:
     from orchestrator.cluster.facts.host import HostFacts
-
-__all__ = ["GUIDE", "managed_cluster", "other_installation"]
 
 GUIDE = "https://kubernetes.io/docs/tasks/administer-cluster/cluster-upgrade/"
 

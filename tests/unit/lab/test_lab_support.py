@@ -25,7 +25,7 @@ def test_every_row_of_the_imitations_has_a_test_and_every_test_has_a_row():
 def test_every_exception_belongs_to_a_cell():
     cells = {(like, operation) for like in IMITATIONS for operation in support.OPERATIONS}
 
-    assert support.REFUSALS.keys() | support.NOT_YET_PASSED <= cells
+    assert support.REFUSALS.keys() <= cells
 
 
 @pytest.mark.parametrize("evidence", EVIDENCE, ids=lambda evidence: evidence.test)

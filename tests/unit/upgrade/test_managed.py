@@ -4,6 +4,8 @@ import pytest
 
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import Manifest
+from orchestrator.errors import Refused
+from orchestrator.kube.managed import check_kubeadm_upgrades, managed_cluster
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import parse
 from orchestrator.upgrade.preflight import distribution
@@ -43,7 +45,7 @@ def host(name, *, manifests=(), components=(), kubeadm=True, os="Debian GNU/Linu
     ],
 )
 def test_a_kubelet_that_a_provider_built_tells_whose_cluster_it_is(version, name, remedy):
-    found = distribution.managed_cluster([node(version)])
+    found = managed_cluster([node(version)])
 
     assert name in found.name
     assert found.evidence == f"n1 runs kubelet {version}"
@@ -60,7 +62,7 @@ def test_a_kubelet_that_a_provider_built_tells_whose_cluster_it_is(version, name
     ],
 )
 def test_a_providers_build_outside_of_its_cloud_has_a_way_of_its_own(version, provider_id, name):
-    assert distribution.managed_cluster([node(version, provider_id=provider_id)]).name == name
+    assert managed_cluster([node(version, provider_id=provider_id)]).name == name
 
 
 @pytest.mark.parametrize(
@@ -90,7 +92,7 @@ def test_a_providers_build_outside_of_its_cloud_has_a_way_of_its_own(version, pr
     ],
 )
 def test_a_label_that_only_a_provider_sets_tells_whose_cluster_it_is(label, name, remedy):
-    found = distribution.managed_cluster([node(), node(name="n2", labels={label: "x"})])
+    found = managed_cluster([node(), node(name="n2", labels={label: "x"})])
 
     assert name in found.name
     assert found.evidence == f"n2 has the label {label}=x"
@@ -105,7 +107,7 @@ def test_a_label_that_only_a_provider_sets_tells_whose_cluster_it_is(label, name
     ],
 )
 def test_a_system_that_is_made_for_one_kind_of_cluster_tells_it(image, name):
-    found = distribution.managed_cluster([node(image=image)])
+    found = managed_cluster([node(image=image)])
 
     assert found.name == name
     assert found.evidence == f"n1 runs {image}"
@@ -132,20 +134,20 @@ def test_a_provider_id_alone_does_not_make_a_cluster_managed(provider_id):
         "k8s.scaleway.com/project-env": "infra",
     }
 
-    assert distribution.managed_cluster([node(provider_id=provider_id, labels=labels)]) is None
+    assert managed_cluster([node(provider_id=provider_id, labels=labels)]) is None
 
 
 @pytest.mark.parametrize("version", ["v1.36.3", "v1.37.0-rc.1", "v1.36.3-1.1", ""])
 def test_kubeadms_own_versions_are_nobody_elses(version):
-    assert distribution.managed_cluster([node(version)]) is None
+    assert managed_cluster([node(version)]) is None
 
 
 def test_without_nodes_nothing_is_recognised():
-    assert distribution.managed_cluster([]) is None
+    assert managed_cluster([]) is None
 
 
 def test_a_provider_that_builds_on_a_distribution_is_named_before_it():
-    found = distribution.managed_cluster([node("v1.34.1+k3s1", labels={"kubernetes.civo.com/civo-node-pool": "x"})])
+    found = managed_cluster([node("v1.34.1+k3s1", labels={"kubernetes.civo.com/civo-node-pool": "x"})])
 
     assert found.name == "Civo Kubernetes"
 
@@ -200,3 +202,10 @@ def test_hosts_without_a_trace_of_kubeadm_were_set_up_by_hand():
 
 def test_without_hosts_nothing_is_said_of_them():
     assert distribution.other_installation({}) is None
+
+
+def test_only_the_upgrade_of_a_managed_cluster_is_refused():
+    check_kubeadm_upgrades([node()])
+
+    with pytest.raises(Refused, match="minikube"):
+        check_kubeadm_upgrades([node(labels={"minikube.k8s.io/name": "minikube"})])
