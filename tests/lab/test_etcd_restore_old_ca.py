@@ -18,6 +18,7 @@ def publishes_current_ca(site):
 
 def test_snapshot_with_the_old_ca_is_refused_and_the_remedy_repairs_an_accepted_one(tmp_path):
     with own_cluster("old-ca", tmp_path, shape=Shape(1, 0), packages="none") as site:
+        site.command.extra["ORCHESTRATOR_SSH"] = "true"
         site.command("etcd", "backup")
         site.command(*REPLACE_CA, timeout_s=1800)
 
