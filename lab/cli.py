@@ -31,7 +31,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     try:
         code = args.run(args)
     except LabError as error:
-        print(f"error: {error}\nremedy: {error.remedy}", file=sys.stderr)
+        print(f"error: {error}\nhint: {error.remedy}", file=sys.stderr)
     except KeyboardInterrupt:
         code = 130
     except BrokenPipeError:  # the reader has seen enough

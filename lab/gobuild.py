@@ -308,7 +308,7 @@ def main(argv: Sequence[str]) -> int:
     try:
         command()
     except LabError as error:
-        print(f"error: {error}\nremedy: {error.remedy}", file=sys.stderr)
+        print(f"error: {error}\nhint: {error.remedy}", file=sys.stderr)
         return 1
     return 0
 

@@ -74,9 +74,9 @@ def _show(kind: type[BaseException], err: BaseException | None, trace: Traceback
             file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             file.write_text(report, encoding="utf-8")
         except (OSError, RuntimeError):
-            sys.stderr.write(f"remedy: report this bug with these lines, which hold no secrets:\n{report}")
+            sys.stderr.write(f"hint: report this bug with these lines, which hold no secrets:\n{report}")
         else:
-            sys.stderr.write(f"remedy: report this bug with {file}, which holds no secrets\n")
+            sys.stderr.write(f"hint: report this bug with {file}, which holds no secrets\n")
 
 
 def _report(err: BaseException | None) -> Iterator[str]:

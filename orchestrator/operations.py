@@ -136,7 +136,7 @@ class App(Connection):
         self.use_cluster_of_run(known)
 
         make_plan = undo_or_abandon if abandon and not known.ended else undo
-        plan = make_plan(known.run, known.plan, known.past)
+        plan = make_plan(known.run, known.plan, known.previous)
         if self.settings.dry_run is DryRun.NONE and (begun := runs.unfinished(plan)):
             return self.resume(begun)
         dead = runs.owner_process_dead(known.run)  # cannot be told while this process has the journal
@@ -144,7 +144,7 @@ class App(Connection):
             self._dead_run = known.run if dead else None
             outcome = self.perform(plan, on_preview=on_preview)
             idle = all(isinstance(each.decision, Done) for each in outcome.previews)
-            changes_stay = bool(known.past) and not undoes_everything(known.plan.kind, plan)
+            changes_stay = bool(known.previous) and not undoes_everything(known.plan.kind, plan)
             if idle and changes_stay and not known.ended and not abandon:
                 return replace(outcome, kept_open=known.run)
             if self.settings.dry_run is DryRun.NONE:
@@ -156,7 +156,7 @@ class App(Connection):
         plan = with_typed_params(journal.plan, self.actions)
         directory = runs.directory(journal.run)
         sink = EventLog(directory, self.sink, self.clock)
-        recording = self.hands.recording(directory, journal, sink)
+        recording = self.writer.recording(directory, journal, sink)
         with (
             recording,
             self._record_availability(plan, sink),
@@ -166,7 +166,7 @@ class App(Connection):
                 with self._hold_api_lock_too(plan, journal.run):
                     execute(
                         plan,
-                        self.hands,
+                        self.writer,
                         self.actions,
                         journal=journal,
                         leases=self._lock(plan),
@@ -181,7 +181,7 @@ class App(Connection):
                     )
             except OrchestratorError as err:
                 way_back = run_kind(plan.kind).way_back
-                if way_back and (way := load(way_back)(plan, journal.past, err)):
+                if way_back and (way := load(way_back)(plan, journal.previous, err)):
                     err.remedy = f"{err.remedy}\n{way}"
                 raise
         if stop.soft:

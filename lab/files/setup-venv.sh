@@ -3,7 +3,7 @@ set -eu
 python=$1
 venv=$2
 requirements=$3
-stop() { printf 'error: %s. remedy: %s\n' "$1" "$2" >&2; exit 2; }
+stop() { printf 'error: %s. hint: %s\n' "$1" "$2" >&2; exit 2; }
 command -v "$python" > /dev/null || stop "$python is missing" "install Python 3.11 or later, or pass PYTHON=/path/to/python3"
 "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' ||
   stop "$("$python" --version) is too old" "pass PYTHON=/path/to/python3.11 or later"

@@ -49,7 +49,7 @@ def check(nodes: Nodes = None, parallel: Parallel = 32, *, common: Common) -> No
     with ssh_hosts.pool(app, _secrets(), PATIENCE_S) as pool:
         checks = ssh_hosts.check(pool, locations, at_once=parallel)
         usable = [location for location, found in zip(locations, checks, strict=True) if not found.error]
-        findings = () if without_cluster else ssh_hosts.readiness(pool, usable, app.view.nodes())
+        findings = () if without_cluster else ssh_hosts.readiness(pool, usable, app.read_only.nodes())
     table = report.checked(checks)
     if findings:
         table += f"\n\n{findings_text(findings, ())}"

@@ -43,7 +43,7 @@ def places(
     """
     wanted = tuple(dict.fromkeys(n.removeprefix("node/").removeprefix("nodes/") for n in names))
     try:
-        nodes = {n.name: n for n in app.view.nodes()}
+        nodes = {n.name: n for n in app.read_only.nodes()}
     except (ApiError, BadUsage) as err:
         if not wanted:
             raise

@@ -19,7 +19,7 @@ def checked(hosts: Sequence[HostCheck]) -> str:
     lines = columns(header, (_row(h) for h in hosts))
     for host in (h for h in hosts if h.error):
         lines += ["", *wrapped(f"  {host.error}", 4)]
-        lines += [line for part in host.remedy.splitlines() for line in wrapped(f"    remedy: {part}", 12)]
+        lines += [line for part in host.remedy.splitlines() for line in wrapped(f"    hint: {part}", 12)]
     bad = sum(bool(h.error) for h in hosts)
     return "\n".join([*lines, "", f"{count(len(hosts), 'host')}: {len(hosts) - bad} can be worked on, {bad} cannot"])
 

@@ -130,7 +130,7 @@ def _tell_of_gaps(found: hosts.Survey) -> None:
     for why in output.unread(found):
         warn(f"not read: {why}")
     for remedy in dict.fromkeys(err.remedy for err in found.unreached.values()):
-        say(f"remedy: {remedy}")
+        say(f"hint: {remedy}")
 
 
 def _seconds(text: str) -> int:
@@ -325,6 +325,6 @@ def _describe_not_restarted(outcome: RunOutcome, *, old_is_trusted: bool) -> lis
     run = journal.read(runs.directory(outcome.run))
     left: dict[str, str] = run.meta.get(_NOT_RESTARTED, {})
     for step in outcome.plan.steps_of(RestartPodsParams):  # it has seen the pods later than the plan
-        seen = run.past.get(step.id, {}).get("left", left)
+        seen = run.previous.get(step.id, {}).get("left", left)
         left = {name: left.get(name, "started after the run was planned") for name in seen}
     return [describe_left(left, old_is_trusted=old_is_trusted)] if left else []

@@ -36,13 +36,13 @@ def parse_pairs(answer: Sections, name: str) -> dict[str, str]:
     return {key: value for key, _, value in (line.partition(" ") for line in answer.text(name).splitlines())}
 
 
-def _silent(now: Facts, step: Step[Any]) -> Needed:
-    return Needed(f"the API server of {step.node} does not answer: {now['broken']}", again=True)
+def _silent(facts: Facts, step: Step[Any]) -> Needed:
+    return Needed(f"the API server of {step.node} does not answer: {facts['broken']}", again=True)
 
 
-def _patch(hands: ClusterWriter, node: str, name: str, patch: dict[str, Any]) -> None:
+def _patch(writer: ClusterWriter, node: str, name: str, patch: dict[str, Any]) -> None:
     """Change the object `NAMESPACE/KIND/NAME`."""
-    run_script(hands, node, "patch.sh", *name.split("/", 1), json.dumps(patch))
+    run_script(writer, node, "patch.sh", *name.split("/", 1), json.dumps(patch))
 
 
 class AwaitHeartbeatsParams(CertificateParams, frozen=True, kw_only=True):
@@ -63,8 +63,8 @@ class AwaitHeartbeats:
     def __init__(self) -> None:
         self._first: dict[str, dict[str, str]] = {}  # step -> the leases at the first answer
 
-    def probe(self, view: ClusterReader, step: Step[AwaitHeartbeatsParams]) -> Facts:
-        answer = sections(view.ask(step.node, queries.HEARTBEATS))
+    def probe(self, reader: ClusterReader, step: Step[AwaitHeartbeatsParams]) -> Facts:
+        answer = sections(reader.ask(step.node, queries.HEARTBEATS))
         if "broken" in answer:
             return {"broken": answer.text("broken")}
         kubelets, leaders, ready = (parse_pairs(answer, name) for name in ("kubelets", "leaders", "ready"))
@@ -77,19 +77,19 @@ class AwaitHeartbeats:
             "unready": [node for node in nodes if ready[node] != "True"],
         }
 
-    def decide(self, now: Facts, step: Step[AwaitHeartbeatsParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[AwaitHeartbeatsParams], previous: Past) -> Decision:
         """Done when each has renewed its lease, and the nodes are Ready."""
-        if not now:
+        if not facts:
             return Needed("the nodes have to be Ready")
-        if "broken" in now:
-            return _silent(now, step)
-        if now["silent"]:
-            return Needed(f"no heartbeat yet of {names(now['silent'])}")
-        if now["unready"]:
-            return Needed(f"not Ready: {names(now['unready'])}")
+        if "broken" in facts:
+            return _silent(facts, step)
+        if facts["silent"]:
+            return Needed(f"no heartbeat yet of {names(facts['silent'])}")
+        if facts["unready"]:
+            return Needed(f"not Ready: {names(facts['unready'])}")
         return Done(f"{count(len(step.params.nodes), 'node')} Ready")
 
-    def apply(self, hands: ClusterWriter, step: Step[AwaitHeartbeatsParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[AwaitHeartbeatsParams], facts: Facts, run: StepContext) -> None:
         """Change nothing."""
 
 
@@ -104,24 +104,26 @@ class PublishAuthorities:
 
     params = PublishAuthoritiesParams
 
-    def probe(self, view: ClusterReader, step: Step[PublishAuthoritiesParams]) -> Facts:
-        answer = sections(view.ask(step.node, queries.PUBLISHED))
+    def probe(self, reader: ClusterReader, step: Step[PublishAuthoritiesParams]) -> Facts:
+        answer = sections(reader.ask(step.node, queries.PUBLISHED))
         return {"broken": answer.text("broken"), "old": sorted(set(answer.text("unpublished").split()))}
 
-    def decide(self, now: Facts, step: Step[PublishAuthoritiesParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[PublishAuthoritiesParams], previous: Past) -> Decision:
         """Done when the ConfigMaps have what the files have."""
         everything = "cluster-info, extension-apiserver-authentication, kube-root-ca.crt"
-        if not past:
+        if not previous:
             return Needed(everything)
-        if now["broken"]:
-            return _silent(now, step)
-        by_controller = now["old"] == ["kube-root-ca.crt"]
-        return Needed(", ".join(now["old"]), again=not by_controller) if now["old"] else Done(everything)
+        if facts["broken"]:
+            return _silent(facts, step)
+        by_controller = facts["old"] == ["kube-root-ca.crt"]
+        return Needed(", ".join(facts["old"]), again=not by_controller) if facts["old"] else Done(everything)
 
-    def apply(self, hands: ClusterWriter, step: Step[PublishAuthoritiesParams], now: Facts, run: StepContext) -> None:
+    def apply(
+        self, writer: ClusterWriter, step: Step[PublishAuthoritiesParams], facts: Facts, run: StepContext
+    ) -> None:
         run.guard()
-        if not now["broken"]:
-            run_script(hands, step.node, "publish.sh")
+        if not facts["broken"]:
+            run_script(writer, step.node, "publish.sh")
 
 
 class RenewTokensParams(CertificateParams, frozen=True, kw_only=True):
@@ -138,9 +140,9 @@ class RenewTokens:
 
     params = RenewTokensParams
 
-    def probe(self, view: ClusterReader, step: Step[RenewTokensParams]) -> Facts:
-        answer = sections(view.ask(step.node, queries.TOKENS))
-        key = read_replacement(view, step.node).keys.get(f"{Authority.SERVICE_ACCOUNTS}.key", "")[:16]
+    def probe(self, reader: ClusterReader, step: Step[RenewTokensParams]) -> Facts:
+        answer = sections(reader.ask(step.node, queries.TOKENS))
+        key = read_replacement(reader, step.node).keys.get(f"{Authority.SERVICE_ACCOUNTS}.key", "")[:16]
         tokens = parse_tokens(answer)
         return {
             "broken": answer.text("broken"),
@@ -149,21 +151,21 @@ class RenewTokens:
             "empty": [name for name, words in tokens.items() if "filled" not in words],
         }
 
-    def decide(self, now: Facts, step: Step[RenewTokensParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RenewTokensParams], previous: Past) -> Decision:
         """Done when each Secret has a token of the new key."""
-        if now["broken"]:
-            return _silent(now, step) if past else Needed("those in Secrets")
-        if past and not now["key"]:
+        if facts["broken"]:
+            return _silent(facts, step) if previous else Needed("those in Secrets")
+        if previous and not facts["key"]:
             return OVERTAKEN
-        if now["old"] or now["empty"]:
-            return Needed(names(now["old"] or now["empty"]), again=bool(now["old"]))
+        if facts["old"] or facts["empty"]:
+            return Needed(names(facts["old"] or facts["empty"]), again=bool(facts["old"]))
         return Done("no Secret has a token of the old key")
 
-    def apply(self, hands: ClusterWriter, step: Step[RenewTokensParams], now: Facts, run: StepContext) -> None:
-        patch = {"metadata": {"annotations": {SIGNING_KEY: now["key"]}}, "data": {"token": None}}
-        for name in now["old"]:
+    def apply(self, writer: ClusterWriter, step: Step[RenewTokensParams], facts: Facts, run: StepContext) -> None:
+        patch = {"metadata": {"annotations": {SIGNING_KEY: facts["key"]}}, "data": {"token": None}}
+        for name in facts["old"]:
             run.guard()
-            _patch(hands, step.node, name.replace("/", "/secret/"), patch)
+            _patch(writer, step.node, name.replace("/", "/secret/"), patch)
 
 
 class RestartPodsParams(CertificateParams, frozen=True, kw_only=True):
@@ -185,10 +187,10 @@ class RestartPods:
 
     params = RestartPodsParams
 
-    def probe(self, view: ClusterReader, step: Step[RestartPodsParams]) -> Facts:
-        began = read_replacement(view, step.node).began
+    def probe(self, reader: ClusterReader, step: Step[RestartPodsParams]) -> Facts:
+        began = read_replacement(reader, step.node).began
         since = began.get(Phase.PODS, "")
-        tokens, answer = (sections(view.ask(step.node, query)) for query in (queries.TOKENS, queries.PODS))
+        tokens, answer = (sections(reader.ask(step.node, query)) for query in (queries.TOKENS, queries.PODS))
         if broken := tokens.text("broken") or answer.text("broken"):
             return {"broken": broken}
         stale = find_stale_pods(answer, since, parse_tokens(tokens))
@@ -203,19 +205,19 @@ class RestartPods:
             "rereading": bool(staying) and age_s < REREAD_S,
         }
 
-    def decide(self, now: Facts, step: Step[RestartPodsParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RestartPodsParams], previous: Past) -> Decision:
         """Done when no rollout is left, and the pods that stay have had the time to read their tokens."""
-        if "broken" in now:
-            return _silent(now, step) if past else Needed("those with a token of a service account")
-        if past and not now["since"]:
+        if "broken" in facts:
+            return _silent(facts, step) if previous else Needed("those with a token of a service account")
+        if previous and not facts["since"]:
             return OVERTAKEN
-        if now["controllers"]:
-            return Needed(names(now["controllers"]), again=True)
-        if now["rereading"]:
+        if facts["controllers"]:
+            return Needed(names(facts["controllers"]), again=True)
+        if facts["rereading"]:
             return Needed("the pods that stay get a minute to read their new tokens")
         return Done("no rollout is left" if step.params.restart else "none, as asked")
 
-    def apply(self, hands: ClusterWriter, step: Step[RestartPodsParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[RestartPodsParams], now: Facts, run: StepContext) -> None:
         """Replace the pods of the first controller."""
         if not now.get("controllers"):
             return
@@ -223,16 +225,16 @@ class RestartPods:
         run.waiting()
         # Source: kubectl, `polymorphichelpers/objectrestarter.go`. The same time again starts no second rollout.
         template = {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": now["since"]}}}
-        _patch(hands, step.node, controller, {"spec": {"template": template}})
+        _patch(writer, step.node, controller, {"spec": {"template": template}})
 
         cause, asked_at = "", run.clock.now()
 
         def check() -> str:
             nonlocal cause, asked_at
-            if controller not in self.probe(hands, step).get("controllers", [controller]):
+            if controller not in self.probe(writer, step).get("controllers", [controller]):
                 return ""
             if run.clock.now() - asked_at >= CAUSE_S:
-                cause, asked_at = _why_stuck(hands, controller), run.clock.now()
+                cause, asked_at = _why_stuck(writer, controller), run.clock.now()
             return f"{controller} still has old pods" + (f" ({cause})" if cause else "")
 
         if why := poll_until_clear(run, check, ROLLOUT_S):
@@ -244,15 +246,15 @@ class RestartPods:
             )
 
 
-def _why_stuck(view: ClusterReader, controller: str) -> str:
+def _why_stuck(reader: ClusterReader, controller: str) -> str:
     """Return what Kubernetes says about the missing pods of `NAMESPACE/KIND/NAME`; "" if nothing can be read."""
     namespace, kind, name = controller.split("/")
     try:
-        for workload in view.workloads():
+        for workload in reader.workloads():
             owner = workload.controller if workload.kind == "ReplicaSet" and workload.controller else workload
             is_part = (workload.namespace, owner.kind, owner.name) == (namespace, kind, name)
             creates_pods = workload.kind != "Deployment" and workload.wanted != 0
-            if is_part and creates_pods and (says := why_short(view, workload)):
+            if is_part and creates_pods and (says := why_short(reader, workload)):
                 return shorten(says, 200)
     except ApiError:  # this asks with the operator's own credentials, which may not work any more
         pass

@@ -115,7 +115,7 @@ def complaints(rows: Sequence[ListedCertificate], check: str | None, now: float)
         if any(now < row.certificate.begins for row in due):
             yield "check this machine's clock first; if it is right, the certificates were issued with a fast clock"
         command = "replace-ca" if any(row.certificate.is_authority for row in due) else "renew"
-        yield f"remedy: orchestrator certificates {command}"
+        yield f"hint: orchestrator certificates {command}"
 
 
 def document(found: Survey, rows: Sequence[ListedCertificate]) -> CertificateList:

@@ -68,34 +68,34 @@ class CertificateParams(Params, frozen=True, kw_only=True):
     policy: IssuingPolicy = IssuingPolicy()
 
 
-def read_host(view: ClusterReader, node: str) -> HostCertificates:
+def read_host(reader: ClusterReader, node: str) -> HostCertificates:
     """Read the certificates of a host."""
-    return parse_host_certificates(node, view.ask(node, queries.CERTIFICATES))
+    return parse_host_certificates(node, reader.ask(node, queries.CERTIFICATES))
 
 
-def read_replacement(view: ClusterReader, node: str) -> StagedReplacement:
+def read_replacement(reader: ClusterReader, node: str) -> StagedReplacement:
     """Read the replacement that is in progress on a control plane."""
-    return parse_replacement(sections(view.ask(node, queries.STAGE)))
+    return parse_replacement(sections(reader.ask(node, queries.STAGE)))
 
 
-def serves(view: ClusterReader, node: str) -> bool:
+def serves(reader: ClusterReader, node: str) -> bool:
     """Return whether the API server of a control plane answers. A host that is off has none."""
     try:
-        return "serves" in sections(view.ask(node, queries.SERVES))
+        return "serves" in sections(reader.ask(node, queries.SERVES))
     except HostError:
         return False
 
 
-def run_script(hands: ClusterWriter, node: str, name: str, *words: str, lines: Iterable[str] = ()) -> None:
+def run_script(writer: ClusterWriter, node: str, name: str, *words: str, lines: Iterable[str] = ()) -> None:
     """Run a script on a host. Its input is not recorded."""
-    host, stdin = hands.host(node), "".join(f"{line}\n" for line in lines).encode()
+    host, stdin = writer.host(node), "".join(f"{line}\n" for line in lines).encode()
     done = host.run(["sh", "-c", script(__file__, name), "sh", *words], timeout_s=FILES_S, stdin=stdin, repeatable=True)
     check_result(host, done, remedy=f"correct that on {node}, then resume")
-    hands.host(node)  # drops what was read of the host meanwhile
+    writer.host(node)  # drops what was read of the host meanwhile
 
 
-def _read_file(hands: ClusterWriter, node: str, path: str) -> bytes:
-    return hands.host(node).read(path, timeout_s=FILES_S)
+def _read_file(writer: ClusterWriter, node: str, path: str) -> bytes:
+    return writer.host(node).read(path, timeout_s=FILES_S)
 
 
 def _is_current(replacement: StagedReplacement, phase: Phase) -> bool:
@@ -103,17 +103,17 @@ def _is_current(replacement: StagedReplacement, phase: Phase) -> bool:
     return [each for each in Phase if each in replacement.began][-1:] == [phase]
 
 
-def _issuer(hands: ClusterWriter, source: str, name: str) -> issuing.Issuer:
+def _issuer(writer: ClusterWriter, source: str, name: str) -> issuing.Issuer:
     """Return a new authority by its name, or one that is in use by the path of its certificate."""
     if name.startswith("/"):
-        listed = parse_certificates(_read_file(hands, source, name).decode(errors="replace"))
+        listed = parse_certificates(_read_file(writer, source, name).decode(errors="replace"))
         if not listed:
             raise Refused(f"{source}: {name} has no certificate", remedy="put it back, then resume")
         certificate, key = listed[0], re.sub(r"\.crt$", ".key", name)
     else:
-        certificate = read_replacement(hands, source).certificate(Authority(name), "new")
+        certificate = read_replacement(writer, source).certificate(Authority(name), "new")
         key = f"{STAGE_DIRECTORY}/{name}.key"
-    return issuing.load_issuer(certificate, _read_file(hands, source, key), f"{key} on {source}")
+    return issuing.load_issuer(certificate, _read_file(writer, source, key), f"{key} on {source}")
 
 
 class BeginPhaseParams(CertificateParams, frozen=True, kw_only=True):
@@ -130,46 +130,46 @@ class BeginPhase:
 
     params = BeginPhaseParams
 
-    def probe(self, view: ClusterReader, step: Step[BeginPhaseParams]) -> Facts:
-        own, source = (read_replacement(view, node) for node in (step.node, step.params.source))
+    def probe(self, reader: ClusterReader, step: Step[BeginPhaseParams]) -> Facts:
+        own, source = (read_replacement(reader, node) for node in (step.node, step.params.source))
         return {"began": sorted(own.began), "staged": bool(source.authorities), "same": own.keys in ({}, source.keys)}
 
-    def decide(self, now: Facts, step: Step[BeginPhaseParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[BeginPhaseParams], previous: Past) -> Decision:
         """Done when the host has the note."""
         phase, create = step.params.phase or Phase.TRUST, step.params.create
-        if not now["same"]:
+        if not facts["same"]:
             return Blocked(
                 f"{step.node} has different new CAs than {step.params.source}",
                 f"if no run has used them, on {step.node}: rm -r {STAGE_DIRECTORY}",
             )
-        if phase in now["began"]:
+        if phase in facts["began"]:
             return Done(_GOALS[phase])
-        if past and not now["staged"] and not create:
+        if previous and not facts["staged"] and not create:
             return OVERTAKEN
         return Needed(f"create {', '.join(create)}" if create else _GOALS[phase])
 
-    def apply(self, hands: ClusterWriter, step: Step[BeginPhaseParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[BeginPhaseParams], facts: Facts, run: StepContext) -> None:
         run.guard()
         source, files = step.params.source, {}
-        if not now["staged"]:
+        if not facts["staged"]:
             if not step.params.create:
                 raise Refused(OVERTAKEN.why, remedy=OVERTAKEN.remedy)
-            files = self._create(hands, step.params, run.clock.wall())
-        elif not now["began"]:
-            staged = read_replacement(hands, source)
+            files = self._create(writer, step.params, run.clock.wall())
+        elif not facts["began"]:
+            staged = read_replacement(writer, source)
             files = {name: text.encode() for name, text in staged.public.items()}
-            files |= {name: _read_file(hands, source, f"{STAGE_DIRECTORY}/{name}") for name in staged.keys}
+            files |= {name: _read_file(writer, source, f"{STAGE_DIRECTORY}/{name}") for name in staged.keys}
         lines = (f"{name} {base64.b64encode(content).decode()}" for name, content in files.items())
-        run_script(hands, step.node, "create_stage.sh", str(step.params.phase), lines=lines)
+        run_script(writer, step.node, "create_stage.sh", str(step.params.phase), lines=lines)
 
-    def _create(self, hands: ClusterWriter, params: BeginPhaseParams, now: float) -> dict[str, bytes]:
-        source = read_host(hands, params.source)
+    def _create(self, writer: ClusterWriter, params: BeginPhaseParams, now: float) -> dict[str, bytes]:
+        source = read_host(writer, params.source)
         files: dict[str, bytes] = {}
         for authority in params.create:
             if authority is Authority.SERVICE_ACCOUNTS:
                 files |= issuing.next_token_key(source.token_keys, params.policy)
             else:
-                old = _issuer(hands, source.node, source.in_pki(authority.public))
+                old = _issuer(writer, source.node, source.in_pki(authority.public))
                 files |= issuing.next_authority(authority, old, now, params.policy)
         return files
 
@@ -197,23 +197,23 @@ class WriteFiles:
 
     params = WriteFilesParams
 
-    def probe(self, view: ClusterReader, step: Step[WriteFilesParams]) -> Facts:
-        host = read_host(view, step.node)
-        changes = self._changes(view, step, host)
+    def probe(self, reader: ClusterReader, step: Step[WriteFilesParams]) -> Facts:
+        host = read_host(reader, step.node)
+        changes = self._changes(reader, step, host)
         return {"files": changes and list(dict.fromkeys(host.short_path(change.path) for change in changes))}
 
-    def decide(self, now: Facts, step: Step[WriteFilesParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[WriteFilesParams], previous: Past) -> Decision:
         """Done when no file is left to change."""
-        if now["files"] is None:
-            return OVERTAKEN if past else Needed(_GOALS[step.params.phase or Phase.TRUST])
-        if now["files"]:
-            return Needed(names(now["files"], 20), again=True)
+        if facts["files"] is None:
+            return OVERTAKEN if previous else Needed(_GOALS[step.params.phase or Phase.TRUST])
+        if facts["files"]:
+            return Needed(names(facts["files"], 20), again=True)
         return Done(_GOALS[step.params.phase] if step.params.phase else f"{len(step.params.renewals)} renewed")
 
-    def apply(self, hands: ClusterWriter, step: Step[WriteFilesParams], now: Facts, run: StepContext) -> None:
-        source, phase, host = step.params.source, step.params.phase, read_host(hands, step.node)
-        issuer = cache(partial(_issuer, hands, source))
-        cross = read_replacement(hands, source).public.get("cluster.cross", "") if phase is Phase.SWITCH else ""
+    def apply(self, writer: ClusterWriter, step: Step[WriteFilesParams], facts: Facts, run: StepContext) -> None:
+        source, phase, host = step.params.source, step.params.phase, read_host(writer, step.node)
+        issuer = cache(partial(_issuer, writer, source))
+        cross = read_replacement(writer, source).public.get("cluster.cross", "") if phase is Phase.SWITCH else ""
 
         def issue(file: CertificateFile, authority: str) -> tuple[bytes, bytes]:
             # kubeadm's settings do not apply to the certificates that the controller manager signs for kubelets.
@@ -226,8 +226,8 @@ class WriteFiles:
             return certificate + shown.encode(), key
 
         files = new_contents(
-            host, self._changes(hands, step, host) or (), issue=issue,
-            read=partial(_read_file, hands, step.node), read_key=partial(_read_file, hands, source),
+            host, self._changes(writer, step, host) or (), issue=issue,
+            read=partial(_read_file, writer, step.node), read_key=partial(_read_file, writer, source),
         )  # fmt: skip
         lines = (
             f"{644 if path.endswith('.crt') else 600} {path} {base64.b64encode(content).decode()}"
@@ -236,14 +236,14 @@ class WriteFiles:
             for path, content in files.items()
         )
         run.guard()
-        run_script(hands, step.node, "install_files.sh", step.params.plan, lines=lines)
+        run_script(writer, step.node, "install_files.sh", step.params.plan, lines=lines)
 
     def _changes(
-        self, view: ClusterReader, step: Step[WriteFilesParams], host: HostCertificates
+        self, reader: ClusterReader, step: Step[WriteFilesParams], host: HostCertificates
     ) -> Sequence[FileChange] | None:
         """Return what is left to change; None if the replacement is not in the step's phase."""
         if phase := step.params.phase:
-            replacement = read_replacement(view, step.params.source)
+            replacement = read_replacement(reader, step.params.source)
             return replacement_changes(host, replacement, phase) if _is_current(replacement, phase) else None
         return [
             FileChange(file.path, Edit.ISSUE if renewal.authority else Edit.REMOVE, renewal.authority)
@@ -270,42 +270,42 @@ class RestartReaders:
 
     params = RestartReadersParams
 
-    def probe(self, view: ClusterReader, step: Step[RestartReadersParams]) -> Facts:
-        pending = "pending" in sections(view.ask(step.node, queries.PENDING))
-        return {"pending": pending, "trace": view.job_status(step.node, _job(step)).state if pending else ""}
+    def probe(self, reader: ClusterReader, step: Step[RestartReadersParams]) -> Facts:
+        pending = "pending" in sections(reader.ask(step.node, queries.PENDING))
+        return {"pending": pending, "trace": reader.job_status(step.node, _job(step)).state if pending else ""}
 
-    def decide(self, now: Facts, step: Step[RestartReadersParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RestartReadersParams], previous: Past) -> Decision:
         """Done when the programs have started since the last change."""
         what = "the static pods and the kubelet" if step.node in step.params.control_planes else "the kubelet"
-        return Needed(what) if now["pending"] or not past else Done(what)
+        return Needed(what) if facts["pending"] or not previous else Done(what)
 
-    def apply(self, hands: ClusterWriter, step: Step[RestartReadersParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[RestartReadersParams], facts: Facts, run: StepContext) -> None:
         params, peer = step.params, ""
-        if params.peers and now["trace"] != "running":
-            if serves(hands, step.node):  # else no client loses anything, and the restart may be the repair
+        if params.peers and facts["trace"] != "running":
+            if serves(writer, step.node):  # else no client loses anything, and the restart may be the repair
                 if not params.spare_etcd:
-                    wait_for_quorum_without(hands, step, now, run)
-                peer = self._wait_for_peer(hands, step, run)
+                    wait_for_quorum_without(writer, step, facts, run)
+                peer = self._wait_for_peer(writer, step, run)
             else:
-                peer = _serving_peer(hands, params)
+                peer = _serving_peer(writer, params)
         run.guard()
         steady_s = NOTICE_S if params.peers else 0 if step.node in params.control_planes else KUBELET_S
         # A command that is found again has to have the same arguments, so the peer, which may differ, is in a file.
-        if now["trace"] != "running":
-            run_script(hands, step.node, "note_peer.sh", peer if params.detour else "")
+        if facts["trace"] != "running":
+            run_script(writer, step.node, "note_peer.sh", peer if params.detour else "")
         argv = ["sh", "-c", script(__file__, "restart.sh"), "sh", params.service, str(steady_s)]
         argv += ["spare"] if params.spare_etcd else []
-        done = hands.run_to_completion(step.node, argv, _job(step), timeout_s=step.timeout_s or 600.0, restart=True)
+        done = writer.run_to_completion(step.node, argv, _job(step), timeout_s=step.timeout_s or 600.0, restart=True)
         if "no detour" in done.text:
             why = "iptables refuses the detour: requests may have failed until the load balancer noticed"
             run.emit("step.waiting", level="warning", why=why)
-        check_result(hands.host(step.node), done, remedy=f"correct that on {step.node}, then resume")
+        check_result(writer.host(step.node), done, remedy=f"correct that on {step.node}, then resume")
 
-    def _wait_for_peer(self, hands: ClusterWriter, step: Step[RestartReadersParams], run: StepContext) -> str:
+    def _wait_for_peer(self, writer: ClusterWriter, step: Step[RestartReadersParams], run: StepContext) -> str:
         found = [""]
 
         def check() -> str:
-            found[0] = _serving_peer(hands, step.params)
+            found[0] = _serving_peer(writer, step.params)
             return "" if found[0] else "no other API server is ready"
 
         if why := poll_until_clear(run, check, PEER_WAIT_S):
@@ -316,8 +316,8 @@ class RestartReaders:
         return found[0]
 
 
-def _serving_peer(view: ClusterReader, params: RestartReadersParams) -> str:
-    return next((address for node, address in params.peers if serves(view, node)), "")
+def _serving_peer(reader: ClusterReader, params: RestartReadersParams) -> str:
+    return next((address for node, address in params.peers if serves(reader, node)), "")
 
 
 def _job(step: Step[Any]) -> JobId:
@@ -339,30 +339,30 @@ class UpdateKubeconfig:
 
     params = UpdateKubeconfigParams
 
-    def probe(self, view: ClusterReader, step: Step[UpdateKubeconfigParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[UpdateKubeconfigParams]) -> Facts:
         own = read_own(step.params.files, step.params.context)
-        trust = self._trust(view, step.params, own)
+        trust = self._trust(reader, step.params, own)
         login = bool(own.client and own.client.fingerprint == step.params.fingerprint)
         paths = [*([own.authority.path] if trust or step.params.phase else []), *([own.certificate.path] * login)]
         return {"trust": trust, "login": login, "paths": [str(path) for path in dict.fromkeys(paths)]}
 
-    def decide(self, now: Facts, step: Step[UpdateKubeconfigParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[UpdateKubeconfigParams], previous: Past) -> Decision:
         """Done when the context has the authorities of the phase, and no longer the old certificate."""
-        if now["trust"] or now["login"] or (step.params.phase and not past):
-            return Needed(f"{', '.join(now['paths'])} on this machine; a backup is kept next to it")
+        if facts["trust"] or facts["login"] or (step.params.phase and not previous):
+            return Needed(f"{', '.join(facts['paths'])} on this machine; a backup is kept next to it")
         return Done(f"context {step.params.context}")
 
-    def apply(self, hands: ClusterWriter, step: Step[UpdateKubeconfigParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[UpdateKubeconfigParams], facts: Facts, run: StepContext) -> None:
         params = step.params
         own = read_own(params.files, params.context)
-        new: dict[Credential, bytes] = {own.authority: now["trust"].encode()} if now["trust"] else {}
-        if now["login"] and own.client:
-            admin = read_host(hands, step.node).file(ADMIN_CONF)
+        new: dict[Credential, bytes] = {own.authority: facts["trust"].encode()} if facts["trust"] else {}
+        if facts["login"] and own.client:
+            admin = read_host(writer, step.node).file(ADMIN_CONF)
             if admin and admin.embedded and admin.first.name == own.client.name == ADMIN:
-                certificate, key = admin.first.pem.encode(), embedded_key(_read_file(hands, step.node, ADMIN_CONF))
+                certificate, key = admin.first.pem.encode(), embedded_key(_read_file(writer, step.node, ADMIN_CONF))
             else:  # another user stays who they are, and for no longer than before
-                in_use = read_host(hands, params.source).in_pki(Authority.CLUSTER.public)
-                issuer = _issuer(hands, params.source, Authority.CLUSTER if params.phase else in_use)
+                in_use = read_host(writer, params.source).in_pki(Authority.CLUSTER.public)
+                issuer = _issuer(writer, params.source, Authority.CLUSTER if params.phase else in_use)
                 ends = own.client.ends if params.phase and own.client.ends > run.clock.wall() else None
                 certificate, key = issuer.reissue(own.client, run.clock.wall(), params.policy, ends=ends)
             shared = own.key == own.certificate
@@ -370,12 +370,12 @@ class UpdateKubeconfig:
         run.guard()
         replace_credentials(new, params.plan)
 
-    def _trust(self, view: ClusterReader, params: UpdateKubeconfigParams, own: OwnKubeconfig) -> str:
+    def _trust(self, reader: ClusterReader, params: UpdateKubeconfigParams, own: OwnKubeconfig) -> str:
         """Return the authorities that the context has to trust; "" if it does."""
         if params.phase is None:
             return ""
         trusted = own.authority.certificates
-        wanted = with_trust(trusted, read_replacement(view, params.source), params.phase)
+        wanted = with_trust(trusted, read_replacement(reader, params.source), params.phase)
         return "" if wanted == "".join(certificate.pem for certificate in trusted) else wanted
 
 
@@ -390,15 +390,19 @@ class FinishReplacement:
 
     params = FinishReplacementParams
 
-    def probe(self, view: ClusterReader, step: Step[FinishReplacementParams]) -> Facts:
-        return {"began": sorted(read_replacement(view, step.node).began)}
+    def probe(self, reader: ClusterReader, step: Step[FinishReplacementParams]) -> Facts:
+        return {"began": sorted(read_replacement(reader, step.node).began)}
 
-    def decide(self, now: Facts, step: Step[FinishReplacementParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[FinishReplacementParams], previous: Past) -> Decision:
         """Done when the stage is gone."""
-        if past and now["began"] and Phase.DROP not in now["began"]:
+        if previous and facts["began"] and Phase.DROP not in facts["began"]:
             return OVERTAKEN
-        return Needed(f"remove {STAGE_DIRECTORY}") if now["began"] or not past else Done("no copy of a new key is left")
+        return (
+            Needed(f"remove {STAGE_DIRECTORY}")
+            if facts["began"] or not previous
+            else Done("no copy of a new key is left")
+        )
 
-    def apply(self, hands: ClusterWriter, step: Step[FinishReplacementParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[FinishReplacementParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        run_script(hands, step.node, "remove_stage.sh")
+        run_script(writer, step.node, "remove_stage.sh")

@@ -19,7 +19,7 @@ def nodes(kubeconfig: Path | None, context: str | None, incomplete: str) -> list
     """List the nodes whose names begin with `incomplete`, also as `node/NAME`."""
     settings = ConnectionSettings(str(kubeconfig) if kubeconfig else None, context, patience_s=PATIENCE_S)
     prefix = "node/" if incomplete.startswith("node/") else ""
-    return _beginning(incomplete, lambda: (prefix + n.name for n in App(settings, NullSink()).view.nodes()))
+    return _beginning(incomplete, lambda: (prefix + n.name for n in App(settings, NullSink()).reader.nodes()))
 
 
 def contexts(kubeconfig: Path | None, incomplete: str) -> list[str]:

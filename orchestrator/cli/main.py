@@ -103,7 +103,7 @@ def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int
         return READER_GONE, ""
     except OutputFailed as err:
         unwritten = f"the result cannot be written: {err}"
-        tell(f"error: {unwritten}\nremedy: make room there, or write it elsewhere\n")
+        tell(f"error: {unwritten}\nhint: make room there, or write it elsewhere\n")
         return UNWRITTEN, unwritten
     if code == INTERRUPTED:
         tell("stopped\n")
@@ -161,14 +161,14 @@ def explain(err: OrchestratorError) -> str:
     label = "paused: " if isinstance(err, Paused) else "" if isinstance(err, Interrupted) else "error: "
     lines = [f"{label}{err}"]
     lines += [f"  {place(note)}" for note in getattr(err, "__notes__", ())]
-    lines += [f"remedy: {line}" for line in _remedy(err)]
+    lines += [f"hint: {line}" for line in _remedy(err)]
     is_step, _ = runs.playbook_step()  # the playbook continues and undoes its commands
     last = _next_lines(err.run, lines) if err.run and not is_step else []
     again = command_line.retry_command(err)
     return "\n".join(
         [
             *map(command_line.complete, lines),
-            *([f"remedy: {again}"] if again else []),
+            *([f"hint: {again}"] if again else []),
             *map(command_line.complete, last),
             "",
         ]
@@ -180,7 +180,7 @@ def _next_lines(run: str, shown: Sequence[str]) -> list[str]:
     from orchestrator.steps import release  # noqa: PLC0415  not for help
 
     def is_shown(command: str) -> bool:
-        remedy = f"remedy: {command.partition('    #')[0]}"
+        remedy = f"hint: {command.partition('    #')[0]}"
         return any(line.startswith(remedy) and " && " not in line for line in shown)
 
     return release.aligned((label, command) for label, command in release.next_commands(run) if not is_shown(command))

@@ -84,7 +84,7 @@ def folded(text: str, width: int) -> str:
     """Break long lines between words, but not those with commands, which may be pasted. 0 is any width."""
     lines = []
     for line in text.split("\n"):
-        command = line.startswith("remedy:") or "orchestrator " in line or "kubectl " in line
+        command = line.startswith("hint:") or "orchestrator " in line or "kubectl " in line
         whole = not width or len(line) <= width or command
         indent = " " * (len(line) - len(line.lstrip()) + 2)
         lines += [line] if whole else textwrap.wrap(

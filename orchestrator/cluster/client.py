@@ -65,20 +65,20 @@ class NodeHosts:
         self._invalidated: Counter[str] = Counter()
         self._mutex = threading.Lock()
 
-    def machine(self, view: ApiReader, node: str) -> Machine:
+    def machine(self, reader: ApiReader, node: str) -> Machine:
         """Return the host of a node. The API is asked for the address only once, because it may be down later."""
         with self._mutex:
             known = self._nodes.get(node)
         if known is None:
-            self.add_nodes([self._find(view, node)])
+            self.add_nodes([self._find(reader, node)])
             with self._mutex:
                 known = self._nodes[node]
         return known[1]
 
-    def _find(self, view: ApiReader, node: str) -> Node:
+    def _find(self, reader: ApiReader, node: str) -> Node:
         """Read the node. Of a machine that a run created, and that has not joined yet, only the address is known."""
         try:
-            return view.node(node)
+            return reader.node(node)
         except ApiNotFound:
             machine = created.read(self.kept / created.file_name(node))
             if machine is None:

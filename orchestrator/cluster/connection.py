@@ -116,14 +116,14 @@ class Connection:
             self.session = unconnected(self.settings.kubeconfig, self.settings.context, why)
 
     @cached_property
-    def view(self) -> ClusterReader:
+    def read_only(self) -> ClusterReader:
         """Reads the cluster and its hosts."""
         from orchestrator.cluster.client import ReadClient  # noqa: PLC0415
 
         return ReadClient(self.session, self.clock, self.sink, machines=self.machines, **self._api_options)
 
     @cached_property
-    def hands(self) -> WriteClient:
+    def writer(self) -> WriteClient:
         """Changes the cluster and its hosts."""
         from orchestrator.cluster.client import WriteClient  # noqa: PLC0415
 
@@ -132,7 +132,7 @@ class Connection:
     @property
     def reader(self) -> ClusterReader:
         """Reads for a command. A dry run gets nothing to write with; other commands reuse the answers for the run."""
-        return self.hands if self.settings.dry_run is DryRun.NONE else self.view
+        return self.writer if self.settings.dry_run is DryRun.NONE else self.read_only
 
     @cached_property
     def rehearsal(self) -> ApiDryRun:
@@ -189,7 +189,7 @@ class Connection:
 
     def host(self, node: str) -> Machine:
         """Return the host of a node, for commands outside of a run, which are not recorded."""
-        return self.machines.machine(self.hands, node)
+        return self.machines.machine(self.writer, node)
 
     def location_of(self, node: Node) -> locate.Location:
         """Return how the node's host is reached: directly, if this process runs there and may work there."""

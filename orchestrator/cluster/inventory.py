@@ -197,7 +197,7 @@ def _run_that_knows(node: str, among: Iterable[Contents]) -> Contents | None:
 
 def _in_progress(app: Connection, run: Contents, node: str) -> bool:
     """Whether a recent run started to change that control plane, and has not ended."""
-    begun = any(s.node == node and s.action.startswith("kubeadm.") and s.id in run.past for s in run.plan.steps())
+    begun = any(s.node == node and s.action.startswith("kubeadm.") and s.id in run.previous for s in run.plan.steps())
     return begun and not run.ended and app.clock.wall() - run.started < RECENT_S
 
 

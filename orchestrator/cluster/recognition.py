@@ -31,7 +31,7 @@ def recognize(app: Connection, host: Machine, boot_id: str) -> None:
     if name.lower() == host.name and expected in authorities:
         return  # without a request to an API server that may have stopped with this host
     try:
-        nodes, api_answers = app.view.nodes(), True
+        nodes, api_answers = app.read_only.nodes(), True
     except ApiError:
         nodes, api_answers = saved_nodes(app.session), False
     node = next((n for n in nodes if n.name == host.name), None)

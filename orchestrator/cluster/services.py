@@ -44,9 +44,9 @@ def check_destination(text: str) -> str:
     return text.removeprefix("ssh://")
 
 
-def read_service(view: ClusterReader, host: str, component: str, unit: str) -> SystemdService | None:
+def read_service(reader: ClusterReader, host: str, component: str, unit: str) -> SystemdService | None:
     """Read one service whose unit is known; None if the unit is gone."""
-    return parse_services(host, view.ask(host, SERVICES, "only", f"{component}={unit}")).of(component)
+    return parse_services(host, reader.ask(host, SERVICES, "only", f"{component}={unit}")).of(component)
 
 
 def find_services(

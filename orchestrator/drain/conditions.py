@@ -53,13 +53,13 @@ class DrainConditions:
         now = [condition for kind, condition in node.conditions.items() if kind in UNCORDONED]
         return self._settable(node.name) and any(c.status == "True" or c.reason == FAILED_REASON for c in now)
 
-    def set(self, hands: KubeWriter, node: str, conditions: Mapping[str, NodeCondition], run: StepContext) -> None:
+    def set(self, writer: KubeWriter, node: str, conditions: Mapping[str, NodeCondition], run: StepContext) -> None:
         """Set both conditions of `node`. Without the permission, warn once and do not try again."""
         with self._lock:
             if not self._settable(node):
                 return
             try:
-                hands.set_conditions(hands.node(node), conditions)
+                writer.set_conditions(writer.node(node), conditions)
             except ApiError as err:
                 self._forbidden = isinstance(err, ApiForbidden)
                 self._failed.add(node)
@@ -68,18 +68,18 @@ class DrainConditions:
                 )
 
     @contextmanager
-    def around_drain(self, hands: KubeWriter, node: str, run: StepContext) -> Iterator[None]:
+    def around_drain(self, writer: KubeWriter, node: str, run: StepContext) -> Iterator[None]:
         """Set the conditions at the start and at the end of a drain."""
-        self.set(hands, node, STARTED, run)
+        self.set(writer, node, STARTED, run)
         try:
             yield
         except OrchestratorError as err:
             if not err.retryable:  # otherwise the API server does not answer
                 with suppress(OrchestratorError):  # after a lost lease or a second Ctrl-C, nothing may be changed
                     run.guard()
-                    self.set(hands, node, FAILED, run)
+                    self.set(writer, node, FAILED, run)
             raise
-        self.set(hands, node, COMPLETED, run)
+        self.set(writer, node, COMPLETED, run)
 
     def _settable(self, node: str) -> bool:
         return not self._forbidden and node not in self._failed

@@ -36,16 +36,16 @@ class _UncordonStep:
     def __init__(self) -> None:
         self._conditions = DrainConditions()
 
-    def probe(self, view: KubeReader, step: Step[Any]) -> Facts:
-        node = view.node(step.node)
+    def probe(self, reader: KubeReader, step: Step[Any]) -> Facts:
+        node = reader.node(step.node)
         return {**_cordon_of(node), **({"drain_conditions": True} if self._conditions.outdated(node) else {})}
 
-    def apply(self, hands: KubeWriter, step: Step[Any], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: KubeWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
         # The conditions come first: if the run is killed in between, the cordon shows that the step is not finished.
-        if now.get("drain_conditions"):
-            self._conditions.set(hands, step.node, UNCORDONED, run)
-        if now["unschedulable"]:
-            hands.uncordon(hands.node(step.node))
+        if facts.get("drain_conditions"):
+            self._conditions.set(writer, step.node, UNCORDONED, run)
+        if facts["unschedulable"]:
+            writer.uncordon(writer.node(step.node))
 
 
 class CordonParams(Params, frozen=True):
@@ -62,16 +62,18 @@ class Cordon:
 
     params = CordonParams
 
-    def probe(self, view: KubeReader, step: Step[CordonParams]) -> Facts:
-        return _cordon_of(view.node(step.node))
+    def probe(self, reader: KubeReader, step: Step[CordonParams]) -> Facts:
+        return _cordon_of(reader.node(step.node))
 
-    def decide(self, now: Facts, step: Step[CordonParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[CordonParams], previous: Past) -> Decision:
         """Return Done if the node is unschedulable, whoever cordoned it."""
-        return Done(f"already {describe_cordon(now)}") if now["unschedulable"] else Needed("no new pods from then on")
+        return (
+            Done(f"already {describe_cordon(facts)}") if facts["unschedulable"] else Needed("no new pods from then on")
+        )
 
-    def apply(self, hands: KubeWriter, step: Step[CordonParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: KubeWriter, step: Step[CordonParams], facts: Facts, run: StepContext) -> None:
         record = CordonRecord(step.params.owner, step.params.reason, run.run, run.clock.wall())
-        hands.cordon(hands.node(step.node), record)
+        writer.cordon(writer.node(step.node), record)
 
 
 class UncordonParams(Params, frozen=True):
@@ -88,18 +90,18 @@ class Uncordon(_UncordonStep):
 
     params = UncordonParams
 
-    def decide(self, now: Facts, step: Step[UncordonParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[UncordonParams], previous: Past) -> Decision:
         """Return Blocked if another owner cordoned the node. Like kubectl, undo a cordon without a recorded owner."""
-        if not now["unschedulable"]:
-            if now.get("drain_conditions"):
+        if not facts["unschedulable"]:
+            if facts.get("drain_conditions"):
                 return Needed("takes new pods, but its conditions tell of a drain")
             return Done("takes new pods already")
-        if now["owner"] not in (None, step.params.owner) and not step.params.force_owner:
+        if facts["owner"] not in (None, step.params.owner) and not step.params.force_owner:
             return Blocked(
-                f"{step.node} is {describe_cordon(now)}",
+                f"{step.node} is {describe_cordon(facts)}",
                 f"ask them, or `orchestrator uncordon {step.node} --force-owner`",
             )
-        return Needed(describe_cordon(now))
+        return Needed(describe_cordon(facts))
 
 
 class RestoreSchedulingParams(Params, frozen=True):
@@ -115,14 +117,14 @@ class RestoreScheduling(_UncordonStep):
 
     params = RestoreSchedulingParams
 
-    def decide(self, now: Facts, step: Step[RestoreSchedulingParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RestoreSchedulingParams], previous: Past) -> Decision:
         """Return Needed only if the run cordoned the node and the record still names the run."""
-        if not now["unschedulable"]:
+        if not facts["unschedulable"]:
             return Done("takes new pods already")
         if step.params.found_unschedulable:
-            return Done(f"that run found it {describe_cordon(now)}; `orchestrator uncordon {step.node}` undoes that")
-        if now["run"] != step.params.of_run:
-            return Done(f"left alone: {describe_cordon(now)}, not by that run")
+            return Done(f"that run found it {describe_cordon(facts)}; `orchestrator uncordon {step.node}` undoes that")
+        if facts["run"] != step.params.of_run:
+            return Done(f"left alone: {describe_cordon(facts)}, not by that run")
         return Needed("cordoned by that run")
 
 
@@ -140,15 +142,15 @@ class RestoreCordonState(_UncordonStep):
 
     params = RestoreCordonStateParams
 
-    def decide(self, now: Facts, step: Step[RestoreCordonStateParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RestoreCordonStateParams], previous: Past) -> Decision:
         """Leave a cordon that is older than the run, or that somebody took over since."""
-        before = past.get(step.params.cordon)
-        if before is None and not now["unschedulable"]:
+        before = previous.get(step.params.cordon)
+        if before is None and not facts["unschedulable"]:
             return Blocked("not cordoned yet", "resume", until=step.params.cordon, then="back into service")
-        if not now["unschedulable"]:
+        if not facts["unschedulable"]:
             return Done("takes new pods")
         if before is None or before["unschedulable"]:
             return Done("was cordoned before, and stays so")
-        if now["owner"] not in (None, step.params.owner):
-            return Done(f"left alone: {describe_cordon(now)} since")
+        if facts["owner"] not in (None, step.params.owner):
+            return Done(f"left alone: {describe_cordon(facts)} since")
         return Needed("back into service")

@@ -62,7 +62,7 @@ class NodeDrain:
 
     def __init__(
         self,
-        hands: KubeWriter,
+        writer: KubeWriter,
         step: Step[DrainParams],
         run: StepContext,
         workers: Workers,
@@ -71,12 +71,12 @@ class NodeDrain:
         handlings: Mapping[str, Handling],  # by the key of the pod
         claims: Claims,
     ) -> None:
-        self._hands = hands
+        self._hands = writer
         self._step = step
         self._run = run
         self._workers = workers
         self._grace_s: int | None = step.params.grace_period_s
-        self._remove = hands.delete if step.params.disable_eviction else hands.evict
+        self._remove = writer.delete if step.params.disable_eviction else writer.evict
         self._claims = claims
         self._handlings = handlings
         self._began = now = run.clock.now()
@@ -98,7 +98,7 @@ class NodeDrain:
         )
         self._queue.wants_replacements = State.MOVING in held.values()
         self._mover = Mover(
-            hands,
+            writer,
             run,
             workers,
             self._queue,
@@ -108,12 +108,12 @@ class NodeDrain:
             turns=claims.turns,
         )
         self._disconnector = self._mover.disconnector
-        self._requester = Requester(hands, run, workers, self._queue, self._answered) if judged.by_requests else None
+        self._requester = Requester(writer, run, workers, self._queue, self._answered) if judged.by_requests else None
         self._pods = judged.pods
         self._follows_budgets = False
         self._follows_pods: set[str] = set()
         self._reads = 0
-        self._explanations = Explanations(hands, step.node, self._queue, pods, workers, run.clock)
+        self._explanations = Explanations(writer, step.node, self._queue, pods, workers, run.clock)
         self._reported: object = None
         self._report_at = now + REPORT_S
         self._heartbeat_at = now + HEARTBEAT_S

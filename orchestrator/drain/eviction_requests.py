@@ -45,11 +45,11 @@ class RequestMode(StrEnum):
     AUTO = "auto"  # where the API server serves them
 
 
-def withdraw(hands: KubeWriter, node: str, run: StepContext) -> None:
+def withdraw(writer: KubeWriter, node: str, run: StepContext) -> None:
     """Withdraw the requests for the pods of `node`, and remove those that are fulfilled."""
-    for request in hands.eviction_requests(node) or ():
+    for request in writer.eviction_requests(node) or ():
         run.guard()
-        hands.withdraw(request)
+        writer.withdraw(request)
 
 
 class Requester:
@@ -57,13 +57,13 @@ class Requester:
 
     def __init__(
         self,
-        hands: KubeWriter,
+        writer: KubeWriter,
         run: StepContext,
         workers: Workers,  # send the requests
         queue: EvictionQueue,
         answered: Callable[[Pod, EvictionAnswer], None],  # gets the answer for a pod that has no request after all
     ) -> None:
-        self._hands = hands
+        self._hands = writer
         self._run = run
         self._workers = workers
         self._queue = queue
@@ -166,12 +166,12 @@ class WithdrawRequests:
 
     params = WithdrawRequestsParams
 
-    def probe(self, view: KubeReader, step: Step[WithdrawRequestsParams]) -> Facts:
-        return {"requests": len(view.eviction_requests(step.node) or ())}
+    def probe(self, reader: KubeReader, step: Step[WithdrawRequestsParams]) -> Facts:
+        return {"requests": len(reader.eviction_requests(step.node) or ())}
 
-    def decide(self, now: Facts, step: Step[WithdrawRequestsParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[WithdrawRequestsParams], previous: Past) -> Decision:
         """Return Needed while a request for a pod of the node exists."""
-        return Needed(count(now["requests"], "eviction request")) if now["requests"] else Done("there are none")
+        return Needed(count(facts["requests"], "eviction request")) if facts["requests"] else Done("there are none")
 
-    def apply(self, hands: KubeWriter, step: Step[WithdrawRequestsParams], now: Facts, run: StepContext) -> None:
-        withdraw(hands, step.node, run)
+    def apply(self, writer: KubeWriter, step: Step[WithdrawRequestsParams], facts: Facts, run: StepContext) -> None:
+        withdraw(writer, step.node, run)

@@ -28,10 +28,10 @@ LATE_S = 5.0
 LATE = "still terminating, though the grace period is over"
 
 
-def _why_no_node(view: KubeReader, drained: str) -> str:
+def _why_no_node(reader: KubeReader, drained: str) -> str:
     """Say what keeps pods off the other nodes, if none of them takes workloads; else ""."""
     try:
-        others = [node for node in view.nodes() if node.name != drained]
+        others = [node for node in reader.nodes() if node.name != drained]
     except ApiForbidden:  # as when a run is resumed
         return ""
     return why_no_node(others) if all(map(obstacles, others)) else ""
@@ -52,14 +52,14 @@ class Explanations:
 
     def __init__(
         self,
-        view: KubeReader,
+        reader: KubeReader,
         node: str,
         queue: EvictionQueue,
         pods: Iterable[Pod],  # the pods to evict
         workers: Workers,  # send the requests
         clock: Clock,
     ) -> None:
-        self._view = view
+        self._view = reader
         self._node = node
         self._queue = queue
         self._subjects = {pod.key: pod for pod in pods}

@@ -69,24 +69,24 @@ class AwaitJobs:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
 
-    def probe(self, view: KubeReader, step: Step[AwaitJobsParams]) -> Facts:
-        return {"unschedulable": view.node(step.node).unschedulable, "jobs": self._read_jobs(view, step)}
+    def probe(self, reader: KubeReader, step: Step[AwaitJobsParams]) -> Facts:
+        return {"unschedulable": reader.node(step.node).unschedulable, "jobs": self._read_jobs(reader, step)}
 
-    def decide(self, now: Facts, step: Step[AwaitJobsParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[AwaitJobsParams], previous: Past) -> Decision:
         """Return Needed while a Job runs; Blocked if new Jobs can start on the node."""
-        if not now["jobs"]:
+        if not facts["jobs"]:
             return Done("no Job runs")
-        what = f"{count(len(now['jobs']), 'Job')} to end within {ago(step.timeout_s or 0)}: {names(now['jobs'])}"
-        if not now["unschedulable"]:
+        what = f"{count(len(facts['jobs']), 'Job')} to end within {ago(step.timeout_s or 0)}: {names(facts['jobs'])}"
+        if not facts["unschedulable"]:
             remedy = f"`orchestrator cordon {step.node}`, or resume: it cordons again"
             return Blocked(f"{step.node} takes new pods: new Jobs could start", remedy, step.params.cordon, then=what)
         return Needed(what, again=True)
 
-    def apply(self, hands: KubeWriter, step: Step[AwaitJobsParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: KubeWriter, step: Step[AwaitJobsParams], now: Facts, run: StepContext) -> None:
         jobs: list[str] = []
 
         def check() -> str:
-            jobs[:] = self._read_jobs(hands, step)
+            jobs[:] = self._read_jobs(writer, step)
             return f"{count(len(jobs), 'Job')} to end: {names(jobs)}" if jobs else ""
 
         if poll_until_clear(run, check, (run.deadline or 0.0) - run.clock.now()):
@@ -98,5 +98,5 @@ class AwaitJobs:
                 "--despite lost, a new run evicts the Jobs. The node stays cordoned",
             )
 
-    def _read_jobs(self, view: KubeReader, step: Step[AwaitJobsParams]) -> list[str]:
-        return describe_jobs(view.pods_on(step.node, step.params.pod_selector).pods, self._clock.wall())
+    def _read_jobs(self, reader: KubeReader, step: Step[AwaitJobsParams]) -> list[str]:
+        return describe_jobs(reader.pods_on(step.node, step.params.pod_selector).pods, self._clock.wall())

@@ -71,14 +71,14 @@ def wait_for_jobs(build: PlanBuilder, node: str, flags: DrainParams) -> Iterator
         yield build.step(node, params, flags.wait_for_jobs_s)
 
 
-def undo(run: str, plan: Plan, past: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Past) -> Plan:
     """Undo what `run` did: end the moves that its drains began, and restore the scheduling that its cordons found."""
     build = PlanBuilder(of_run=run)
-    end_moves(build, plan, past)
-    started = [step for step in plan.steps_of(CordonParams) if step.id in past]
+    end_moves(build, plan, previous)
+    started = [step for step in plan.steps_of(CordonParams) if step.id in previous]
     steps = (
         build.step(
-            step.node, RestoreSchedulingParams(found_unschedulable=past[step.id]["unschedulable"]), PATCH_TIMEOUT_S
+            step.node, RestoreSchedulingParams(found_unschedulable=previous[step.id]["unschedulable"]), PATCH_TIMEOUT_S
         )
         for step in started
     )
@@ -87,11 +87,11 @@ def undo(run: str, plan: Plan, past: Past) -> Plan:
     return build.plan("release", f"release {run}")
 
 
-def end_moves(build: PlanBuilder, plan: Plan, past: Past) -> None:
+def end_moves(build: PlanBuilder, plan: Plan, previous: Past) -> None:
     """Add waves that end what the drains of `plan` began, if there were any: eviction requests, then moves."""
-    if asking := dict.fromkeys(s.node for s in plan.steps_of(DrainParams) if "requests" in past.get(s.id, {})):
+    if asking := dict.fromkeys(s.node for s in plan.steps_of(DrainParams) if "requests" in previous.get(s.id, {})):
         build.wave(*([build.step(node, WithdrawRequestsParams(), END_MOVES_TIMEOUT_S)] for node in asking))
-    relabeling = (s for s in plan.steps_of(DrainParams) if {"moves", "relabels"} & past.get(s.id, {}).keys())
+    relabeling = (s for s in plan.steps_of(DrainParams) if {"moves", "relabels"} & previous.get(s.id, {}).keys())
     _end_moves(build, (step.node for step in relabeling))
 
 

@@ -50,15 +50,15 @@ class JudgedPods:
         return tuple(v for v in self.verdicts if v.outcome is outcome)
 
 
-def judge_pods(view: KubeReader, node: str, params: DrainParams, now: float) -> JudgedPods:
+def judge_pods(reader: KubeReader, node: str, params: DrainParams, now: float) -> JudgedPods:
     """Read the pods of `node`, and decide about each of them. `now` is wall-clock time."""
-    pods = view.pods_on(node, params.pod_selector)
+    pods = reader.pods_on(node, params.pod_selector)
     rules = params.rules()
-    missing = {key: view.daemon_set_missing(*key) for key in daemon_sets(pods.pods)}
+    missing = {key: reader.daemon_set_missing(*key) for key in daemon_sets(pods.pods)}
     verdicts = tuple(judge(p, rules, missing=missing, budgets=(), now=now) for p in pods.pods)
     if all(v.outcome is PodAction.LEAVE for v in verdicts):
         return JudgedPods(pods, verdicts, ())
-    budgets = view.budgets()
+    budgets = reader.budgets()
     verdicts = tuple(judge(p, rules, missing=missing, budgets=budgets, now=now) for p in pods.pods)
     jobs = tuple(p.key for p in pods.pods if params.wait_for_jobs_s and runs_job(p))
     return JudgedPods(pods, verdicts, budgets, jobs=jobs)
@@ -102,22 +102,22 @@ class Drain:
         self._warned: set[str] = set()  # the refusals of moves that have been reported
         self._conditions = DrainConditions()
 
-    def probe(self, view: KubeReader, step: Step[DrainParams]) -> Facts:
-        return self._probe(view, step, lambda: survey_node(view, step.node, step.params, self._clock.wall()))
+    def probe(self, reader: KubeReader, step: Step[DrainParams]) -> Facts:
+        return self._probe(reader, step, lambda: survey_node(reader, step.node, step.params, self._clock.wall()))
 
-    def probe_in_plan(self, view: KubeReader, step: Step[DrainParams], plan: Plan) -> Facts:
+    def probe_in_plan(self, reader: KubeReader, step: Step[DrainParams], plan: Plan) -> Facts:
         """Probe with the forecast of the whole plan, which knows about the other nodes."""
-        return self._probe(view, step, lambda: survey_plan(view, plan, self._clock.wall()))
+        return self._probe(reader, step, lambda: survey_plan(reader, plan, self._clock.wall()))
 
-    def _probe(self, view: KubeReader, step: Step[DrainParams], read_survey: Callable[[], DrainSurvey]) -> Facts:
-        judged = judge_pods(view, step.node, step.params, self._clock.wall())
+    def _probe(self, reader: KubeReader, step: Step[DrainParams], read_survey: Callable[[], DrainSurvey]) -> Facts:
+        judged = judge_pods(reader, step.node, step.params, self._clock.wall())
         refused = judged.having(PodAction.REFUSE)
         going = [v.pod for v in judged.having(PodAction.EVICT)]
         returning = {p.uid: p.key for p in going if ignores_cordon(p)}
-        node = view.node(step.node)
+        node = reader.node(step.node)
         unset = step.params.node_conditions and self._conditions.missing(node)
-        requests, unasked = _read_requests(view, step)
-        foreseen = expectations(view, read_survey(), step.node, going) if going else {}
+        requests, unasked = _read_requests(reader, step)
+        foreseen = expectations(reader, read_survey(), step.node, going) if going else {}
         return {
             "unschedulable": node.unschedulable,
             "evict": [p.key for p in going],
@@ -144,49 +144,49 @@ class Drain:
             **({"last": [len(group) for group in last]} if (last := groups(going, step.params.evict_last)[1:]) else {}),
         }
 
-    def decide(self, now: Facts, step: Step[DrainParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DrainParams], previous: Past) -> Decision:
         """Return Blocked if a pod must not be evicted, or if the node is schedulable."""
         # Problems that somebody can solve at any time only prevent the start: a run that has begun waits.
-        begun = step.params.cordon in past
-        refused = {**now["refused"], **({} if begun else now["waits"])}
+        begun = step.params.cordon in previous
+        refused = {**facts["refused"], **({} if begun else facts["waits"])}
         # Pods that have ended by the time of the drain need no flag, and no budget holds them.
-        ending = () if begun else now.get("jobs", ())
+        ending = () if begun else facts.get("jobs", ())
         if refused := {key: reasons for key, reasons in refused.items() if key not in ending}:
-            return _refusal(step.node, refused, now)
-        if stay := now.get("stay"):
+            return _refusal(step.node, refused, facts)
+        if stay := facts.get("stay"):
             flag = "--move-first-of NAMESPACE/NAME=auto" if step.params.move_first_of else "--move-first auto"
             return _refusal(step.node, stay, {"flags": (), "remedies": [f"`{flag}` evicts them as usual"]})
-        back = returned(now["returning"], past.get(step.id))
-        left = len(now["evict"]) + len(now["waits"]) + len(now["refused"]) - len(back)
-        lacks = [f"without {what}: {why}" for what, why in now["without"].items()]
+        back = returned(facts["returning"], previous.get(step.id))
+        left = len(facts["evict"]) + len(facts["waits"]) + len(facts["refused"]) - len(back)
+        lacks = [f"without {what}: {why}" for what, why in facts["without"].items()]
         what = "; ".join(
             [
                 f"{count(left, 'pod')} to evict",
-                *(_last(step.params.evict_last, now["last"]) if left and "last" in now else ()),
-                *(_asking(now["responders"]) if left and "requests" in now else ()),
-                *_moving(now),
-                *_returning(now, back),
+                *(_last(step.params.evict_last, facts["last"]) if left and "last" in facts else ()),
+                *(_asking(facts["responders"]) if left and "requests" in facts else ()),
+                *_moving(facts),
+                *_returning(facts, back),
                 *lacks,
-                *now["notes"],
+                *facts["notes"],
             ]
         )
-        if not now["unschedulable"]:
+        if not facts["unschedulable"]:
             return Blocked(
                 f"{step.node} takes new pods: evicted pods could return to it",
                 f"`orchestrator cordon {step.node}`, or resume: it cordons again",
                 until=step.params.cordon,
                 then=what,
             )
-        unfinished = left or now.get("conditions_missing") or now.get("requests")
+        unfinished = left or facts.get("conditions_missing") or facts.get("requests")
         return Needed(what, again=True) if unfinished else Done(what)
 
-    def apply(self, hands: KubeWriter, step: Step[DrainParams], now: Facts, run: StepContext) -> None:
-        for what, why in now["without"].items():
+    def apply(self, writer: KubeWriter, step: Step[DrainParams], facts: Facts, run: StepContext) -> None:
+        for what, why in facts["without"].items():
             run.emit("drain.degraded", level="warning", what=what, why=why)
         reports = step.params.node_conditions
-        with self._conditions.around_drain(hands, step.node, run) if reports else nullcontext():
+        with self._conditions.around_drain(writer, step.node, run) if reports else nullcontext():
             for turn, selector in enumerate(("", *step.params.evict_last)):
-                judged = judge_pods(hands, step.node, step.params, run.clock.wall())
+                judged = judge_pods(writer, step.node, step.params, run.clock.wall())
                 going = [v.pod for v in judged.verdicts if v.outcome is PodAction.EVICT or v.waits]
                 back = returned({p.uid: p.key for p in going if ignores_cordon(p)}, run.before)
                 pods, *later = groups((p for p in going if p.uid not in back), step.params.evict_last)[turn:]
@@ -195,19 +195,19 @@ class Drain:
                 if selector:
                     run.emit("drain.group", selector=selector, pods=len(pods))
                 try:
-                    self._evict(hands, step, run, replace(judged, by_requests="requests" in now), pods)
+                    self._evict(writer, step, run, replace(judged, by_requests="requests" in facts), pods)
                 except (GoalNotReached, Refused) as err:
                     if spared := [pod.key for group in later for pod in group]:
                         err.add_note(f"not evicted yet, by --evict-last: {names(spared)}")
                     raise
-            if "requests" in now:
-                withdraw(hands, step.node, run)
+            if "requests" in facts:
+                withdraw(writer, step.node, run)
 
     def _evict(
-        self, hands: KubeWriter, step: Step[DrainParams], run: StepContext, judged: JudgedPods, pods: tuple[Pod, ...]
+        self, writer: KubeWriter, step: Step[DrainParams], run: StepContext, judged: JudgedPods, pods: tuple[Pod, ...]
     ) -> None:
         """Move or evict `pods`, wait until they are gone, and report what that has done to their workloads."""
-        surveyed = survey_node(hands, step.node, step.params, run.clock.wall())
+        surveyed = survey_node(writer, step.node, step.params, run.clock.wall())
         handlings = surveyed.handlings_on(step.node)
         obstacles = (handlings.get(pod.key, EVICTION).obstacle for pod in pods)
         for why in sorted({each.why for each in obstacles if each and each.refused} - self._warned):
@@ -215,11 +215,11 @@ class Drain:
             run.emit("drain.degraded", level="warning", what=MOVES, why=why)
         try:
             with self._make_workers(step.params.parallel) as workers:
-                NodeDrain(hands, step, run, workers, judged, pods, handlings, self._claims).run()
+                NodeDrain(writer, step, run, workers, judged, pods, handlings, self._claims).run()
         except (GoalNotReached, Refused):  # the other pods have been evicted all the same
-            report_outcome(hands, surveyed.facts, pods, run)
+            report_outcome(writer, surveyed.facts, pods, run)
             raise
-        report_outcome(hands, surveyed.facts, pods, run)
+        report_outcome(writer, surveyed.facts, pods, run)
 
 
 def returned(returning: Mapping[str, str], before: Facts | None) -> Mapping[str, str]:
@@ -233,12 +233,12 @@ def returned(returning: Mapping[str, str], before: Facts | None) -> Mapping[str,
     return {uid: key for uid, key in returning.items() if uid not in known}
 
 
-def _read_requests(view: KubeReader, step: Step[DrainParams]) -> tuple[int | None, str]:
+def _read_requests(reader: KubeReader, step: Step[DrainParams]) -> tuple[int | None, str]:
     """Return how many eviction requests the node has; None if the drain makes none. Also say why it may not."""
     if not step.params.eviction_requests or step.params.disable_eviction:
         return None, ""
     try:
-        requests = view.eviction_requests(step.node)
+        requests = reader.eviction_requests(step.node)
     except ApiForbidden as err:
         return None, str(err)
     return None if requests is None else len(requests), ""
@@ -255,29 +255,29 @@ def _asking(responders: list[str]) -> list[str]:
     return ["by eviction requests" + (f", which ask {names(responders)}" if responders else "")]
 
 
-def _moving(now: Facts) -> list[str]:
+def _moving(facts: Facts) -> list[str]:
     """Describe the pods that move before they end, and the applications that are down because theirs cannot."""
-    moves, down = now.get("moves", 0), now.get("down", {})
+    moves, down = facts.get("moves", 0), facts.get("down", {})
     return [
-        *([f"new pods serve first{'' if moves == len(now['evict']) else f' for {moves} of them'}"] if moves else []),
+        *([f"new pods serve first{'' if moves == len(facts['evict']) else f' for {moves} of them'}"] if moves else []),
         *(f"{name} is down until its new pod is ready: {why}" for name, why in sorted(down.items())),
     ]
 
 
-def _returning(now: Facts, back: Mapping[str, str]) -> list[str]:
+def _returning(facts: Facts, back: Mapping[str, str]) -> list[str]:
     """Describe the pods that ignore the cordon: those that may return to the node, and those that have."""
     found: dict[str, list[str]] = defaultdict(list)
-    for uid, key in now["returning"].items():
+    for uid, key in facts["returning"].items():
         what = "on this node again" if uid in back else "may return to this node"
-        why = "the template names it" if key in now.get("pinned", ()) else "the cordon is tolerated"
+        why = "the template names it" if key in facts.get("pinned", ()) else "the cordon is tolerated"
         found[f"{what}, because {why}"].append(key)
     return [f"{text}: {names(keys)}" for text, keys in sorted(found.items())]
 
 
-def _refusal(node: str, refused: dict[str, list[str]], now: Facts) -> Blocked:
+def _refusal(node: str, refused: dict[str, list[str]], facts: Facts) -> Blocked:
     """List the pods that forbid the drain of `node`, with all reasons, and say what allows the drain."""
     lines = [f"  {key}: {'; '.join(reasons)}" for key, reasons in sorted(refused.items())]
     verb = "forbids" if len(refused) == 1 else "forbid"
-    flags = [f"if that is meant, add {' '.join(now['flags'])}"] if now["flags"] else []
+    flags = [f"if that is meant, add {' '.join(facts['flags'])}"] if facts["flags"] else []
     why = "\n".join([f"{node} cannot be drained: {count(len(refused), 'pod')} {verb} it", *lines])
-    return Blocked(why, "; ".join([*now["remedies"], *flags]))
+    return Blocked(why, "; ".join([*facts["remedies"], *flags]))

@@ -62,7 +62,7 @@ class Contents:
     #: Who started the run, on which cluster, with which options; `machine` is where it was started or resumed.
     meta: Mapping[str, Any]
     started: float  # the start of the run, in seconds since the epoch
-    past: Past  # step id -> facts before this run first applied the step
+    previous: Past  # step id -> facts before this run first applied the step
     done: frozenset[str]  # ids of the finished steps
     #: Step id -> seconds from start to end, of steps that changed something without an interruption.
     durations: Mapping[str, float]
@@ -118,14 +118,14 @@ def _parse(records: list[Record]) -> Contents:
     if head["format"] != FORMAT:
         raise ValueError(f"its format is {head['format']}, this version reads {FORMAT}")
     meta, last = dict(head["meta"]), ""
-    past: dict[str, Facts] = {}
+    previous: dict[str, Facts] = {}
     done: set[str] = set()
     began: dict[str, float] = {}
     durations: dict[str, float] = {}
     for record in records:
         kind = record["kind"]
         if kind == "started":
-            past.setdefault(record["step"], record["before"])
+            previous.setdefault(record["step"], record["before"])
             began[record["step"]] = record["at"]
         elif kind == "finished":
             done.add(record["step"])
@@ -139,7 +139,7 @@ def _parse(records: list[Record]) -> Contents:
         elif kind != "command":
             raise ValueError(f'unknown record "{kind}"')
     plan = Plan.from_json(head["plan"])
-    return Contents(head["run"], plan, meta, float(head["at"]), past, frozenset(done), durations, last)
+    return Contents(head["run"], plan, meta, float(head["at"]), previous, frozenset(done), durations, last)
 
 
 def empty(directory: Path) -> bool:
@@ -224,7 +224,7 @@ class Journal:
                 journal._remove_incomplete_line()
             contents = read(directory)
             journal.run, journal.plan, journal.meta = contents.run, contents.plan, contents.meta
-            journal._past, journal._done = dict(contents.past), set(contents.done)
+            journal._past, journal._done = dict(contents.previous), set(contents.done)
         except BaseException:
             journal.close()
             raise
@@ -244,7 +244,7 @@ class Journal:
         child_process.unlock(self._lock)
 
     @property
-    def past(self) -> Past:
+    def previous(self) -> Past:
         """Step id -> facts before this run first applied the step, as decoded from JSON."""
         with self._mutex:
             return dict(self._past)

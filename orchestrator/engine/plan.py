@@ -61,11 +61,11 @@ class Params(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     #: The same, if that one recorded it as true.
     unless: str = ""
 
-    def skipped(self, past: Past) -> bool:
+    def skipped(self, previous: Past) -> bool:
         """Return whether the facts that an earlier step recorded make this step needless."""
-        if self.unless and past.get(self.unless, {}).get("needed", False):
+        if self.unless and previous.get(self.unless, {}).get("needed", False):
             return True
-        return bool(self.only_if) and not past.get(self.only_if, {}).get("needed", True)
+        return bool(self.only_if) and not previous.get(self.only_if, {}).get("needed", True)
 
 
 P = TypeVar("P", bound=Params)

@@ -96,13 +96,13 @@ class Action(Protocol[V_contra, H_contra]):
     def params(self) -> type[Params]:
         """The type of the step's parameters."""
 
-    def probe(self, view: V_contra, step: Step[Any]) -> Facts:
+    def probe(self, reader: V_contra, step: Step[Any]) -> Facts:
         """Read the facts that `decide` needs."""
 
-    def decide(self, now: Facts, step: Step[Any], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[Any], previous: Past) -> Decision:
         """Compare the facts with the step's goal. Pure."""
 
-    def apply(self, hands: H_contra, step: Step[Any], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: H_contra, step: Step[Any], facts: Facts, run: StepContext) -> None:
         """Change the cluster towards the goal. Must be safe to repeat."""
 
 
@@ -114,8 +114,8 @@ class Preview:
     decision: Decision
 
 
-def preview(plan: Plan, view: V, actions: Mapping[str, Action[V, Any]]) -> tuple[Preview, ...]:
-    """Decide every step as the cluster is now. `view` can only read."""
+def preview(plan: Plan, reader: V, actions: Mapping[str, Action[V, Any]]) -> tuple[Preview, ...]:
+    """Decide every step as the cluster is now. `reader` can only read."""
     steps: dict[str, list[Step[Any]]] = {}
     for step in plan.steps():
         steps.setdefault(step.node, []).append(step)
@@ -124,7 +124,7 @@ def preview(plan: Plan, view: V, actions: Mapping[str, Action[V, Any]]) -> tuple
         known: dict[str, Facts] = {}
         for step in steps[node]:
             action = actions[step.action]
-            known[step.id] = _probe_for_preview(action, view, step, plan)
+            known[step.id] = _probe_for_preview(action, reader, step, plan)
             creates = getattr(action, "creates_host", False)
             if creates and isinstance(action.decide(known[step.id], step, {}), Needed):
                 break
@@ -148,11 +148,11 @@ def preview(plan: Plan, view: V, actions: Mapping[str, Action[V, Any]]) -> tuple
     return tuple(previews)
 
 
-def _probe_for_preview(action: Action[V, Any], view: V, step: Step[Any], plan: Plan) -> Facts:
+def _probe_for_preview(action: Action[V, Any], reader: V, step: Step[Any], plan: Plan) -> Facts:
     if getattr(action, "only_waits", False) or step.params.only_if:
         return {}
     probe_in_plan: Callable[..., Facts] | None = getattr(action, "probe_in_plan", None)
-    return probe_in_plan(view, step, plan) if probe_in_plan else action.probe(view, step)
+    return probe_in_plan(reader, step, plan) if probe_in_plan else action.probe(reader, step)
 
 
 def with_typed_params(plan: Plan, actions: Mapping[str, Action[Any, Any]]) -> Plan:
@@ -162,7 +162,7 @@ def with_typed_params(plan: Plan, actions: Mapping[str, Action[Any, Any]]) -> Pl
 
 def execute(  # noqa: PLR0913  takes the lock itself, so that no command can forget the lock
     plan: Plan,
-    hands: H,
+    writer: H,
     actions: Mapping[str, Action[H, H]],
     *,
     journal: Journal,
@@ -185,7 +185,7 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
     the step, and the failures of other steps.
     """
     plan = with_typed_params(plan, actions)
-    run = _Run(plan, hands, actions, journal, clock, sink, stop, resumed, closed, would_undo)
+    run = _Run(plan, writer, actions, journal, clock, sink, stop, resumed, closed, would_undo)
     began, refused = clock.now(), resumed
     run.emit(
         "run.started", title=plan.title, nodes=list(plan.nodes()), resumed=resumed, waves=len(plan.waves),
@@ -235,7 +235,7 @@ class _Run(Generic[H]):
     """One execution of a plan."""
 
     plan: Plan
-    hands: H
+    writer: H
     actions: Mapping[str, Action[H, H]]
     journal: Journal
     clock: Clock
@@ -261,7 +261,7 @@ class _Run(Generic[H]):
         run = self.journal.run
         step = next((failure.step for failure in self.failures if failure.error is err), None)
         interrupted = isinstance(err, Interrupted)
-        if isinstance(err, OrchestratorError) and self.journal.past and not refused:
+        if isinstance(err, OrchestratorError) and self.journal.previous and not refused:
             err.run = run
         try:
             if refused:
@@ -345,7 +345,7 @@ class _Run(Generic[H]):
         )
 
     def _out_of_service(self, lane: Lane) -> bool:
-        return any(step.params.takes_out and step.id in self.journal.past for step in lane.steps)
+        return any(step.params.takes_out and step.id in self.journal.previous for step in lane.steps)
 
     def _steps_to_repeat(self, lane: Lane, step: Step[Any], blocked: Blocked) -> list[Step[Any]]:
         """Return the lane's steps, after the step of an earlier wave that can unblock `step`; [] if nothing can."""
@@ -367,16 +367,16 @@ class _Run(Generic[H]):
         """Carry out a step. Return the decision if the step is blocked from the start."""
         began = self.clock.now()
         self._guard()
-        if step.params.skipped(self.journal.past):
+        if step.params.skipped(self.journal.previous):
             self.journal.finished(step.id, "skipped")
             self.emit_step(step, "step.skipped", outcome="skipped", took_s=0.0, why="not needed")
             return None
         action = self.actions[step.action]
-        now = action.probe(self.hands, step)
-        decision = action.decide(now, step, self.journal.past)
+        now = action.probe(self.writer, step)
+        decision = action.decide(now, step, self.journal.previous)
         if isinstance(decision, Blocked):
             return decision
-        interrupted = step.id in self.journal.past and step.id not in self.journal.done
+        interrupted = step.id in self.journal.previous and step.id not in self.journal.done
         self.journal.started(step.id, now)
         if isinstance(decision, Needed):
             self.emit_step(step, "step.started", why=decision.why)
@@ -400,7 +400,7 @@ class _Run(Generic[H]):
         guard = partial(self._guard, deadline, finish_first=not only_waits)
         context = StepContext(
             self.journal.run, step, deadline, self.clock, partial(self.emit_step, step), guard,
-            before=self.journal.past[step.id],
+            before=self.journal.previous[step.id],
             waiting=partial(self._guard, deadline, finish_first=False),
             stopping=lambda: self.stop.soft,
             terminated=lambda: self.stop.terminated,
@@ -411,8 +411,8 @@ class _Run(Generic[H]):
         def check() -> Decision:
             nonlocal last_why, reported_at
             guard()
-            now = action.probe(self.hands, step)
-            decision = action.decide(now, step, self.journal.past)
+            now = action.probe(self.writer, step)
+            decision = action.decide(now, step, self.journal.previous)
             if isinstance(decision, Blocked):
                 raise Refused(decision.why, remedy=decision.remedy)
             overdue = only_waits and self.clock.now() - reported_at >= REPEAT_S
@@ -443,10 +443,10 @@ class _Run(Generic[H]):
             )
         return decision
 
-    def _apply(self, action: Action[H, H], now: Facts, context: StepContext) -> None:
+    def _apply(self, action: Action[H, H], facts: Facts, context: StepContext) -> None:
         self._check_hard_stop()
         self.lease.confirm(context.deadline, _InterruptibleClock(self.clock, self._check_hard_stop))
-        action.apply(self.hands, context.step, now, context)
+        action.apply(self.writer, context.step, facts, context)
 
     def _guard(self, deadline: float | None = None, *, finish_first: bool = True) -> None:
         """Raise an error if the run must not change anything more."""

@@ -139,7 +139,7 @@ def _summary(path: Path) -> RunSummary | None:
             return RunSummary(path.name, "stopped", changed, "ended before its plan was written", over=True)
         return RunSummary(path.name, "running" if running else "damaged", changed, "")
     state = "running" if running else contents.state
-    over = not running and (contents.ended or not contents.past)
+    over = not running and (contents.ended or not contents.previous)
     playbook, step = contents.meta.get(PLAYBOOK) or ("", "")
     return RunSummary(path.name, state, contents.started, contents.plan.title, over, playbook, step)
 
@@ -155,7 +155,7 @@ def resumable(kind: str, server: str) -> str:
     """Return the last run of a kind that began to change a cluster, or its playbook, if it can be resumed; else ""."""
     stopped = {run.id: run.playbook or run.id for run in listing() if run.open and run.state != "running"}
     of_kind = (run for run in journals() if run.plan.kind == kind and run.meta.get("server") == server)
-    return next((stopped.get(run.run, "") for run in of_kind if run.past), "")
+    return next((stopped.get(run.run, "") for run in of_kind if run.previous), "")
 
 
 def durations(kind: str) -> Iterator[tuple[Plan, Mapping[str, float]]]:

@@ -40,10 +40,10 @@ class _OwnHealth(msgspec.Struct):
     reason: str = ""
 
 
-def read_embedded(view: ClusterReader, servers: Iterable[str]) -> EtcdFacts:
+def read_embedded(reader: ClusterReader, servers: Iterable[str]) -> EtcdFacts:
     """Read all members, by the names of their nodes. A member whose host cannot be asked does not answer."""
     hosts = {}
-    for outcome in attempt_all(tuple(servers), lambda name: sections(view.ask(name, EMBEDDED))):
+    for outcome in attempt_all(tuple(servers), lambda name: sections(reader.ask(name, EMBEDDED))):
         if outcome.error and not isinstance(outcome.error, HostError):
             raise outcome.error
         if outcome.value and "missing" in outcome.value:

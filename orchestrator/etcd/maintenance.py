@@ -40,9 +40,9 @@ class Defragment:
 
     params = DefragmentParams
 
-    def probe(self, view: ClusterReader, step: Step[DefragmentParams]) -> Facts:
-        host = parse_host(step.node, view.ask(step.node, ETCD_HOST))
-        status, facts = host.status, read_members(view, step.params.members)
+    def probe(self, reader: ClusterReader, step: Step[DefragmentParams]) -> Facts:
+        host = parse_host(step.node, reader.ask(step.node, ETCD_HOST))
+        status, facts = host.status, read_members(reader, step.params.members)
         problems = find_problems(facts) if len(facts.members) > 1 else ()
         return {
             "size": status.db_size_bytes if status else None,
@@ -52,25 +52,25 @@ class Defragment:
             "troubles": [problem for problem in problems if not serves(problem) or CORRUPT in problem],
         }
 
-    def decide(self, now: Facts, step: Step[DefragmentParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DefragmentParams], previous: Past) -> Decision:
         """Blocked while another member is not healthy: this one does not answer meanwhile."""
-        if now["size"] is None:
+        if facts["size"] is None:
             return Blocked(f"the member on {step.node} does not answer", f"orchestrator etcd status; see {step.node}")
-        unused = now["size"] - now["in_use"]
-        done = step.id in past and past[step.id]["at"] != now["at"]
+        unused = facts["size"] - facts["in_use"]
+        done = step.id in previous and previous[step.id]["at"] != facts["at"]
         if step.params.always and done:
-            return Done(f"{size(now['size'])} now")
-        if not step.params.always and unused <= max(step.params.share * now["size"], step.params.bytes):
-            return Done(f"{size(unused)} of {size(now['size'])} unused")
-        if now["troubles"]:
-            return Blocked(f"etcd is not healthy: {'; '.join(now['troubles'])}", "orchestrator etcd status")
-        return Needed(f"{size(unused)} of {size(now['size'])} unused")
+            return Done(f"{size(facts['size'])} now")
+        if not step.params.always and unused <= max(step.params.share * facts["size"], step.params.bytes):
+            return Done(f"{size(unused)} of {size(facts['size'])} unused")
+        if facts["troubles"]:
+            return Blocked(f"etcd is not healthy: {'; '.join(facts['troubles'])}", "orchestrator etcd status")
+        return Needed(f"{size(unused)} of {size(facts['size'])} unused")
 
-    def apply(self, hands: ClusterWriter, step: Step[DefragmentParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[DefragmentParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        _etcdctl(hands, step, _DEFRAGMENT, ("defrag",))
-        after = parse_host(step.node, hands.ask(step.node, ETCD_HOST)).status
-        run.emit("etcd.defragmented", before_bytes=now["size"], after_bytes=after.db_size_bytes if after else None)
+        _etcdctl(writer, step, _DEFRAGMENT, ("defrag",))
+        after = parse_host(step.node, writer.ask(step.node, ETCD_HOST)).status
+        run.emit("etcd.defragmented", before_bytes=facts["size"], after_bytes=after.db_size_bytes if after else None)
 
 
 class CompactParams(Params, frozen=True):
@@ -82,20 +82,20 @@ class CompactParams(Params, frozen=True):
 class Compact:
     params = CompactParams
 
-    def probe(self, view: ClusterReader, step: Step[CompactParams]) -> Facts:
-        known = parse_hash(view.ask(step.node, ETCD_HASH, "0"))
+    def probe(self, reader: ClusterReader, step: Step[CompactParams]) -> Facts:
+        known = parse_hash(reader.ask(step.node, ETCD_HASH, "0"))
         return {"compacted": known.compact_revision if known else None}
 
-    def decide(self, now: Facts, step: Step[CompactParams], past: Past) -> Decision:
-        if now["compacted"] is None:
+    def decide(self, facts: Facts, step: Step[CompactParams], previous: Past) -> Decision:
+        if facts["compacted"] is None:
             return Blocked(f"the member on {step.node} does not answer", f"orchestrator etcd status; see {step.node}")
-        if now["compacted"] >= step.params.revision:
-            return Done(f"compacted at {now['compacted']}")
-        return Needed(f"revisions before {step.params.revision} (compacted at {now['compacted']} now)")
+        if facts["compacted"] >= step.params.revision:
+            return Done(f"compacted at {facts['compacted']}")
+        return Needed(f"revisions before {step.params.revision} (compacted at {facts['compacted']} now)")
 
-    def apply(self, hands: ClusterWriter, step: Step[CompactParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[CompactParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        _etcdctl(hands, step, ETCDCTL, ("compact", "--physical=true", str(step.params.revision)))
+        _etcdctl(writer, step, ETCDCTL, ("compact", "--physical=true", str(step.params.revision)))
 
 
 class DisarmParams(Params, frozen=True):
@@ -109,32 +109,32 @@ class DisarmParams(Params, frozen=True):
 class DisarmAlarms:
     params = DisarmParams
 
-    def probe(self, view: ClusterReader, step: Step[DisarmParams]) -> Facts:
-        facts = read_members(view, step.params.members)
+    def probe(self, reader: ClusterReader, step: Step[DisarmParams]) -> Facts:
+        facts = read_members(reader, step.params.members)
         return {"alarms": list(facts.alarms), "share": max((s.full for s in facts.statuses), default=0.0)}
 
-    def decide(self, now: Facts, step: Step[DisarmParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DisarmParams], previous: Past) -> Decision:
         """Blocked while etcd would raise the alarm again at once."""
-        if not now["alarms"]:
+        if not facts["alarms"]:
             return Done("no alarm")
-        if now["share"] > FULL:
+        if facts["share"] > FULL:
             return Blocked(
-                f"{now['share']:.0%} of the quota are in use: etcd would raise the alarm again at once",
+                f"{facts['share']:.0%} of the quota are in use: etcd would raise the alarm again at once",
                 "delete objects (`orchestrator etcd verify --deep` shows what takes space), or raise"
                 " --quota-backend-bytes in etcd.yaml, or in its unit",
                 until=step.params.after,
             )
-        return Needed(", ".join(now["alarms"]))
+        return Needed(", ".join(facts["alarms"]))
 
-    def apply(self, hands: ClusterWriter, step: Step[DisarmParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[DisarmParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        _etcdctl(hands, step, ETCDCTL, ("alarm", "disarm"))
+        _etcdctl(writer, step, ETCDCTL, ("alarm", "disarm"))
 
 
-def _etcdctl(hands: ClusterWriter, step: Step[Any], script: str, words: Sequence[str]) -> None:
-    host, timeout_s = hands.host(step.node), step.timeout_s or 0.0
+def _etcdctl(writer: ClusterWriter, step: Step[Any], script: str, words: Sequence[str]) -> None:
+    host, timeout_s = writer.host(step.node), step.timeout_s or 0.0
     argv = ["sh", "-c", script, "sh", f"{timeout_s:.0f}s", *words]
     done = host.run(argv, timeout_s=timeout_s, repeatable=True)
     check_result(host, done, remedy=f"see etcd's log on {step.node}: crictl logs, or journalctl -u etcd; then resume")
     for node in {step.node, *getattr(step.params, "members", ())}:
-        hands.host(node)  # drops what was read before: each host was asked about all members
+        writer.host(node)  # drops what was read before: each host was asked about all members

@@ -43,12 +43,12 @@ def read_members(site: ClusterReader, control_planes: Iterable[str]) -> EtcdFact
     return EtcdFacts(stacked=stacked)
 
 
-def ask_members(view: ClusterReader, nodes: Iterable[str]) -> tuple[str, EtcdFacts]:
+def ask_members(reader: ClusterReader, nodes: Iterable[str]) -> tuple[str, EtcdFacts]:
     """Return the first of these nodes whose member lists all members, and its answer; "" if none does."""
     error: HostError | FactUnreadable | None = None
     for name in nodes:
         try:
-            facts = read_members(view, [name])
+            facts = read_members(reader, [name])
         except (HostError, FactUnreadable) as err:  # it may be restarting, and the next member knows the same
             error = error or err
             continue
@@ -79,7 +79,7 @@ def read_external_members(site: ClusterReader, node: str) -> EtcdFacts:
     return parse_etcd(site.ask(node, ETCD_ELSEWHERE))
 
 
-def wait_for_quorum_without(hands: ClusterWriter, step: Step[Any], now: Facts, run: StepContext) -> None:
+def wait_for_quorum_without(writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
     """Wait until etcd on the step's node may restart: the other members have to be a quorum.
 
     An earlier health gate checked that, but since then the node was drained, or the run was stopped. Nothing is checked
@@ -87,9 +87,9 @@ def wait_for_quorum_without(hands: ClusterWriter, step: Step[Any], now: Facts, r
     the preview says.
     """
     planes = step.params.control_planes
-    if step.node not in planes or len(planes) < 3 or now["trace"] == "running":
+    if step.node not in planes or len(planes) < 3 or facts["trace"] == "running":
         return
-    if why := poll_until_clear(run, lambda: why_not_restart(hands, step.node, planes), QUORUM_WAIT_S):
+    if why := poll_until_clear(run, lambda: why_not_restart(writer, step.node, planes), QUORUM_WAIT_S):
         raise Refused(
             f"{step.node}: its etcd has to restart, but {why}",
             remedy="orchestrator etcd status; repair that member, or replace it: orchestrator etcd replace-member NODE"

@@ -14,17 +14,17 @@ from orchestrator.kube.versions import parse
 _TAGS_WITH_ETCDUTL = {(3, 6): "3.6.5-0"}
 
 
-def require_for_member(view: ClusterReader, host: EtcdHost) -> None:
+def require_for_member(reader: ClusterReader, host: EtcdHost) -> None:
     """Raise Refused unless a snapshot can be rehearsed and restored for the member on this host."""
-    answer = view.ask(host.node, RESTORE_TOOL)
+    answer = reader.ask(host.node, RESTORE_TOOL)
     if host.service and not sections(answer).text("tool"):
         raise Refused(f"{host.node} has no etcdutl, which a restore needs", remedy=host.install("etcdutl"))
     _require(host.node, answer)
 
 
-def require_for_image(view: ClusterReader, node: str, image: str) -> None:
+def require_for_image(reader: ClusterReader, node: str, image: str) -> None:
     """Raise Refused unless the node can restore data for another etcd. `image` may be the path of its manifest."""
-    _require(node, view.ask(node, RESTORE_TOOL, image))
+    _require(node, reader.ask(node, RESTORE_TOOL, image))
 
 
 def _require(node: str, answer: str) -> None:

@@ -32,19 +32,19 @@ def survey(app: Connection) -> Etcd:
 
     Other nodes than control planes are asked only if no etcd is found without them.
     """
-    view = app.reader
-    nodes = view.nodes()
+    reader = app.reader
+    nodes = reader.nodes()
     refuse_embedded(nodes)
     app.machines.add_nodes(nodes)
     planes = [n.name for n in nodes if n.control_plane]
-    hosts, unreached = add_service_hosts(Topology(app, nodes), *read_hosts(view, planes))
+    hosts, unreached = add_service_hosts(Topology(app, nodes), *read_hosts(reader, planes))
     if not hosts:
         raise no_control_plane(unreached)
     if not any(host.how for host in hosts.values()):
-        others, more = read_hosts(view, [n.name for n in nodes if n.name not in (*hosts, *unreached)])
+        others, more = read_hosts(reader, [n.name for n in nodes if n.name not in (*hosts, *unreached)])
         hosts |= {name: host for name, host in others.items() if host.how}
         unreached |= more
-    return with_members(view, cluster_name(view.kubeadm_configuration()), app.clock.wall(), hosts, unreached)
+    return with_members(reader, cluster_name(reader.kubeadm_configuration()), app.clock.wall(), hosts, unreached)
 
 
 def refuse_embedded(nodes: Sequence[Node]) -> None:
@@ -97,10 +97,10 @@ def recorded_hosts(
 
 
 def read_hosts(
-    view: ClusterReader, names: Sequence[str], *, all_may_be_off: bool = False
+    reader: ClusterReader, names: Sequence[str], *, all_may_be_off: bool = False
 ) -> tuple[dict[str, EtcdHost], dict[str, str]]:
     """Return the hosts, and for each that could not be asked the reason."""
-    outcomes = attempt_all(names, lambda name: parse_host(name, view.ask(name, ETCD_HOST)))
+    outcomes = attempt_all(names, lambda name: parse_host(name, reader.ask(name, ETCD_HOST)))
     hosts = {o.item: o.value for o in outcomes if o.value is not None}
     errors = {o.item: o.error for o in outcomes if o.error is not None}
     for error in errors.values():
@@ -110,22 +110,22 @@ def read_hosts(
 
 
 def with_members(
-    view: ClusterReader, cluster: str, at: float, hosts: dict[str, EtcdHost], unreached: dict[str, str]
+    reader: ClusterReader, cluster: str, at: float, hosts: dict[str, EtcdHost], unreached: dict[str, str]
 ) -> Etcd:
     """Add what these hosts say of the members. If none of them lists members, API servers tell where these are."""
     servers = {name: host for name, host in hosts.items() if host.servers}
     connected = {} if any(h.how for h in servers.values()) else {name: h for name, h in servers.items() if h.external}
     external = next((host.servers for host in connected.values()), "")
-    facts = read_members(view, [name for name, host in hosts.items() if host.runs])
+    facts = read_members(reader, [name for name, host in hosts.items() if host.runs])
     for name in () if facts.members else connected:
-        if (theirs := read_external_members(view, name)).members:
+        if (theirs := read_external_members(reader, name)).members:
             return Etcd(cluster, at, hosts, theirs, external, name, unreached)
     return Etcd(cluster, at, hosts, facts, external, unreached=unreached)
 
 
-def hashes(view: ClusterReader, names: Sequence[str], revision: int) -> dict[str, MemberHash | None]:
+def hashes(reader: ClusterReader, names: Sequence[str], revision: int) -> dict[str, MemberHash | None]:
     """Read the hash of each node's keys at a revision; None if a member does not return it."""
-    return run_all(names, lambda name: parse_hash(view.ask(name, ETCD_HASH, str(revision))))
+    return run_all(names, lambda name: parse_hash(reader.ask(name, ETCD_HASH, str(revision))))
 
 
 def maintenance_order(etcd: Etcd) -> tuple[str, ...]:

@@ -136,7 +136,7 @@ def forecast(
 
 def _source(files: list[Path] | None, common: Common) -> FactSource:
     if not files:
-        return application(common, patience_s=PATIENCE_S, dry_run=DryRun.CLIENT).view
+        return application(common, patience_s=PATIENCE_S, dry_run=DryRun.CLIENT).reader
     from orchestrator.forecast.saved import read_files  # noqa: PLC0415  slow to import
 
     return read_files(files)

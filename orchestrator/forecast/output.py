@@ -61,7 +61,7 @@ def text(forecast: NodeForecast, event: str, *, pods: bool, width: int | None = 
         wrapped(f"{what} of {names(forecast.nodes, 3)}: {summary}", 2),
         _table([*_rows(forecast, pods=pods)], width) if counts else [],
         [*_time_line(forecast)] if event == "lost" else [],
-        [line for remedy in _remedies(forecast.applications) for line in _lines(f"remedy: {remedy}", 2, width)],
+        [line for remedy in _remedies(forecast.applications) for line in _lines(f"hint: {remedy}", 2, width)],
         [*(line for note in forecast.notes for line in wrapped(note, 2)), *_verdict(forecast, what)],
     ]
     return "\n\n".join("\n".join(lines) for lines in parts if lines)

@@ -26,7 +26,7 @@ class Cause:
         return f"{self.of}: {self.says}"
 
 
-def find_causes(view: KubeReader, unready: Iterable[Pod], waiting: Iterable[Pod]) -> tuple[Cause, ...]:
+def find_causes(reader: KubeReader, unready: Iterable[Pod], waiting: Iterable[Pod]) -> tuple[Cause, ...]:
     """Return why pods are not ready, or why their controllers create none. Each message comes once.
 
     `unready` should be ready. `waiting` wait for others of their applications: their controllers are asked about if no
@@ -36,34 +36,34 @@ def find_causes(view: KubeReader, unready: Iterable[Pod], waiting: Iterable[Pod]
     found: dict[str, Cause] = {}
     starting = [pod for pod in unready if pod.deleting_since is None]
     for pod in starting[:MOST]:
-        if says := pod.waiting_message or newest_warning(view, pod.namespace, pod.uid):
+        if says := pod.waiting_message or newest_warning(reader, pod.namespace, pod.uid):
             found.setdefault(says, Cause(pod.name, says))
     if not starting:
         owners = {(pod.namespace, pod.controller) for pod in waiting if pod.controller}
         for namespace, owner in islice(sorted(owners, key=lambda each: each[1].name), MOST):
-            if says := newest_warning(view, namespace, owner.uid):
+            if says := newest_warning(reader, namespace, owner.uid):
                 found.setdefault(says, Cause(f"{owner.kind} {owner.name}", says))
     return tuple(found.values())
 
 
-def why_short(view: KubeReader, workload: Workload) -> str:
+def why_short(reader: KubeReader, workload: Workload) -> str:
     """Return what Kubernetes says about the pods that a ReplicaSet or StatefulSet lacks; "" if it says nothing."""
     if workload.failure:
         return workload.failure
-    pods = (p for p in pods_in(view, workload.namespace) if p.controller and p.controller.uid == workload.uid)
+    pods = (p for p in pods_in(reader, workload.namespace) if p.controller and p.controller.uid == workload.uid)
     unready = [pod for pod in pods if not pod.ready and not pod.finished]
-    causes = find_causes(view, unready, ())
-    return causes[0].says if causes else newest_warning(view, workload.namespace, workload.uid)
+    causes = find_causes(reader, unready, ())
+    return causes[0].says if causes else newest_warning(reader, workload.namespace, workload.uid)
 
 
-def pods_in(view: KubeReader, namespace: str) -> tuple[Pod, ...]:
+def pods_in(reader: KubeReader, namespace: str) -> tuple[Pod, ...]:
     """List the pods of a namespace."""
-    return view.pods_of(Budget(namespace, "", Selector(), allowed=0, healthy=0, needed=0, expected=0))
+    return reader.pods_of(Budget(namespace, "", Selector(), allowed=0, healthy=0, needed=0, expected=0))
 
 
-def find_warnings(view: KubeReader, pods: Iterable[Pod]) -> tuple[Cause, ...]:
+def find_warnings(reader: KubeReader, pods: Iterable[Pod]) -> tuple[Cause, ...]:
     """Return the newest event about each of the first pods, if the event is a warning."""
-    said = ((pod, newest_warning(view, pod.namespace, pod.uid)) for pod in islice(pods, MOST))
+    said = ((pod, newest_warning(reader, pod.namespace, pod.uid)) for pod in islice(pods, MOST))
     return tuple(Cause(pod.name, says) for pod, says in said if says)
 
 
@@ -79,9 +79,9 @@ def remedies(causes: Iterable[Cause]) -> list[str]:
     return [spread if each else "remove the cause that Kubernetes names above, then resume" for each in found]
 
 
-def newest_warning(view: KubeReader, namespace: str, uid: str) -> str:
+def newest_warning(reader: KubeReader, namespace: str, uid: str) -> str:
     """Return the newest event about an object if the event is a warning; "" without permission."""
     try:
-        return view.warning(namespace, uid)
+        return reader.warning(namespace, uid)
     except ApiError:  # without permission, or for a moment: the cause is only a help
         return ""

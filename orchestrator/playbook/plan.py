@@ -25,10 +25,10 @@ def play(playbook: Playbook, commands: Mapping[int, CommandParams], *, name: str
     return build.plan(KIND, title)
 
 
-def undo(run: str, plan: Plan, past: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Past) -> Plan:
     """Undo the command that was under way."""
     build = PlanBuilder(of_run=run)
-    begun = [step for step in plan.steps_of(CommandParams) if step.id in past]
+    begun = [step for step in plan.steps_of(CommandParams) if step.id in previous]
     if begun:
         params = ReleaseParams(plan=begun[-1].params.plan, step=begun[-1].id)
         build.add(begun[-1].node, params, None)

@@ -74,11 +74,11 @@ class _Task:
         self._quiet = quiet
         self._finished: set[str] = set()
 
-    def decide(self, now: Facts, step: Step[TaskParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[TaskParams], previous: Past) -> Decision:
         """Done when the program succeeded, or when it is for failures only."""
         if step.params.when == "failed":
             return Done("nothing failed")
-        if step.id in self._finished or now["finished"]:
+        if step.id in self._finished or facts["finished"]:
             return Done("finished")
         return Needed(step.params.name)
 
@@ -97,18 +97,18 @@ class PlayCommand(_Task):
 
     params = CommandParams
 
-    def probe(self, view: ClusterReader, step: Step[CommandParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[CommandParams]) -> Facts:
         """Read whether the command has a run, and how that ended."""
         child = run_of(step.params.plan, step.id)
         return {"finished": bool(child and child.state == "finished"), "open": child.id if child and child.open else ""}
 
-    def apply(self, hands: ClusterWriter, step: Step[CommandParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[CommandParams], facts: Facts, run: StepContext) -> None:
         run.guard()
         words = step.params.unattended(quiet=self._quiet)
-        if now["open"]:
+        if facts["open"]:
             # The run has its other flags, such as its owner and window. `resume` takes none of them.
             cluster = [flag for flag in step.params.connection if flag.startswith(("--kubeconfig=", "--context="))]
-            words = ["resume", now["open"], *cluster, *(["--quiet"] if self._quiet else [])]
+            words = ["resume", facts["open"], *cluster, *(["--quiet"] if self._quiet else [])]
         self._run_here(own_command(*words), step, run, f"orchestrator {step.params.words[0]}")
 
 
@@ -117,11 +117,11 @@ class RunShell(_Task):
 
     params = ShellParams
 
-    def probe(self, view: ClusterReader, step: Step[ShellParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[ShellParams]) -> Facts:
         """Read nothing: only the line knows what it changes."""
         return {"finished": False}
 
-    def apply(self, hands: ClusterWriter, step: Step[ShellParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[ShellParams], facts: Facts, run: StepContext) -> None:
         run.guard()
         self._run_here([*SHELL_LINES, step.params.script], step, run, step.params.name)
 
@@ -140,25 +140,25 @@ class ReleaseCommand:
 
     params = ReleaseParams
 
-    def probe(self, view: ClusterReader, step: Step[ReleaseParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[ReleaseParams]) -> Facts:
         child = run_of(step.params.plan, step.params.step)
         if child is None or not child.open:
             return {"open": ""}
         return {"open": child.id, "stays": would_stay_open(child.id)}
 
-    def decide(self, now: Facts, step: Step[ReleaseParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ReleaseParams], previous: Past) -> Decision:
         """Done when no run is open."""
-        if now.get("stays"):
-            why = f"`release` cannot take back what run {now['open']} changed; nothing was undone"
+        if facts.get("stays"):
+            why = f"`release` cannot take back what run {facts['open']} changed; nothing was undone"
             resume = f"orchestrator resume {step.params.of_run}"
-            return Blocked(why, f"{resume}\nor give it up: orchestrator release {now['open']} --abandon, then repeat")
-        return Needed(f"release {now['open']}") if now["open"] else Done("no command was under way")
+            return Blocked(why, f"{resume}\nor give it up: orchestrator release {facts['open']} --abandon, then repeat")
+        return Needed(f"release {facts['open']}") if facts["open"] else Done("no command was under way")
 
-    def apply(self, hands: ClusterWriter, step: Step[ReleaseParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[ReleaseParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        argv = own_command("release", now["open"], "--yes", "--abandon")  # even if somebody has undone it by hand
+        argv = own_command("release", facts["open"], "--yes", "--abandon")  # even if somebody has undone it by hand
         code = _wait(argv, {**os.environ, ON_END: "", runs.PLAYBOOK_RUN: run.run}, run, {"stdout": sys.stderr})
-        check_exit(code, f"release {now['open']}", run)
+        check_exit(code, f"release {facts['open']}", run)
 
 
 def run_of(plan: str, step: str) -> runs.RunSummary | None:

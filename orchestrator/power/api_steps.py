@@ -55,13 +55,13 @@ class ApiSilence:
         self._clock = clock
         self._last = (-math.inf, "")
 
-    def why(self, view: ClusterReader) -> str:
+    def why(self, reader: ClusterReader) -> str:
         """Return why the API does not answer; "" if it does."""
         at, why = self._last
         if self._clock.now() - at < SILENT_S:
             return why
         try:
-            view.ping_api()
+            reader.ping_api()
         except ApiError as err:
             self._last = (self._clock.now(), str(err))
             return str(err)
@@ -83,15 +83,15 @@ class TaintNodes:
 
     params = TaintNodesParams
 
-    def probe(self, view: ClusterReader, step: Step[TaintNodesParams]) -> Facts:
-        return {"open": [node.name for node in view.nodes() if not _is_tainted(node)]}
+    def probe(self, reader: ClusterReader, step: Step[TaintNodesParams]) -> Facts:
+        return {"open": [node.name for node in reader.nodes() if not _is_tainted(node)]}
 
-    def decide(self, now: Facts, step: Step[TaintNodesParams], past: Past) -> Decision:
-        return Needed(str(STOPPED), again=True) if now["open"] else Done("all are tainted")
+    def decide(self, facts: Facts, step: Step[TaintNodesParams], previous: Past) -> Decision:
+        return Needed(str(STOPPED), again=True) if facts["open"] else Done("all are tainted")
 
-    def apply(self, hands: ClusterWriter, step: Step[TaintNodesParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[TaintNodesParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        run_all(now["open"], lambda name: hands.add_taint(hands.node(name), STOPPED))
+        run_all(facts["open"], lambda name: writer.add_taint(writer.node(name), STOPPED))
 
 
 class DeletePodsParams(Params, frozen=True):
@@ -117,40 +117,40 @@ class DeletePods:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
 
-    def _left(self, view: ClusterReader, params: DeletePodsParams) -> dict[StagedApplication, list[Pod]]:
+    def _left(self, reader: ClusterReader, params: DeletePodsParams) -> dict[StagedApplication, list[Pod]]:
         def occupies(pod: Pod) -> bool:
             ending = pod.deleting_since is not None and pod.kept_s(self._clock.wall()) is None
             return pod.node in params.nodes and (ending or not pod.finished)
 
-        groups = order.group_pods(filter(occupies, view.pods()), view.workloads())
+        groups = order.group_pods(filter(occupies, reader.pods()), reader.workloads())
         return {each: groups[each.key] for each in params.applications if each.key in groups}
 
-    def probe(self, view: ClusterReader, step: Step[DeletePodsParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[DeletePodsParams]) -> Facts:
         params = step.params
-        nodes = [node for node in view.nodes() if node.name in params.nodes] if params.volumes else []
+        nodes = [node for node in reader.nodes() if node.name in params.nodes] if params.volumes else []
         return {
-            "pods": [pod.key for pods in self._left(view, params).values() for pod in pods],
+            "pods": [pod.key for pods in self._left(reader, params).values() for pod in pods],
             "attached": [volume for node in nodes for volume in node.attached_volumes if volume in params.volumes],
         }
 
-    def decide(self, now: Facts, step: Step[DeletePodsParams], past: Past) -> Decision:
-        if now["pods"]:
-            return Needed(names(now["pods"], 3), again=True)
-        return Needed(f"still attached: {names(now['attached'], 2)}") if now["attached"] else Done("stopped")
+    def decide(self, facts: Facts, step: Step[DeletePodsParams], previous: Past) -> Decision:
+        if facts["pods"]:
+            return Needed(names(facts["pods"], 3), again=True)
+        return Needed(f"still attached: {names(facts['attached'], 2)}") if facts["attached"] else Done("stopped")
 
-    def apply(self, hands: ClusterWriter, step: Step[DeletePodsParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[DeletePodsParams], now: Facts, run: StepContext) -> None:
         def delete(pod: Pod) -> None:
-            answer = hands.delete(pod, grace_s=None, timeout_s=REQUEST_S)
+            answer = writer.delete(pod, grace_s=None, timeout_s=REQUEST_S)
             if isinstance(answer, Denied):
                 keep = f"or leave its pods in place: stop again, also with --stage {pod.namespace}={order.SYSTEM}"
                 raise Refused(f"pod {pod.key} is not deleted: {answer.why}", remedy=f"{answer.remedy}\n{keep}")
 
         def delete_next() -> str:
-            left = self._left(hands, step.params)
+            left = self._left(writer, step.params)
             run.waiting()
             due = {pod.key: pod for each, pods in left.items() for pod in order.next_to_delete(each, pods)}
             run_all(due, lambda key: delete(due[key]))
-            decision = self.decide(self.probe(hands, step), step, {})
+            decision = self.decide(self.probe(writer, step), step, {})
             return decision.why if isinstance(decision, Needed) else ""
 
         poll_until_clear(run, delete_next, math.inf if run.deadline is None else run.deadline - run.clock.now())
@@ -175,17 +175,17 @@ class Resign:
     def __init__(self) -> None:
         self._tried: set[str] = set()
 
-    def probe(self, view: ClusterReader, step: Step[ResignParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[ResignParams]) -> Facts:
         return {}
 
-    def decide(self, now: Facts, step: Step[ResignParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ResignParams], previous: Past) -> Decision:
         return Done("tried") if step.id in self._tried else Needed("for a faster start")
 
-    def apply(self, hands: ClusterWriter, step: Step[ResignParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[ResignParams], facts: Facts, run: StepContext) -> None:
         run.guard()
         with contextlib.suppress(ApiError):
-            hands.ping_api()
-            hands.objects().merge(f"{_LEASES}/{CONTROLLER_MANAGER}", {"spec": {"holderIdentity": ""}})
+            writer.ping_api()
+            writer.objects().merge(f"{_LEASES}/{CONTROLLER_MANAGER}", {"spec": {"holderIdentity": ""}})
         self._tried.add(step.id)
 
 
@@ -214,38 +214,38 @@ class AwaitNodes:
         self._leases = LeaseAge(clock)
         self._silence = silence
 
-    def _problem(self, view: ClusterReader, params: AwaitNodesParams, name: str) -> str:
-        if find_node(view, name) is None:
+    def _problem(self, reader: ClusterReader, params: AwaitNodesParams, name: str) -> str:
+        if find_node(reader, name) is None:
             return ""
-        if problem := node_problem(self._leases, view, name):
-            unit = failing_unit(view, name, params.nodes[name])
+        if problem := node_problem(self._leases, reader, name):
+            unit = failing_unit(reader, name, params.nodes[name])
             return f"{name}: {unit}" if unit else problem
-        pods = [pod for pod in view.pods_on(name).pods if pod.ready and not pod.mirror]
-        running = read_activity(view, name).containers
+        pods = [pod for pod in reader.pods_on(name).pods if pod.ready and not pod.mirror]
+        running = read_activity(reader, name).containers
         old = [pod.key for pod in pods if any(each.partition("://")[2] not in running for each in pod.containers)]
         return f"{name} has not reported {names(old, 1)} anew" if old else ""
 
-    def probe(self, view: ClusterReader, step: Step[AwaitNodesParams]) -> Facts:
-        if why := self._silence.why(view):
+    def probe(self, reader: ClusterReader, step: Step[AwaitNodesParams]) -> Facts:
+        if why := self._silence.why(reader):
             return {"problems": [why], "silent": True, "late": []}
-        problems = run_all(step.params.nodes, partial(self._problem, view, step.params))
+        problems = run_all(step.params.nodes, partial(self._problem, reader, step.params))
         late = [name for name, problem in problems.items() if problem]
         return {"problems": [problems[name] for name in late], "silent": False, "late": late}
 
-    def decide(self, now: Facts, step: Step[AwaitNodesParams], past: Past) -> Decision:
-        if not now["problems"]:
+    def decide(self, facts: Facts, step: Step[AwaitNodesParams], previous: Past) -> Decision:
+        if not facts["problems"]:
             return Done("all are Ready")
-        return Needed(_NO_API if now["silent"] and not past else names(now["problems"], 2))
+        return Needed(_NO_API if facts["silent"] and not previous else names(facts["problems"], 2))
 
-    def apply(self, hands: ClusterWriter, step: Step[AwaitNodesParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[AwaitNodesParams], facts: Facts, run: StepContext) -> None:
         def problems() -> str:
-            nonlocal now
-            now = self.probe(hands, step)
-            return names(now["problems"], 2)
+            nonlocal facts
+            facts = self.probe(writer, step)
+            return names(facts["problems"], 2)
 
         problem = poll_until_clear(run, problems, step.timeout_s or math.inf)
-        if 0 < len(now["late"]) < len(step.params.nodes):  # all applications wait for these few
-            without_them = start_command([*step.params.absent, *now["late"]])
+        if 0 < len(facts["late"]) < len(step.params.nodes):  # all applications wait for these few
+            without_them = start_command([*step.params.absent, *facts["late"]])
             raise GoalNotReached(
                 f"not every node is Ready after {step.timeout_s:g} s: {problem}",
                 remedy=f"fix that, then: orchestrator resume {run.run}\n"
@@ -263,22 +263,22 @@ class AwaitApplicationsParams(Params, frozen=True):
     nodes: tuple[str, ...]  # the nodes that were started
 
 
-def read_comebacks(view: ClusterReader, params: AwaitApplicationsParams) -> tuple[Comeback, ...]:
+def read_comebacks(reader: ClusterReader, params: AwaitApplicationsParams) -> tuple[Comeback, ...]:
     """Compare the applications with what they were."""
-    pods, workloads, known = view.pods(), view.workloads(), {node.name for node in view.nodes()}
+    pods, workloads, known = reader.pods(), reader.workloads(), {node.name for node in reader.nodes()}
     applications = params.applications
     if applications is None:
         applications = order.as_wanted(workloads, known - {*params.nodes})
     return order.comebacks(applications, pods, workloads, known & {*params.nodes})
 
 
-def _first_cause(view: ClusterReader, short: Sequence[Comeback]) -> str:
+def _first_cause(reader: ClusterReader, short: Sequence[Comeback]) -> str:
     """Quote why a controller creates no pods (`FailedCreate`), or else why a pod is not ready."""
     lacking = [each for each in short if each.lacks_pods]
     for each in lacking[:MOST]:
-        if each.workload and (says := why_short(view, each.workload)):
+        if each.workload and (says := why_short(reader, each.workload)):
             return f"{each.application.name}: {shorten(says, CAUSE)}"
-    causes = find_causes(view, [pod for each in short for pod in each.unready], ())
+    causes = find_causes(reader, [pod for each in short for pod in each.unready], ())
     return f"{causes[0].of}: {shorten(causes[0].says, CAUSE)}" if causes else ""
 
 
@@ -290,20 +290,20 @@ class AwaitApplications:
     def __init__(self, silence: ApiSilence) -> None:
         self._silence = silence
 
-    def probe(self, view: ClusterReader, step: Step[Any]) -> Facts:
-        if why := self._silence.why(view):
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
+        if why := self._silence.why(reader):
             return {"problem": why, "silent": True}
-        short = [each for each in read_comebacks(view, step.params) if not each.whole]
-        cause = _first_cause(view, short)
+        short = [each for each in read_comebacks(reader, step.params) if not each.whole]
+        cause = _first_cause(reader, short)
         return {"problem": "; ".join(filter(None, [names([*map(str, short)]), cause])), "silent": False}
 
-    def decide(self, now: Facts, step: Step[Any], past: Past) -> Decision:
-        if not now["problem"]:
+    def decide(self, facts: Facts, step: Step[Any], previous: Past) -> Decision:
+        if not facts["problem"]:
             return Done("as they were")
-        return Needed(_NO_API if now["silent"] and not past else now["problem"])
+        return Needed(_NO_API if facts["silent"] and not previous else facts["problem"])
 
-    def apply(self, hands: ClusterWriter, step: Step[Any], now: Facts, run: StepContext) -> None:
-        poll_until_clear(run, lambda: self.probe(hands, step)["problem"], step.timeout_s or math.inf)
+    def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
+        poll_until_clear(run, lambda: self.probe(writer, step)["problem"], step.timeout_s or math.inf)
 
 
 class AdmitParams(AwaitApplicationsParams, frozen=True):
@@ -327,39 +327,39 @@ class Admit(AwaitApplications):
         super().__init__(silence)
         self._waited: set[str] = set()
 
-    def decide(self, now: Facts, step: Step[AdmitParams], past: Past) -> Decision:
-        if now["problem"] and step.id in self._waited:
-            return Done(f"not yet ready: {now['problem']}")
-        return super().decide(now, step, past)
+    def decide(self, facts: Facts, step: Step[AdmitParams], previous: Past) -> Decision:
+        if facts["problem"] and step.id in self._waited:
+            return Done(f"not yet ready: {facts['problem']}")
+        return super().decide(facts, step, previous)
 
-    def apply(self, hands: ClusterWriter, step: Step[AdmitParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[AdmitParams], facts: Facts, run: StepContext) -> None:
         applications = step.params.applications or ()
         run.guard()
-        self._close_other_nodes(hands, step.params.nodes)
+        self._close_other_nodes(writer, step.params.nodes)
 
         def admit_next() -> str:
-            refusal = self._admit(hands, applications, run.waiting, in_order=True)
-            problem = self.probe(hands, step)["problem"]
+            refusal = self._admit(writer, applications, run.waiting, in_order=True)
+            problem = self.probe(writer, step)["problem"]
             return f"{problem.partition('; ')[0]}; {refusal}" if problem and refusal else problem
 
         if problem := poll_until_clear(run, admit_next, step.params.patience_s):
-            self._admit(hands, applications, run.waiting, in_order=False)
+            self._admit(writer, applications, run.waiting, in_order=False)
             run.emit("power.late", level="warning", why=problem)
         self._waited.add(step.id)
 
-    def _close_other_nodes(self, hands: ClusterWriter, started: Sequence[str]) -> None:
+    def _close_other_nodes(self, writer: ClusterWriter, started: Sequence[str]) -> None:
         """Keep the admitted pods off the stopped nodes that were not `started`. These count as Ready for a while.
 
         Source: node lifecycle controller: after its own start, it gives each node `--node-monitor-grace-period` again.
         """
-        for node in filter(_is_tainted, hands.nodes()):
+        for node in filter(_is_tainted, writer.nodes()):
             wanted = STOPPED if node.name in started else LEFT_OUT
             if not any((taint.key, taint.value) == (wanted.key, wanted.value) for taint in node.taints):
-                hands.add_taint(node, wanted)
+                writer.add_taint(node, wanted)
 
     def _admit(
         self,
-        hands: ClusterWriter,
+        writer: ClusterWriter,
         applications: Sequence[StagedApplication],
         guard: Callable[[], None],
         *,
@@ -368,13 +368,13 @@ class Admit(AwaitApplications):
         """Add the toleration to the pods that are due. Return why one did not get it: that pod starts last."""
 
         def tolerate(pod: Pod) -> None:
-            objects, path = hands.objects(), pod_path(pod)
+            objects, path = writer.objects(), pod_path(pod)
             if found := objects.found(path):
                 added = {"key": STOPPED.key, "operator": "Equal", "value": STOPPED.value, "effect": STOPPED.effect}
                 spec = {"tolerations": [*found["spec"].get("tolerations", ()), added]}
                 objects.write(path, {"metadata": {}, "spec": spec}, manager="orchestrator", exists=True)
 
-        groups = order.group_pods(hands.pods(), hands.workloads())
+        groups = order.group_pods(writer.pods(), writer.workloads())
         due = [
             pod
             for each in applications
@@ -401,20 +401,20 @@ class UntaintNodes:
     def __init__(self, silence: ApiSilence) -> None:
         self._silence = silence
 
-    def probe(self, view: ClusterReader, step: Step[UntaintNodesParams]) -> Facts:
-        if self._silence.why(view):
+    def probe(self, reader: ClusterReader, step: Step[UntaintNodesParams]) -> Facts:
+        if self._silence.why(reader):
             return {"tainted": None}
-        return {"tainted": [n.name for n in view.nodes() if _is_tainted(n) and n.name not in step.params.absent]}
+        return {"tainted": [n.name for n in reader.nodes() if _is_tainted(n) and n.name not in step.params.absent]}
 
-    def decide(self, now: Facts, step: Step[UntaintNodesParams], past: Past) -> Decision:
-        if now["tainted"] is None:
+    def decide(self, facts: Facts, step: Step[UntaintNodesParams], previous: Past) -> Decision:
+        if facts["tainted"] is None:
             return Needed(_NO_API, again=True)
-        return Needed(str(STOPPED), again=True) if now["tainted"] else Done("none is tainted")
+        return Needed(str(STOPPED), again=True) if facts["tainted"] else Done("none is tainted")
 
-    def apply(self, hands: ClusterWriter, step: Step[UntaintNodesParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[UntaintNodesParams], facts: Facts, run: StepContext) -> None:
         run.guard()
         # The stop could not give its lock back. The next run would watch it for a while before it takes over.
-        lease = (hands.objects().found(_RUN_LOCK) or {}).get("metadata", {})
+        lease = (writer.objects().found(_RUN_LOCK) or {}).get("metadata", {})
         if lease.get("annotations", {}).get(RUN_ANNOTATION, "").startswith(STOP):
-            hands.objects().remove(_RUN_LOCK, lease["uid"])
-        run_all(now["tainted"] or (), lambda name: hands.remove_taint(hands.node(name), STOPPED))
+            writer.objects().remove(_RUN_LOCK, lease["uid"])
+        run_all(facts["tainted"] or (), lambda name: writer.remove_taint(writer.node(name), STOPPED))

@@ -127,7 +127,7 @@ def _boot_warnings(app: Connection, nodes: Sequence[Node]) -> Iterator[str]:
     for node in nodes:
         for finding in host_findings(node, answers[node.name], reboots=True):
             if finding.severity is Severity.ERROR:
-                yield f"{node.name}: {finding.text}\n  remedy: {finding.remedy}"
+                yield f"{node.name}: {finding.text}\n  hint: {finding.remedy}"
 
 
 def _first_certificate(found: PowerSurvey) -> tuple[float, str] | None:
@@ -205,7 +205,7 @@ def check_not_superseded(app: Connection, run: str) -> None:
     """Refuse to resume a stop after a start, or a start after a stop: its finished steps have been undone."""
     known = journal.read(runs.directory(run))
     written = [step for step in known.plan.steps_of(WriteRecordParams) if step.id in known.done]
-    forgetting = any(step.id in known.past for step in known.plan.steps_of(ForgetRecordParams))
+    forgetting = any(step.id in known.previous for step in known.plan.steps_of(ForgetRecordParams))
     if known.ended or known.last == "released" or not written or forgetting:
         return
     app.use_cluster_of_run(known)

@@ -38,19 +38,21 @@ FILE_S = 60.0
 CAUSE = 120
 
 
-def read_notes(view: ClusterReader, host: str) -> HostNotes:
+def read_notes(reader: ClusterReader, host: str) -> HostNotes:
     """Read the record, the clock and the certificates of a host."""
-    return parse_notes(host, view.ask(host, HOST_NOTES, RECORD_FILE))
+    return parse_notes(host, reader.ask(host, HOST_NOTES, RECORD_FILE))
 
 
-def read_activity(view: ClusterReader, host: str, units: Sequence[str] = (), pods: Sequence[str] = ()) -> HostActivity:
+def read_activity(
+    reader: ClusterReader, host: str, units: Sequence[str] = (), pods: Sequence[str] = ()
+) -> HostActivity:
     """Read what runs on a host."""
-    return parse_activity(host, view.ask(host, HOST_ACTIVITY, " ".join(units), *pods))
+    return parse_activity(host, reader.ask(host, HOST_ACTIVITY, " ".join(units), *pods))
 
 
-def failing_unit(view: ClusterReader, host: str, units: Sequence[str]) -> str:
+def failing_unit(reader: ClusterReader, host: str, units: Sequence[str]) -> str:
     """Name a unit that does not run, such as a kubelet that swap keeps from starting; "" if all do."""
-    activity = read_activity(view, host, units)
+    activity = read_activity(reader, host, units)
     unit = next((unit for unit, state in activity.states.items() if state != "active"), "")
     if not unit:
         return ""
@@ -59,12 +61,12 @@ def failing_unit(view: ClusterReader, host: str, units: Sequence[str]) -> str:
     return f"{problem}: {shorten(last_line, CAUSE)}" if last_line else problem
 
 
-def _run(hands: ClusterWriter, step: Step[Any], run: StepContext, argv: Sequence[str], stdin: bytes = b"") -> None:
+def _run(writer: ClusterWriter, step: Step[Any], run: StepContext, argv: Sequence[str], stdin: bytes = b"") -> None:
     run.guard()
-    host = hands.host(step.node)
+    host = writer.host(step.node)
     done = host.run(argv, stdin=stdin, timeout_s=step.timeout_s or FILE_S, repeatable=True)
     check_result(host, done, remedy=f"correct that on {step.node}, then: orchestrator resume {run.run}")
-    hands.host(step.node)  # drops what was read of the host before
+    writer.host(step.node)  # drops what was read of the host before
 
 
 def _shell(name: str, *words: str) -> list[str]:
@@ -87,14 +89,14 @@ class WriteRecord:
         'umask 077; mkdir -p "${1%/*}" && cat > "$1.new" && sync -d "$1.new" && mv "$1.new" "$1" && sync -d "${1%/*}"'
     )
 
-    def probe(self, view: ClusterReader, step: Step[WriteRecordParams]) -> Facts:
-        return {"stored": read_notes(view, step.node).record == step.params.record}
+    def probe(self, reader: ClusterReader, step: Step[WriteRecordParams]) -> Facts:
+        return {"stored": read_notes(reader, step.node).record == step.params.record}
 
-    def decide(self, now: Facts, step: Step[WriteRecordParams], past: Past) -> Decision:
-        return Done("stored") if now["stored"] else Needed(RECORD_FILE)
+    def decide(self, facts: Facts, step: Step[WriteRecordParams], previous: Past) -> Decision:
+        return Done("stored") if facts["stored"] else Needed(RECORD_FILE)
 
-    def apply(self, hands: ClusterWriter, step: Step[WriteRecordParams], now: Facts, run: StepContext) -> None:
-        _run(hands, step, run, ["sh", "-c", self._WRITE, "sh", RECORD_FILE], msgspec.json.encode(step.params.record))
+    def apply(self, writer: ClusterWriter, step: Step[WriteRecordParams], facts: Facts, run: StepContext) -> None:
+        _run(writer, step, run, ["sh", "-c", self._WRITE, "sh", RECORD_FILE], msgspec.json.encode(step.params.record))
 
 
 class ForgetRecordParams(Params, frozen=True):
@@ -108,14 +110,14 @@ class ForgetRecord:
 
     params = ForgetRecordParams
 
-    def probe(self, view: ClusterReader, step: Step[ForgetRecordParams]) -> Facts:
-        return {"stored": read_notes(view, step.node).record is not None}
+    def probe(self, reader: ClusterReader, step: Step[ForgetRecordParams]) -> Facts:
+        return {"stored": read_notes(reader, step.node).record is not None}
 
-    def decide(self, now: Facts, step: Step[ForgetRecordParams], past: Past) -> Decision:
-        return Needed(RECORD_FILE) if now["stored"] else Done("there is none")
+    def decide(self, facts: Facts, step: Step[ForgetRecordParams], previous: Past) -> Decision:
+        return Needed(RECORD_FILE) if facts["stored"] else Done("there is none")
 
-    def apply(self, hands: ClusterWriter, step: Step[ForgetRecordParams], now: Facts, run: StepContext) -> None:
-        _run(hands, step, run, ["rm", "-f", "--", RECORD_FILE])
+    def apply(self, writer: ClusterWriter, step: Step[ForgetRecordParams], facts: Facts, run: StepContext) -> None:
+        _run(writer, step, run, ["rm", "-f", "--", RECORD_FILE])
 
 
 class HaltParams(Params, frozen=True):
@@ -135,9 +137,9 @@ class Halt:
 
     params = HaltParams
 
-    def probe(self, view: ClusterReader, step: Step[HaltParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[HaltParams]) -> Facts:
         params = step.params
-        host = read_activity(view, step.node, params.units, [*dict(params.pods), *params.spared])
+        host = read_activity(reader, step.node, params.units, [*dict(params.pods), *params.spared])
         known = {container for containers in host.pods.values() for container in containers}
         ending = dict.fromkeys(host.containers - known if params.others else (), params.patience_s)
         ending |= {container: grace_s for pod, grace_s in params.pods for container in host.pods[pod]}
@@ -148,21 +150,21 @@ class Halt:
             "runtime": bool(host.client),
         }
 
-    def decide(self, now: Facts, step: Step[HaltParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[HaltParams], previous: Past) -> Decision:
         """Done when nothing of it runs. A runtime that does not answer may still have containers."""
-        if (step.params.pods or step.params.others) and not now["runtime"]:
+        if (step.params.pods or step.params.others) and not facts["runtime"]:
             return Blocked(
                 f"{step.node}: neither crictl nor ctr reaches a container runtime",
                 f"on {step.node}: start the runtime, or install crictl (package cri-tools) and set /etc/crictl.yaml",
             )
-        if not now["units"] and not now["containers"]:
+        if not facts["units"] and not facts["containers"]:
             return Done("stopped")
-        return Needed(names([*now["units"], *now["pods"]], 3) or "other pods", again=True)
+        return Needed(names([*facts["units"], *facts["pods"]], 3) or "other pods", again=True)
 
-    def apply(self, hands: ClusterWriter, step: Step[HaltParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[HaltParams], facts: Facts, run: StepContext) -> None:
         # To timeout(1), 0 means no limit.
-        containers = (f"{container}={max(1, grace_s)}" for container, grace_s in now["containers"].items())
-        _run(hands, step, run, _shell("halt.sh", " ".join(now["units"]), str(step.params.patience_s), *containers))
+        containers = (f"{container}={max(1, grace_s)}" for container, grace_s in facts["containers"].items())
+        _run(writer, step, run, _shell("halt.sh", " ".join(facts["units"]), str(step.params.patience_s), *containers))
 
 
 class UnmountParams(Params, frozen=True):
@@ -176,14 +178,14 @@ class Unmount:
 
     params = UnmountParams
 
-    def probe(self, view: ClusterReader, step: Step[UnmountParams]) -> Facts:
-        return {"mounts": list(read_activity(view, step.node).mounts)}
+    def probe(self, reader: ClusterReader, step: Step[UnmountParams]) -> Facts:
+        return {"mounts": list(read_activity(reader, step.node).mounts)}
 
-    def decide(self, now: Facts, step: Step[UnmountParams], past: Past) -> Decision:
-        return Needed(f"mounted: {len(now['mounts'])}") if now["mounts"] else Done("none is mounted")
+    def decide(self, facts: Facts, step: Step[UnmountParams], previous: Past) -> Decision:
+        return Needed(f"mounted: {len(facts['mounts'])}") if facts["mounts"] else Done("none is mounted")
 
-    def apply(self, hands: ClusterWriter, step: Step[UnmountParams], now: Facts, run: StepContext) -> None:
-        _run(hands, step, run, _shell("unmount.sh"))
+    def apply(self, writer: ClusterWriter, step: Step[UnmountParams], facts: Facts, run: StepContext) -> None:
+        _run(writer, step, run, _shell("unmount.sh"))
 
 
 class FlushParams(Params, frozen=True):
@@ -207,22 +209,26 @@ class Flush:
     def __init__(self) -> None:
         self._flushed: set[str] = set()
 
-    def probe(self, view: ClusterReader, step: Step[FlushParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[FlushParams]) -> Facts:
         """Ask whether the host powers off. After an interruption it may be off already."""
         try:
-            return {"leaves": step.params.poweroff and read_notes(view, step.node).powers_off, "away": ""}
+            return {"leaves": step.params.poweroff and read_notes(reader, step.node).powers_off, "away": ""}
         except HostUnreachable as err:
             return {"leaves": False, "away": str(err)}
 
-    def decide(self, now: Facts, step: Step[FlushParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[FlushParams], previous: Past) -> Decision:
         if step.params.poweroff:
-            if now["away"] and step.id not in past:
-                return Blocked(now["away"], f"orchestrator hosts check {step.node}")
-            return Done("powers off") if now["leaves"] or now["away"] else Needed(f"and power off {POWEROFF_S} s later")
+            if facts["away"] and step.id not in previous:
+                return Blocked(facts["away"], f"orchestrator hosts check {step.node}")
+            return (
+                Done("powers off")
+                if facts["leaves"] or facts["away"]
+                else Needed(f"and power off {POWEROFF_S} s later")
+            )
         return Done("written") if step.id in self._flushed else Needed("so that the power may be cut")
 
-    def apply(self, hands: ClusterWriter, step: Step[FlushParams], now: Facts, run: StepContext) -> None:
-        _run(hands, step, run, ["sh", "-c", self._POWEROFF] if step.params.poweroff else ["sync"])
+    def apply(self, writer: ClusterWriter, step: Step[FlushParams], facts: Facts, run: StepContext) -> None:
+        _run(writer, step, run, ["sh", "-c", self._POWEROFF] if step.params.poweroff else ["sync"])
         self._flushed.add(step.id)
 
 
@@ -239,19 +245,19 @@ class Wake:
 
     params = WakeParams
 
-    def probe(self, view: ClusterReader, step: Step[WakeParams]) -> Facts:
-        host = read_activity(view, step.node, step.params.units)
+    def probe(self, reader: ClusterReader, step: Step[WakeParams]) -> Facts:
+        host = read_activity(reader, step.node, step.params.units)
         return {"down": [u for u, state in host.states.items() if u in host.held or state in ("inactive", "failed")]}
 
-    def decide(self, now: Facts, step: Step[WakeParams], past: Past) -> Decision:
-        if not now["down"]:
+    def decide(self, facts: Facts, step: Step[WakeParams], previous: Past) -> Decision:
+        if not facts["down"]:
             return Done("started")
-        if step.id in past:
-            return Needed(f"{', '.join(now['down'])} does not start; see journalctl -u {now['down'][0]}")
-        return Needed(", ".join(now["down"]))
+        if step.id in previous:
+            return Needed(f"{', '.join(facts['down'])} does not start; see journalctl -u {facts['down'][0]}")
+        return Needed(", ".join(facts["down"]))
 
-    def apply(self, hands: ClusterWriter, step: Step[WakeParams], now: Facts, run: StepContext) -> None:
-        _run(hands, step, run, _shell("wake.sh", " ".join(now["down"])))
+    def apply(self, writer: ClusterWriter, step: Step[WakeParams], facts: Facts, run: StepContext) -> None:
+        _run(writer, step, run, _shell("wake.sh", " ".join(facts["down"])))
 
 
 class AwaitServerParams(Params, frozen=True):
@@ -267,17 +273,17 @@ class AwaitServer:
 
     params = AwaitServerParams
 
-    def probe(self, view: ClusterReader, step: Step[AwaitServerParams]) -> Facts:
-        problem = parse_api(view.ask(step.node, queries.API, "0"))[0]
-        return {"problem": problem and (failing_unit(view, step.node, step.params.units) or problem)}
+    def probe(self, reader: ClusterReader, step: Step[AwaitServerParams]) -> Facts:
+        problem = parse_api(reader.ask(step.node, queries.API, "0"))[0]
+        return {"problem": problem and (failing_unit(reader, step.node, step.params.units) or problem)}
 
-    def decide(self, now: Facts, step: Step[AwaitServerParams], past: Past) -> Decision:
-        if not now["problem"]:
+    def decide(self, facts: Facts, step: Step[AwaitServerParams], previous: Past) -> Decision:
+        if not facts["problem"]:
             return Done("ready")
-        return Needed(now["problem"] if past else "until it is ready")
+        return Needed(facts["problem"] if previous else "until it is ready")
 
-    def apply(self, hands: ClusterWriter, step: Step[AwaitServerParams], now: Facts, run: StepContext) -> None:
-        problem = poll_until_clear(run, lambda: self.probe(hands, step)["problem"], step.timeout_s or math.inf)
+    def apply(self, writer: ClusterWriter, step: Step[AwaitServerParams], facts: Facts, run: StepContext) -> None:
+        problem = poll_until_clear(run, lambda: self.probe(writer, step)["problem"], step.timeout_s or math.inf)
         if problem:
             # A kubelet that started without an API server may ignore a changed manifest: see `steps/kubelet.sh`.
             raise GoalNotReached(

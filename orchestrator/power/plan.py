@@ -172,11 +172,11 @@ def start(request: StartRequest) -> Plan:
     )
 
 
-def undo(run: str, plan: Plan, past: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Past) -> Plan:
     """Start what a stop has stopped. If it did not come that far, remove what its snapshot left."""
-    written = [step for step in plan.steps_of(host_steps.WriteRecordParams) if step.id in past]
+    written = [step for step in plan.steps_of(host_steps.WriteRecordParams) if step.id in previous]
     if not written:
-        return backups.undo(run, plan, past)
+        return backups.undo(run, plan, previous)
     record = written[0].params.record
     return start(StartRequest(f"release-{run}", record.hosts, record, of_run=run))
 

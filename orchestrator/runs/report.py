@@ -143,7 +143,7 @@ class _Steps:
         self._results = {
             event["step"]: event["why"]
             for event in self._events
-            if event["event"] == "step.finished" and "needed" in contents.past.get(event["step"], {})
+            if event["event"] == "step.finished" and "needed" in contents.previous.get(event["step"], {})
         }
         self._errors = {step: (at, error) for step, (at, error) in self._errors.items() if at >= resumed}
 
@@ -186,7 +186,7 @@ class _Steps:
         """Return the versions before the first upgrade of each component, and after the last that is finished."""
         found: dict[str, RunVersion] = {}
         for step in steps:
-            component, facts = COMPONENTS.get(step.action, ""), self._contents.past.get(step.id, {})
+            component, facts = COMPONENTS.get(step.action, ""), self._contents.previous.get(step.id, {})
             component = step.params["component"] if step.action == "service.switch" else component
             before = facts.get("running") or facts.get("components", {}).get(component)
             if component and before:
@@ -201,7 +201,9 @@ class _Steps:
         found = {}
         for step in steps:
             if step.action == "system.install" and step.id in self._started:
-                before = dict(text.split("=", 1) for text in self._contents.past.get(step.id, {}).get("versions", ()))
+                before = dict(
+                    text.split("=", 1) for text in self._contents.previous.get(step.id, {}).get("versions", ())
+                )
                 for name, version in (update.split("=", 1) for update in step.params["updates"]):
                     after = version if step.id in self._finished else None
                     found[name] = RunVersion(component=name, before=before.get(name, ""), after=after)

@@ -30,9 +30,11 @@ def status(app: Connection) -> StatusReport:
 
     A list that cannot be read is an error: an incomplete status is not shown.
     """
-    view, info = app.view, about(app)
-    nodes, pods, budgets = view.nodes(), view.pods(), view.budgets()
-    workloads = _with_failures(view, view.workloads())  # after the pods, or a new controller would seem to be missing
+    reader, info = app.read_only, about(app)
+    nodes, pods, budgets = reader.nodes(), reader.pods(), reader.budgets()
+    workloads = _with_failures(
+        reader, reader.workloads()
+    )  # after the pods, or a new controller would seem to be missing
     seen = overview(
         nodes, pods, budgets, workloads,
         server_version=info.version(), etcd_answers=info.etcd_answers(), now=app.clock.wall(),
@@ -42,7 +44,7 @@ def status(app: Connection) -> StatusReport:
         server=app.session.server,
         context=app.session.choice.context,
         at=app.clock.wall(),
-        seen=_with_warnings(view, seen),
+        seen=_with_warnings(reader, seen),
         serving_end=info.serving_certificate_end(),
         credentials=info.credentials(),
         backup=last_backup(app),
@@ -64,24 +66,24 @@ def _stopped_runs(cordoning: Collection[str]) -> dict[str, str]:
     return {run.id: run.playbook or run.id for run in open_runs}
 
 
-def _with_failures(view: KubeReader, workloads: Iterable[Workload]) -> tuple[Workload, ...]:
+def _with_failures(reader: KubeReader, workloads: Iterable[Workload]) -> tuple[Workload, ...]:
     """Add events to the first StatefulSets and DaemonSets that lack pods: their status does not say why."""
     left, found = MOST, []
     for workload in workloads:
         lacks = workload.kind in ("StatefulSet", "DaemonSet") and workload.pods < (workload.wanted or 0)
         if lacks and left:
             left -= 1
-            failure = newest_warning(view, workload.namespace, workload.uid)
+            failure = newest_warning(reader, workload.namespace, workload.uid)
             found.append(replace(workload, failure=failure))
         else:
             found.append(workload)
     return tuple(found)
 
 
-def _with_warnings(view: KubeReader, seen: Overview) -> Overview:
+def _with_warnings(reader: KubeReader, seen: Overview) -> Overview:
     """Add events to the first pods that are not ready, and whose conditions have no sentence."""
     pods = (
-        replace(pod, waiting_message=pod.waiting_message or newest_warning(view, pod.namespace, pod.uid))
+        replace(pod, waiting_message=pod.waiting_message or newest_warning(reader, pod.namespace, pod.uid))
         if place < MOST and pod.deleting_since is None
         else pod
         for place, pod in enumerate(seen.unready)
@@ -94,7 +96,7 @@ def with_hosts(app: Connection, report: StatusReport) -> StatusReport:
 
     def ask(node: Node) -> RebootNeed:
         app.machines.add_nodes([node])  # its address is known
-        return parse_reboot(app.view.ask(node.name, REBOOT))
+        return parse_reboot(app.read_only.ask(node.name, REBOOT))
 
     _ = app.pool  # one for all threads, so that a passphrase is asked for once
     answers = attempt_all([each.node for each in report.seen.nodes], ask)
@@ -123,7 +125,7 @@ def last_backup(app: Connection) -> NewestBackup:
 
 def unmanaged_pods(app: Connection, nodes: Sequence[str]) -> UnmanagedResult:
     """Find the pods on `nodes`, or on all nodes, that no controller would replace."""
-    view = app.view
-    pods = tuple(p for n in nodes for p in view.pods_on(n).pods) if nodes else view.pods()
-    budgets, workloads = view.budgets(), view.workloads()
+    reader = app.read_only
+    pods = tuple(p for n in nodes for p in reader.pods_on(n).pods) if nodes else reader.pods()
+    budgets, workloads = reader.budgets(), reader.workloads()
     return UnmanagedResult(tuple(nodes), len(pods), unmanaged(pods, workloads, budgets, now=app.clock.wall()))

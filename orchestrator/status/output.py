@@ -339,7 +339,7 @@ def doctor(findings: Sequence[CheckResult]) -> str:
     lines = []
     for f in findings:
         lines += wrapped(f"{f.level.value:<9}{f.check:<{width}}  {f.evidence}", indent)
-        lines += wrapped(f"{' ' * indent}remedy: {f.remedy}", indent) if f.remedy else []
+        lines += wrapped(f"{' ' * indent}hint: {f.remedy}", indent) if f.remedy else []
     counted = Counter(f.level.value for f in findings)
     numbers = ", ".join(f"{n} {level}" for level, n in counted.items())
     return "\n".join([*lines, "", f"{numbers}; of hosts: orchestrator hosts check"])

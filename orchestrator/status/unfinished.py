@@ -37,7 +37,7 @@ def without_hosts(
 def with_hosts(app: Connection, known: Sequence[Unfinished], answering: Sequence[str]) -> tuple[Unfinished, ...]:
     """Add what these hosts show. They know better than a journal whether a restore still keeps something down."""
     kept = [each for each in known if each.state is not UnfinishedState.RESTORING or not answering]
-    return facts.merge([*kept, *read_states(app.view, answering)])
+    return facts.merge([*kept, *read_states(app.read_only, answering)])
 
 
 def _interrupted_restores(app: Connection) -> Iterator[Unfinished]:
@@ -49,7 +49,7 @@ def _interrupted_restores(app: Connection) -> Iterator[Unfinished]:
     known = [run for kind in _STOPPING for run in _runs_of_cluster(app, kind)]
     restored = max((run.started for run in known if run.plan.kind == "restore" and run.last == "ended"), default=0.0)
     for run in known:
-        began = any(step.action == _STOPPING[run.plan.kind] and step.id in run.past for step in run.plan.steps())
+        began = any(step.action == _STOPPING[run.plan.kind] and step.id in run.previous for step in run.plan.steps())
         if began and not run.ended and run.started > restored and not journal.locked(runs.directory(run.run)):
             yield replace(facts.restoring(run.run), remedies=(_ASK_HOSTS,))
 

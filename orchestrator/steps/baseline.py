@@ -54,47 +54,47 @@ class NoteBaseline:
         self._unasked = ""  # the step that says that kubelets are not asked
         self._mutex = threading.Lock()
 
-    def probe(self, view: ClusterReader, step: Step[BaselineParams]) -> Facts:
-        pods = view.pods_on(step.node).pods
+    def probe(self, reader: ClusterReader, step: Step[BaselineParams]) -> Facts:
+        pods = reader.pods_on(step.node).pods
         owners = {f"{pod.controller.kind} {pod.namespace}/{pod.controller.name}" for pod in pods if pod.controller}
         return {
-            "owners": {key: w.ready for key, w in _replicated(view).items() if key in owners},
-            "unready": sorted({owner for owner, _ in _unready_daemons(view, step)}),
-            "budgets": {key: healthy for key, (healthy, _) in _budgets(view, step).items()},
-            "watches": _watches(view, step),
-            "members": self._absent_elsewhere(view, step),
-            **self._read_reached(view, step),
+            "owners": {key: w.ready for key, w in _replicated(reader).items() if key in owners},
+            "unready": sorted({owner for owner, _ in _unready_daemons(reader, step)}),
+            "budgets": {key: healthy for key, (healthy, _) in _budgets(reader, step).items()},
+            "watches": _watches(reader, step),
+            "members": self._absent_elsewhere(reader, step),
+            **self._read_reached(reader, step),
         }
 
-    def _read_reached(self, view: ClusterReader, step: Step[BaselineParams]) -> Facts:
+    def _read_reached(self, reader: ClusterReader, step: Step[BaselineParams]) -> Facts:
         with self._mutex:
             known = self._reached.get(step.node)
         if known is None:
-            pods = self._connections.read(view, step.node, step.params.control_planes)
-            known = {"kubelet": read_kubelet(view, step.node), "pods": pods}
+            pods = self._connections.read(reader, step.node, step.params.control_planes)
+            known = {"kubelet": read_kubelet(reader, step.node), "pods": pods}
             with self._mutex:
                 self._reached[step.node] = known
                 if known["kubelet"]["failure"] is None:
                     self._unasked = self._unasked or step.id
         return known
 
-    def _absent_elsewhere(self, view: ClusterReader, step: Step[BaselineParams]) -> list[str]:
+    def _absent_elsewhere(self, reader: ClusterReader, step: Step[BaselineParams]) -> list[str]:
         try:
-            absent = self._find_absent_members(view, step.params.control_planes)
+            absent = self._find_absent_members(reader, step.params.control_planes)
         except OrchestratorError as err:
             waiting_text(err)
             return []
         return sorted(absent.keys() - {step.node})
 
-    def decide(self, now: Facts, step: Step[BaselineParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[BaselineParams], previous: Past) -> Decision:
         """Done once the journal has it."""
-        count = len(now["owners"])
+        count = len(facts["owners"])
         if step.id in self._recorded:
             return Done(f"{count} owners recorded")
         unasked = f"; {KUBELETS_UNASKED}" if step.id == self._unasked else ""
         return Needed(f"{count} owners to record{unasked}")
 
-    def apply(self, hands: ClusterWriter, step: Step[BaselineParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[BaselineParams], facts: Facts, run: StepContext) -> None:
         """Change nothing: the journal has the facts of the probe."""
         self._recorded.add(step.id)
 
@@ -110,9 +110,9 @@ def waiting_text(err: OrchestratorError) -> list[str]:
 # ---- what is compared with the baseline -----------------------------------------------------------------------------
 
 
-def _watches(view: ClusterReader, step: Step[Any]) -> int | None:
+def _watches(reader: ClusterReader, step: Step[Any]) -> int | None:
     """Count the watches on pods and Services at all API servers; None if one does not answer."""
-    counts = [parse_watches(view.ask(name, queries.WATCHES)) for name in step.params.control_planes]
+    counts = [parse_watches(reader.ask(name, queries.WATCHES)) for name in step.params.control_planes]
     return None if None in counts else sum(filter(None, counts))
 
 
@@ -126,17 +126,17 @@ def missing_watches(before: int | None, now: int | None, waited_s: float) -> lis
     return [f"{now} of {before} watches on pods and Services are back"]
 
 
-def _replicated(view: ClusterReader) -> dict[str, Workload]:
+def _replicated(reader: ClusterReader) -> dict[str, Workload]:
     """Return the owners that replace pods one by one."""
-    return {f"{w.kind} {w.namespace}/{w.name}": w for w in view.workloads() if w.kind not in ("DaemonSet", "Job")}
+    return {f"{w.kind} {w.namespace}/{w.name}": w for w in reader.workloads() if w.kind not in ("DaemonSet", "Job")}
 
 
-def _ready_pods(view: ClusterReader, _: Step[Any]) -> dict[str, tuple[int, int, str]]:
+def _ready_pods(reader: ClusterReader, _: Step[Any]) -> dict[str, tuple[int, int, str]]:
     """Return owner -> ready and wanted pods, and why the first owners lack some."""
-    owners = _replicated(view)
+    owners = _replicated(reader)
     # A Deployment lacks what its ReplicaSet does, and no pod names the Deployment.
     short = [key for key, w in owners.items() if w.kind != "Deployment" and w.wanted and w.ready < w.wanted]
-    whys = {key: why_short(view, owners[key]) for key in short[:MOST_EXPLAINED]}
+    whys = {key: why_short(reader, owners[key]) for key in short[:MOST_EXPLAINED]}
     return {key: (w.ready, w.ready if w.wanted is None else w.wanted, whys.get(key, "")) for key, w in owners.items()}
 
 
@@ -148,21 +148,21 @@ def missing_pods(before: Mapping[str, int], now: Mapping[str, tuple[int, int, st
             yield f"{key} has {ready} pods ready, had {had}" + (f" ({why})" if why else "")
 
 
-def _unready_daemons(view: ClusterReader, step: Step[Any]) -> list[list[str]]:
+def _unready_daemons(reader: ClusterReader, step: Step[Any]) -> list[list[str]]:
     """Return the owner and a message for each DaemonSet pod of the node that is not ready."""
     return [
         [
             f"{pod.controller.kind} {pod.namespace}/{pod.controller.name}",
             f"{pod.key} is not ready{pod.waiting_why and f' ({pod.waiting_why})'}",
         ]
-        for pod in view.pods_on(step.node).pods
+        for pod in reader.pods_on(step.node).pods
         if pod.controller and pod.controller.kind == "DaemonSet" and pod.deleting_since is None and not pod.ready
     ]
 
 
-def _budgets(view: ClusterReader, _: Step[Any]) -> dict[str, list[int]]:
+def _budgets(reader: ClusterReader, _: Step[Any]) -> dict[str, list[int]]:
     """Return budget -> ready and needed pods."""
-    return {budget.key: [budget.healthy, budget.needed] for budget in view.budgets()}
+    return {budget.key: [budget.healthy, budget.needed] for budget in reader.budgets()}
 
 
 def short_budgets(before: Mapping[str, int] | None, now: Mapping[str, Sequence[int]]) -> Iterator[str]:
@@ -181,5 +181,5 @@ COMPARED: Mapping[str, Callable[[ClusterReader, Step[Any]], Any]] = {
     "owners": _ready_pods,
     "budgets": _budgets,
     "watches": _watches,
-    "kubelet": lambda view, step: read_kubelet(view, step.node),
+    "kubelet": lambda reader, step: read_kubelet(reader, step.node),
 }

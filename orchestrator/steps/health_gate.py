@@ -86,22 +86,22 @@ class HealthGate:
         }
         self._connections = connections
 
-    def probe(self, view: ClusterReader, step: Step[GateParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[GateParams]) -> Facts:
         """Read what is wrong, what `decide` compares with the baseline, and for how long all has been well."""
         compared: dict[str, Any] = {"daemons": [], "owners": {}, "budgets": {}, "watches": None, "members": {}}
         compared |= {"kubelet": {}, "pods": {}}
-        if step.params.drain is not None and not self._drains(view, step):
+        if step.params.drain is not None and not self._drains(reader, step):
             return {"wrong": [], **compared, "well_s": 0.0, "waited_s": 0.0}
         checks = [check for check in step.params.checks if check not in compared]
-        answers = run_all(checks, lambda check: _problems(partial(self._checks[check], view, step)))
+        answers = run_all(checks, lambda check: _problems(partial(self._checks[check], reader, step)))
         problems = [text for found in answers.values() for text in found]
-        problems = [*_crashes(view, step, answers), *problems]
+        problems = [*_crashes(reader, step, answers), *problems]
         try:
-            compared |= {name: read(view, step) for name, read in COMPARED.items() if name in step.params.checks}
+            compared |= {name: read(reader, step) for name, read in COMPARED.items() if name in step.params.checks}
             if "etcd" in step.params.checks:
-                compared["members"] = self._find_absent_members(view, step.params.control_planes)
+                compared["members"] = self._find_absent_members(reader, step.params.control_planes)
             if "pods" in step.params.checks:
-                read = partial(self._connections.read, view, control_planes=step.params.control_planes)
+                read = partial(self._connections.read, reader, control_planes=step.params.control_planes)
                 compared["pods"] = {name: read(name) for name in step.params.serving or (step.node,)}
         except OrchestratorError as err:
             problems += waiting_text(err)
@@ -112,32 +112,32 @@ class HealthGate:
             well_s, waited_s = (now - since.get(step.id, now) for since in (self._healthy_since, self._waiting_since))
         return {"wrong": problems, **compared, "well_s": well_s, "waited_s": waited_s}
 
-    def decide(self, now: Facts, step: Step[GateParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[GateParams], previous: Past) -> Decision:
         """Done when nothing is wrong, nothing is worse than in the baseline, and it has lasted."""
         lasts_s = step.params.lasts_s
-        if not past:  # a preview: the cluster is not yet in the state that the gate will check
+        if not previous:  # a preview: the cluster is not yet in the state that the gate will check
             lasting = f", for {lasts_s:g} s" if lasts_s else ""
             return Needed(f"waits until healthy: {', '.join(step.params.checks)}{lasting}")
-        baseline = past.get(step.params.noted, {})
-        known = sorted({owner for owner, _ in now["daemons"] if owner in baseline.get("unready", ())})
+        baseline = previous.get(step.params.noted, {})
+        known = sorted({owner for owner, _ in facts["daemons"] if owner in baseline.get("unready", ())})
         problems = [
-            *now["wrong"],
-            *(text for name, text in now["members"].items() if name not in baseline.get("members", ())),
-            *missing_pods(baseline.get("owners", {}), now["owners"]),
-            *(text for owner, text in now["daemons"] if owner not in known),
-            *short_budgets(baseline.get("budgets"), now["budgets"]),
-            *missing_watches(baseline.get("watches"), now["watches"], now["waited_s"]),
-            *kubelet_problems(step.node, now["kubelet"], baseline.get("kubelet")),
-            *(text for name, pods in now["pods"].items() for text in pod_problems(name, pods, baseline.get("pods"))),
+            *facts["wrong"],
+            *(text for name, text in facts["members"].items() if name not in baseline.get("members", ())),
+            *missing_pods(baseline.get("owners", {}), facts["owners"]),
+            *(text for owner, text in facts["daemons"] if owner not in known),
+            *short_budgets(baseline.get("budgets"), facts["budgets"]),
+            *missing_watches(baseline.get("watches"), facts["watches"], facts["waited_s"]),
+            *kubelet_problems(step.node, facts["kubelet"], baseline.get("kubelet")),
+            *(text for name, pods in facts["pods"].items() for text in pod_problems(name, pods, baseline.get("pods"))),
         ]
         if problems:
             return Needed("; ".join(problems[:MOST_PROBLEMS]), again=lasts_s > 0)
-        if now["well_s"] < lasts_s:
-            return Needed(f"healthy for {now['well_s']:.0f} s of {lasts_s:g}", again=True)
-        healthy = f"healthy for {now['well_s']:.0f} s" if lasts_s else "healthy"
+        if facts["well_s"] < lasts_s:
+            return Needed(f"healthy for {facts['well_s']:.0f} s of {lasts_s:g}", again=True)
+        healthy = f"healthy for {facts['well_s']:.0f} s" if lasts_s else "healthy"
         return Done(f"{healthy}, except what was not ready before: {', '.join(known)}" if known else healthy)
 
-    def apply(self, hands: ClusterWriter, step: Step[GateParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[GateParams], now: Facts, run: StepContext) -> None:
         """Check until all has been well for `lasts_s`."""
         # Each host asks its own API server twice a second. The node asks the cluster's endpoint, and this machine asks
         # the endpoint of the kubeconfig.
@@ -146,44 +146,44 @@ class HealthGate:
             self._waiting_since.setdefault(step.id, self._clock.now())
         while lasts_s and (run.deadline is None or self._clock.now() < run.deadline):
             run.guard()
-            problems = wrong or self._interruptions(hands, step)
+            problems = wrong or self._interruptions(writer, step)
             if not problems:
                 with self._mutex:
                     self._healthy_since[step.id] = self._clock.now() - lasts_s
                 return
             run.emit("gate.waiting", why="; ".join(problems[:MOST_PROBLEMS]))
             self._clock.sleep(PAUSE_S)
-            wrong = self.probe(hands, step)["wrong"]
+            wrong = self.probe(writer, step)["wrong"]
         if lasts_s:
             raise GoalNotReached(
                 f"{step.node}: not healthy after {step.timeout_s:g} s: {'; '.join(problems[:MOST_PROBLEMS])}\n"
-                + describe_static_pods(hands, step.node),
+                + describe_static_pods(writer, step.node),
                 remedy=recovery_commands(step, run.run, control_plane=True),
             )
 
-    def _drains(self, view: ClusterReader, step: Step[GateParams]) -> bool:
+    def _drains(self, reader: ClusterReader, step: Step[GateParams]) -> bool:
         """Return whether the drain would move a pod. While the answer is not known, it may."""
         try:
-            return self._has_pods_to_drain(view, step, self._clock.wall())
+            return self._has_pods_to_drain(reader, step, self._clock.wall())
         except OrchestratorError as err:
             return bool(waiting_text(err))
 
-    def _interruptions(self, view: ClusterReader, step: Step[GateParams]) -> list[str]:
+    def _interruptions(self, reader: ClusterReader, step: Step[GateParams]) -> list[str]:
         """Ask every API server and both endpoints for `lasts_s`. Return what was not answered."""
         lasts_s = step.params.lasts_s
 
         def ask_from_here() -> list[str]:
             end = self._clock.now() + lasts_s
             while self._clock.now() < end:
-                view.ping_api()
+                reader.ping_api()
                 self._clock.sleep(PAUSE_S)
             return []
 
         def ask_from_node() -> list[str]:
-            problem = parse_endpoint(view.ask(step.node, queries.ENDPOINT, f"{lasts_s:g}"))
+            problem = parse_endpoint(reader.ask(step.node, queries.ENDPOINT, f"{lasts_s:g}"))
             return [f"asked from {step.node}, {problem}"] if problem else []
 
-        servers = (partial(_check_api_server, view, lasts_s, name) for name in step.params.control_planes)
+        servers = (partial(_check_api_server, reader, lasts_s, name) for name in step.params.control_planes)
         asked: list[Callable[[], list[str]]] = [*servers, ask_from_node, ask_from_here]
         return [text for problems in run_all(asked, _problems).values() for text in problems]
 
@@ -196,12 +196,12 @@ def _problems(check: Callable[[], list[str]]) -> list[str]:
         return waiting_text(err)
 
 
-def _crashes(view: ClusterReader, step: Step[GateParams], answers: Mapping[str, list[str]]) -> list[str]:
+def _crashes(reader: ClusterReader, step: Step[GateParams], answers: Mapping[str, list[str]]) -> list[str]:
     """Quote the static pods that have exited, on the hosts that the failed checks are about."""
     hosts = step.params.control_planes
     if not answers.get("leaders"):
         hosts = (step.node,) if answers.get("components") or answers.get("etcd") else ()
-    read = attempt_all(hosts, lambda host: pod_logs.crashes(sections(view.ask(host, pod_logs.CRASHES))))
+    read = attempt_all(hosts, lambda host: pod_logs.crashes(sections(reader.ask(host, pod_logs.CRASHES))))
     quoted = "\n".join(answers.get("api", ()))
     return [f"{each.item}: {crash}" for each in read for crash in each.value or () if crash not in quoted]
 
@@ -235,29 +235,29 @@ class LeaseAge:
         return 0.0 if now - changed <= fresh_s else abs(lease.age_s)
 
 
-def _check_node(leases: LeaseAge, view: ClusterReader, step: Step[GateParams]) -> list[str]:
-    problem = node_problem(leases, view, step.node, str(wanted_version(step) or ""))
+def _check_node(leases: LeaseAge, reader: ClusterReader, step: Step[GateParams]) -> list[str]:
+    problem = node_problem(leases, reader, step.node, str(wanted_version(step) or ""))
     return [problem] if problem else []
 
 
-def node_problem(leases: LeaseAge, view: ClusterReader, name: str, version: str = "") -> str:
+def node_problem(leases: LeaseAge, reader: ClusterReader, name: str, version: str = "") -> str:
     """Return why the node is not Ready with this version of the kubelet, by fresh reports; "" if it is."""
-    node = view.node(name)
+    node = reader.node(name)
     if not node.ready:
         return f"{name} is not Ready ({node.why_not_ready})"
     if version and node.kubelet_version != version:
         return f"{name} reports kubelet {node.kubelet_version}, not {version} yet"
-    age_s = leases.age_s(name, view.kubelet_lease(name), NODE_LEASE_S)
+    age_s = leases.age_s(name, reader.kubelet_lease(name), NODE_LEASE_S)
     if age_s > NODE_LEASE_S:
         return f"{name} has not renewed its lease {f'for {age_s:.0f} s' if age_s < math.inf else 'yet'}"
     return ""
 
 
-def _check_components(view: ClusterReader, step: Step[GateParams]) -> list[str]:
-    host = host_facts(view, step.node)
+def _check_components(reader: ClusterReader, step: Step[GateParams]) -> list[str]:
+    host = host_facts(reader, step.node)
     problems = []
     if "kube-apiserver" not in host.manifests:
-        units = parse_units(view.ask(step.node, UNITS))
+        units = parse_units(reader.ask(step.node, UNITS))
         if units.replace_static_pods:
             return units.problems(step.node, wanted_version(step))
     for name in CONTROL_PLANE:
@@ -269,27 +269,27 @@ def _check_components(view: ClusterReader, step: Step[GateParams]) -> list[str]:
             )
     if "etcd" in host.manifests and "etcd" not in host.components:
         problems.append(f"etcd of {step.node} does not run")
-    outdated = () if problems else outdated_static_pods(view, step.node)
+    outdated = () if problems else outdated_static_pods(reader, step.node)
     return problems + [f"{name} of {step.node}: its pod or mirror pod is not of its manifest yet" for name in outdated]
 
 
-def _check_api_servers(view: ClusterReader, step: Step[GateParams]) -> list[str]:
-    answers = run_all(step.params.control_planes, partial(_check_api_server, view, 0.0))
+def _check_api_servers(reader: ClusterReader, step: Step[GateParams]) -> list[str]:
+    answers = run_all(step.params.control_planes, partial(_check_api_server, reader, 0.0))
     return [text for problems in answers.values() for text in problems]
 
 
-def _check_api_server(view: ClusterReader, lasts_s: float, name: str) -> list[str]:
+def _check_api_server(reader: ClusterReader, lasts_s: float, name: str) -> list[str]:
     """Have a control plane's host ask its own API server for `lasts_s`. A host with etcd alone has none."""
-    answer = view.ask(name, queries.API, f"{lasts_s:g}")
+    answer = reader.ask(name, queries.API, f"{lasts_s:g}")
     problem = "" if "none" in sections(answer) else parse_api(answer)[0]
     return [f"API server of {name}: {problem}"] if problem else []
 
 
-def _check_leaders(leases: LeaseAge, view: ClusterReader, _: Step[GateParams]) -> list[str]:
+def _check_leaders(leases: LeaseAge, reader: ClusterReader, _: Step[GateParams]) -> list[str]:
     """Without a controller manager nothing recreates pods, or removes them from their Services."""
     # Seen: 55 requests of 3,026 went to deleted pods, in a drain that began before a controller manager led.
     # Nobody deletes a lease, so a component without one holds no elections. Source: k3s, `pkg/cluster/cluster.go`:
     # with SQLite, it has `--leader-elect=false`.
-    found = {name: lease for name in LEADERS if (lease := view.leader_lease(name))}
+    found = {name: lease for name in LEADERS if (lease := reader.leader_lease(name))}
     ages = {name: leases.age_s(name, lease, LEADER_LEASE_S) for name, lease in found.items()}
     return [f"no {name} leads: its lease is {age:.0f} s old" for name, age in ages.items() if age > LEADER_LEASE_S]

@@ -31,16 +31,16 @@ class PauseRun:
     def __init__(self) -> None:
         self._paused: set[str] = set()
 
-    def probe(self, view: ClusterReader, step: Step[PauseParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[PauseParams]) -> Facts:
         return {}
 
-    def decide(self, now: Facts, step: Step[PauseParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[PauseParams], previous: Past) -> Decision:
         """Done when an earlier process paused here."""
-        if step.id in past and step.id not in self._paused:
+        if step.id in previous and step.id not in self._paused:
             return Done("resumed")
         return Needed(f"stops here: {step.params.why}")
 
-    def apply(self, hands: ClusterWriter, step: Step[PauseParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[PauseParams], facts: Facts, run: StepContext) -> None:
         self._paused.add(step.id)
         raise Paused(f"run {run.run} pauses as requested: {step.params.why}", remedy=f"orchestrator resume {run.run}")
 
@@ -73,19 +73,19 @@ class RunHook:
     def __init__(self) -> None:
         self._finished: set[str] = set()
 
-    def probe(self, view: ClusterReader, step: Step[HookParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[HookParams]) -> Facts:
         """Read nothing: only the command knows what it changes."""
         return {}
 
-    def decide(self, now: Facts, step: Step[HookParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[HookParams], previous: Past) -> Decision:
         """Done when the command succeeded in this process."""
         return Done("ran") if step.id in self._finished else Needed(" ".join(step.params.argv)[:120])
 
-    def apply(self, hands: ClusterWriter, step: Step[HookParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[HookParams], facts: Facts, run: StepContext) -> None:
         run.guard()
         variables = [f"ORCHESTRATOR_NODE={step.node}", f"ORCHESTRATOR_RUN={run.run}"]
         on_node = step.params.on_node
-        host = hands.host(step.node) if on_node else hands.this_machine()
+        host = writer.host(step.node) if on_node else writer.this_machine()
         argv = ["env", *variables, *step.params.argv]
         done = host.run(argv, timeout_s=step.params.run_timeout_s, sudo=on_node)
         check_result(host, done, remedy=f"fix the command, then `orchestrator resume {run.run}`")
@@ -103,16 +103,20 @@ class TidyHost:
 
     params = TidyParams
 
-    def probe(self, view: ClusterReader, step: Step[TidyParams]) -> Facts:
-        return {"left": step.params.plan in host_facts(view, step.node).job_plans}
+    def probe(self, reader: ClusterReader, step: Step[TidyParams]) -> Facts:
+        return {"left": step.params.plan in host_facts(reader, step.node).job_plans}
 
-    def decide(self, now: Facts, step: Step[TidyParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[TidyParams], previous: Past) -> Decision:
         """Done when there are none. Before the run's first step there are none yet."""
-        return Needed("results of its commands to remove") if now["left"] or not past else Done("nothing is left there")
+        return (
+            Needed("results of its commands to remove")
+            if facts["left"] or not previous
+            else Done("nothing is left there")
+        )
 
-    def apply(self, hands: ClusterWriter, step: Step[TidyParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[TidyParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        host = hands.host(step.node)
+        host = writer.host(step.node)
         argv = ["sh", "-c", CLEAR, "sh", f"{STATE}/{step.params.plan}"]
         check_result(host, host.run(argv, timeout_s=30.0, repeatable=True))
-        hands.host(step.node)  # drops cached facts
+        writer.host(step.node)  # drops cached facts

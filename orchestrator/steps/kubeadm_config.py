@@ -8,12 +8,12 @@ from orchestrator.cluster.protocols import ClusterWriter
 from orchestrator.engine.host import check_result
 
 
-def write_cluster_configuration(hands: ClusterWriter, node: str, configuration: str) -> None:
+def write_cluster_configuration(writer: ClusterWriter, node: str, configuration: str) -> None:
     """Store a ClusterConfiguration from a control plane, by its admin.conf: operators need not be allowed to."""
     patch = msgspec.json.encode({"data": {"ClusterConfiguration": configuration}})
-    kubectl = hands.layout(node).kubectl or "kubectl"
+    kubectl = writer.layout(node).kubectl or "kubectl"
     argv = [kubectl, "--kubeconfig=/etc/kubernetes/admin.conf", "--request-timeout=20s", "-n", "kube-system"]
     argv += ["patch", "configmap", "kubeadm-config", "--type=merge", "--patch-file=/dev/stdin"]
-    host = hands.host(node)
+    host = writer.host(node)
     done = host.run(argv, timeout_s=60.0, stdin=patch, repeatable=True)
     check_result(host, done, remedy=f"see that kubectl works on {node}, then resume")

@@ -7,9 +7,9 @@ from orchestrator.errors import ApiNotFound
 from orchestrator.kube.model import Node
 
 
-def find_node(view: ClusterReader, name: str) -> Node | None:
+def find_node(reader: ClusterReader, name: str) -> Node | None:
     """Return the node, or None if it is gone."""
     try:
-        return view.node(name)
+        return reader.node(name)
     except ApiNotFound:
         return None

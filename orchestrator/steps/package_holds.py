@@ -28,34 +28,34 @@ class HoldPackages:
 
     params = HoldParams
 
-    def probe(self, view: ClusterReader, step: Step[HoldParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[HoldParams]) -> Facts:
         """Read the holds. A host that is down must not keep the release from uncordoning nodes."""
         try:
-            return {"held": sections(view.ask(step.node, HOLDS)).text("held").split(), "away": ""}
+            return {"held": sections(reader.ask(step.node, HOLDS)).text("held").split(), "away": ""}
         except HostError as err:
             return {"held": [], "away": str(err)}
 
-    def decide(self, now: Facts, step: Step[HoldParams], past: Past) -> Decision:
-        lost = sorted(set(step.params.held) - set(now["held"]))
-        return Needed(now["away"] or f"no longer held: {names(lost, 5)}") if lost else Done("held as before")
+    def decide(self, facts: Facts, step: Step[HoldParams], previous: Past) -> Decision:
+        lost = sorted(set(step.params.held) - set(facts["held"]))
+        return Needed(facts["away"] or f"no longer held: {names(lost, 5)}") if lost else Done("held as before")
 
-    def apply(self, hands: ClusterWriter, step: Step[HoldParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[HoldParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        host = hands.host(step.node)
+        host = writer.host(step.node)
         done = host.run(["apt-mark", "hold", *step.params.held], timeout_s=_HOLD_S, repeatable=True)
         check_result(host, done, remedy=f"see `dpkg --audit` on {step.node}, then `orchestrator resume {run.run}`")
 
 
-def hold_again(run: str, plan: Plan, past: Past) -> tuple[Wave, ...]:
+def hold_again(run: str, plan: Plan, previous: Past) -> tuple[Wave, ...]:
     """Return the wave that restores the holds of nodes on which `run` came no further than an installation."""
-    last = {step.node: step.read(Params) for step in plan.steps() if step.id in past}
+    last = {step.node: step.read(Params) for step in plan.steps() if step.id in previous}
     # Only apt lifts holds.
-    last = {node: step for node, step in last.items() if past[step.id].get("source", "apt") == "apt"}
+    last = {node: step for node, step in last.items() if previous[step.id].get("source", "apt") == "apt"}
     build = PlanBuilder(of_run=run)
     steps = [
         # A new machine may not be a node yet: then only the plan knows where it is.
         build.step(node, HoldParams(held=tuple(held), address=p.address, provider=p.provider), _HOLD_S)
-        for node, p, held in ((node, step.params, past[step.id].get("held")) for node, step in last.items())
+        for node, p, held in ((node, step.params, previous[step.id].get("held")) for node, step in last.items())
         if held
     ]
     if steps:

@@ -32,9 +32,9 @@ def wanted_version(step: Step[Any]) -> Version | None:
     return target_version(step) if step.params.version else None
 
 
-def host_facts(view: ClusterReader, node: str) -> HostFacts:
+def host_facts(reader: ClusterReader, node: str) -> HostFacts:
     """Read the versions and packages of a node's host."""
-    return parse_look(node, view.ask(node, queries.LOOK))
+    return parse_look(node, reader.ask(node, queries.LOOK))
 
 
 def package_state(host: HostFacts, names: tuple[str, ...]) -> dict[str, Any]:
@@ -53,30 +53,30 @@ def package_state(host: HostFacts, names: tuple[str, ...]) -> dict[str, Any]:
     }
 
 
-def source_of(now: Facts) -> ProgramSource:
+def source_of(facts: Facts) -> ProgramSource:
     """Return where a host's programs come from, by its `package_state`."""
-    return SOURCES[now["source"]]
+    return SOURCES[facts["source"]]
 
 
-def package_problem(now: Facts, names: tuple[str, ...], version: Version, held_before: list[str]) -> str:
+def package_problem(facts: Facts, names: tuple[str, ...], version: Version, held_before: list[str]) -> str:
     """Return why packages are not installed as they should be; "" when they are."""
-    installed = {name: now["installed"].get(name, "not installed") for name in names}
+    installed = {name: facts["installed"].get(name, "not installed") for name in names}
     wrong = [f"{name} {present}" for name, present in installed.items() if present != str(version)]
     if wrong:
         return f"{', '.join(wrong)}; wanted {version}"
-    if not now["whole"]:
+    if not facts["whole"]:
         return "half installed"
-    lost = sorted(set(held_before) - set(now["held"]))
+    lost = sorted(set(held_before) - set(facts["held"]))
     return f"no longer held: {', '.join(lost)}" if lost else ""
 
 
-def job_status(view: ClusterReader, step: Step[Any]) -> JobStatus:
+def job_status(reader: ClusterReader, step: Step[Any]) -> JobStatus:
     """Return the status of the command that the step started earlier."""
-    return view.job_status(step.node, JobId(step.params.plan, step.id))
+    return reader.job_status(step.node, JobId(step.params.plan, step.id))
 
 
 def run_job(
-    hands: ClusterWriter,
+    writer: ClusterWriter,
     step: Step[Any],
     argv: Sequence[str],
     run: StepContext,
@@ -91,7 +91,7 @@ def run_job(
         run.emit("retry.scheduled", level="warning", why=str(err), in_s=round(pause_s, 1))
 
     job, limit_s = JobId(step.params.plan, step.id), timeout_s or step.timeout_s or 0.0
-    return hands.run_to_completion(
+    return writer.run_to_completion(
         step.node, argv, job, timeout_s=limit_s, restart=restart, on_line=on_line, waiting=report
     )
 
@@ -116,31 +116,31 @@ class PrefetchPackages:
 
     params = PrefetchParams
 
-    def probe(self, view: ClusterReader, step: Step[PrefetchParams]) -> Facts:
-        state = package_state(host_facts(view, step.node), tuple(step.params.packages))
-        return {**state, "fetched": job_status(view, step).succeeded}
+    def probe(self, reader: ClusterReader, step: Step[PrefetchParams]) -> Facts:
+        state = package_state(host_facts(reader, step.node), tuple(step.params.packages))
+        return {**state, "fetched": job_status(reader, step).succeeded}
 
-    def decide(self, now: Facts, step: Step[PrefetchParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[PrefetchParams], previous: Past) -> Decision:
         version = target_version(step)
-        if not package_problem(now, tuple(step.params.packages), version, []):
+        if not package_problem(facts, tuple(step.params.packages), version, []):
             return Done(f"{version} is installed")
-        if now["fetched"]:
+        if facts["fetched"]:
             return Done("downloaded")
-        if source_of(now) is FILES:
+        if source_of(facts) is FILES:
             return Needed(f"images of {version} to pull, if any is missing")
-        if not now["sources"]:
+        if not facts["sources"]:
             return _no_repository(step.node)
         return Needed(f"packages{' and images' if step.params.images else ''} of {version} to download")
 
-    def apply(self, hands: ClusterWriter, step: Step[PrefetchParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[PrefetchParams], facts: Facts, run: StepContext) -> None:
         """Download. Nothing is installed, and the host's repositories stay as they are."""
         version = target_version(step)
         run.guard()
         images = "yes" if step.params.images else "no"
-        prefetch = source_of(now).script("prefetch")
+        prefetch = source_of(facts).script("prefetch")
         argv = ["sh", "-c", prefetch, "sh", minor(version), str(version), images, *_with_versions(step)]
         remedy = f"see that {step.node} reaches its package repository and registry"
-        check_result(hands.host(step.node), run_job(hands, step, argv, run), remedy=remedy)
+        check_result(writer.host(step.node), run_job(writer, step, argv, run), remedy=remedy)
 
 
 class RepositoryParams(Params, frozen=True):
@@ -156,28 +156,28 @@ class SetPackageRepository:
 
     params = RepositoryParams
 
-    def probe(self, view: ClusterReader, step: Step[RepositoryParams]) -> Facts:
-        host = host_facts(view, step.node)
+    def probe(self, reader: ClusterReader, step: Step[RepositoryParams]) -> Facts:
+        host = host_facts(reader, step.node)
         return {"source": host.source, "sources": {s.path: list(s.minors) for s in host.sources if s.used}}
 
-    def decide(self, now: Facts, step: Step[RepositoryParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RepositoryParams], previous: Past) -> Decision:
         """Done when the files name only this minor version, or none: then one repository has all of them."""
-        if not now["sources"]:
+        if not facts["sources"]:
             return _no_repository(step.node)
-        minors = {name for names in now["sources"].values() for name in names}
+        minors = {name for names in facts["sources"].values() for name in names}
         others = sorted(minors - {step.params.minor})
         if not others:
             return Done(f"of {step.params.minor}" if minors else "of all minor versions")
         return Needed(f"of {', '.join(others)}; wanted {step.params.minor}")
 
-    def apply(self, hands: ClusterWriter, step: Step[RepositoryParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[RepositoryParams], facts: Facts, run: StepContext) -> None:
         """Change the source files on the host: they may have credentials, which do not leave it."""
         run.guard()
-        host = hands.host(step.node)
-        argv = ["sh", "-c", source_of(now).script("repository"), "sh", step.params.minor]
+        host = writer.host(step.node)
+        argv = ["sh", "-c", source_of(facts).script("repository"), "sh", step.params.minor]
         done = host.run(argv, timeout_s=REPOSITORY_TIMEOUT_S, repeatable=True)
-        check_result(host, done, remedy=f"see {source_of(now).checks} on {step.node}, then resume")
-        hands.host(step.node)  # drops cached facts
+        check_result(host, done, remedy=f"see {source_of(facts).checks} on {step.node}, then resume")
+        writer.host(step.node)  # drops cached facts
 
 
 class InstallParams(PackagesParams, frozen=True):
@@ -191,38 +191,38 @@ class InstallPackages:
 
     params = InstallParams
 
-    def probe(self, view: ClusterReader, step: Step[InstallParams]) -> Facts:
-        state = package_state(host_facts(view, step.node), tuple(step.params.packages))
-        return {**state, "trace": job_status(view, step).state}
+    def probe(self, reader: ClusterReader, step: Step[InstallParams]) -> Facts:
+        state = package_state(host_facts(reader, step.node), tuple(step.params.packages))
+        return {**state, "trace": job_status(reader, step).state}
 
-    def decide(self, now: Facts, step: Step[InstallParams], past: Past) -> Decision:
-        version, before = target_version(step), past.get(step.id, now)
-        problem = package_problem(now, tuple(step.params.packages), version, before["held"])
+    def decide(self, facts: Facts, step: Step[InstallParams], previous: Past) -> Decision:
+        version, before = target_version(step), previous.get(step.id, facts)
+        problem = package_problem(facts, tuple(step.params.packages), version, before["held"])
         return Needed(problem) if problem else Done(f"{version} is installed")
 
-    def apply(self, hands: ClusterWriter, step: Step[InstallParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[InstallParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        install(hands, step, now, run)
+        install(writer, step, facts, run)
 
 
 def install(
-    hands: ClusterWriter, step: Step[Any], now: Facts, run: StepContext, *, command: str = "", remedy: str = ""
+    writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext, *, command: str = "", remedy: str = ""
 ) -> None:
     """Install the step's packages by `command`, a script of `ProgramSource.install`."""
-    held = " ".join(run.before.get("held", now["held"]))
-    command = command or source_of(now).script("install")
-    argv = ["sh", "-c", command, "sh", held, " ".join(now["sources"]), *_with_versions(step)]
-    done = run_installation(hands, step, argv, now, run)
-    remedy = remedy or f"see {source_of(now).checks} on {step.node}, then resume"
-    check_result(hands.host(step.node), done, remedy=remedy)
+    held = " ".join(run.before.get("held", facts["held"]))
+    command = command or source_of(facts).script("install")
+    argv = ["sh", "-c", command, "sh", held, " ".join(facts["sources"]), *_with_versions(step)]
+    done = run_installation(writer, step, argv, facts, run)
+    remedy = remedy or f"see {source_of(facts).checks} on {step.node}, then resume"
+    check_result(writer.host(step.node), done, remedy=remedy)
 
 
 def run_installation(
-    hands: ClusterWriter, step: Step[Any], argv: Sequence[str], now: Facts, run: StepContext
+    writer: ClusterWriter, step: Step[Any], argv: Sequence[str], facts: Facts, run: StepContext
 ) -> Completed:
     """Run the step's command, which installs packages. `now["trace"]` is the state of an earlier try."""
     try:  # a command that succeeded is repeated, since the packages are not as they should be
-        return run_job(hands, step, argv, run, restart=now["trace"] == "ended")
+        return run_job(writer, step, argv, run, restart=facts["trace"] == "ended")
     except (CommandTimedOut, CommandVanished) as err:
         err.remedy = f"see that {step.node} is up, then `orchestrator resume {run.run}`"
         raise

@@ -39,24 +39,24 @@ KUBELET_PORT = "10250"
 # ---- the kubelet ----------------------------------------------------------------------------------------------------
 
 
-def read_kubelet(view: ClusterReader, node: str) -> Facts:
+def read_kubelet(reader: ClusterReader, node: str) -> Facts:
     """Read whether the API server reaches the node's kubelet; if not, whether it reaches another one.
 
     `failure` is the error, "" without one, and None if the API server may not be asked. `others`: another kubelet is
     reached.
     """
     try:
-        failure = view.kubelet_failure(node)
-        others = failure and any(not view.kubelet_failure(other) for other in islice(_other_nodes(view, node), 1))
+        failure = reader.kubelet_failure(node)
+        others = failure and any(not reader.kubelet_failure(other) for other in islice(_other_nodes(reader, node), 1))
     except ApiError as err:  # no permission, or a proxy before the API server that does not know the path
         return {"failure": str(err) if err.retryable else None, "others": err.retryable}
     return {"failure": failure, "others": bool(others)}
 
 
-def kubelet_problems(node: str, now: Facts, before: Facts | None) -> Iterator[str]:
+def kubelet_problems(node: str, facts: Facts, before: Facts | None) -> Iterator[str]:
     """Yield why the API server does not reach the kubelet, unless it did not when the run began, or reaches none."""
-    failure = now.get("failure")
-    if failure and (now["others"] if before is None else before["failure"] == ""):
+    failure = facts.get("failure")
+    if failure and (facts["others"] if before is None else before["failure"] == ""):
         if NO_TUNNEL in failure:
             why = failure[failure.index(NO_TUNNEL) :]
             yield f"{node} has no tunnel to the API server: does its agent reach all servers? ({why})"
@@ -76,7 +76,7 @@ class PodConnections:
         self._silent: set[str] = set()  # hosts that could not be asked
         self._mutex = threading.Lock()
 
-    def read(self, view: ClusterReader, node: str, control_planes: Sequence[str]) -> Facts:
+    def read(self, reader: ClusterReader, node: str, control_planes: Sequence[str]) -> Facts:
         """Read whether pods of the node answer another host, and whether pods elsewhere answer the node's host.
 
         `asker` is the other host, a control plane. `here` and `elsewhere` have the error of each application, or "".
@@ -84,14 +84,14 @@ class PodConnections:
         """
         with self._mutex:
             asker = next((name for name in control_planes if name != node and name not in self._silent), "")
-        here = _endpoints(view.pods_on(node).pods)
-        elsewhere, comparable = _pods_elsewhere(view, node, asker)
+        here = _endpoints(reader.pods_on(node).pods)
+        elsewhere, comparable = _pods_elsewhere(reader, node, asker)
         asked = {asker: here, node: elsewhere}
-        answers = run_all(asked, lambda host: self._connect(view, host, asked[host]))
+        answers = run_all(asked, lambda host: self._connect(reader, host, asked[host]))
         if asker in self._silent:
-            return self.read(view, node, control_planes)
+            return self.read(reader, node, control_planes)
         silent = any(found and all(found.values()) for found in answers.values())
-        answering = self._connect(view, asker, comparable) if silent else {}
+        answering = self._connect(reader, asker, comparable) if silent else {}
         return {
             "asker": asker,
             "here": answers[asker],
@@ -99,13 +99,13 @@ class PodConnections:
             "answering": [application for application, error in answering.items() if not error],
         }
 
-    def _connect(self, view: ClusterReader, host: str, pods: Endpoints) -> dict[str, str]:
+    def _connect(self, reader: ClusterReader, host: str, pods: Endpoints) -> dict[str, str]:
         """Return application -> "" if a connection from the host succeeds, else an error. Unknown ones are left out."""
         words = [str(word) for endpoints in pods.values() for endpoint in endpoints for word in endpoint]
         if not host or not words:
             return {}
         try:
-            tried = parse_connections(view.ask(host, queries.CONNECT, *words))
+            tried = parse_connections(reader.ask(host, queries.CONNECT, *words))
         except HostError:  # whether hosts have to answer is for other checks to say
             with self._mutex:
                 self._silent.add(host)
@@ -118,31 +118,31 @@ class PodConnections:
         return found
 
 
-def pod_problems(node: str, now: Facts, before: Facts | None) -> Iterator[str]:
+def pod_problems(node: str, facts: Facts, before: Facts | None) -> Iterator[str]:
     """Yield in which direction no pod answers, if one of the applications is known to answer."""
     before = before or {"here": {}, "elsewhere": {}}
     for place, text in (
-        ("here", f"pods of {node} do not answer {now['asker']}: a firewall, or lost routes?"),
+        ("here", f"pods of {node} do not answer {facts['asker']}: a firewall, or lost routes?"),
         ("elsewhere", f"pods of other nodes do not answer {node}: has it lost its routes?"),
     ):
-        errors = now[place]
-        usual = {**dict.fromkeys(now["answering"], ""), **before[place]}
+        errors = facts[place]
+        usual = {**dict.fromkeys(facts["answering"], ""), **before[place]}
         known = [application for application in errors if usual.get(application) == ""]
         if known and all(errors.values()):
             yield f"{text} ({known[0]}: {errors[known[0]]})"
 
 
-def _other_nodes(view: ClusterReader, node: str) -> Iterator[str]:
-    return (other.name for other in view.schedulable(NODES) if other.ready and other.name != node)
+def _other_nodes(reader: ClusterReader, node: str) -> Iterator[str]:
+    return (other.name for other in reader.schedulable(NODES) if other.ready and other.name != node)
 
 
-def _pods_elsewhere(view: ClusterReader, node: str, asker: str) -> tuple[Endpoints, Endpoints]:
+def _pods_elsewhere(reader: ClusterReader, node: str, asker: str) -> tuple[Endpoints, Endpoints]:
     """Return pods of other nodes, and those of them that a comparison may ask from the host `asker`."""
     # A host reaches its own pods, whatever the network between hosts is like.
     found: dict[str, tuple[tuple[str, int], ...]] = {}
     comparable: Endpoints = {}
-    names = sorted(_other_nodes(view, node), key=lambda name: name == asker)
-    pods = ((name, _endpoints(view.pods_on(name).pods)) for name in names)
+    names = sorted(_other_nodes(reader, node), key=lambda name: name == asker)
+    pods = ((name, _endpoints(reader.pods_on(name).pods)) for name in names)
     for name, there in islice((found_there for found_there in pods if found_there[1]), OTHER_NODES):
         found = {**there, **found}
         comparable = comparable if name == asker else found

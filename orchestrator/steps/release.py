@@ -17,14 +17,14 @@ _CORDON, _RETURN = "node.cordon", "node.return"
 _RELEASE_COMMAND = "playbook.release"
 
 
-def undo(run: str, plan: Plan, past: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Past) -> Plan:
     """Return the plan that undoes `run`, as far as it came."""
     if not run_kind(plan.kind).undo:
         raise Refused(f"run {run} cannot be undone: {plan.title}", remedy=f"finish it: orchestrator resume {run}")
-    return _plan_with(run_kind(plan.kind).undo, run, plan, past)
+    return _plan_with(run_kind(plan.kind).undo, run, plan, previous)
 
 
-def undo_or_abandon(run: str, plan: Plan, past: Past) -> Plan:
+def undo_or_abandon(run: str, plan: Plan, previous: Past) -> Plan:
     """Return the plan of `release --abandon`. If maintenance cannot be undone, its nodes still return to service.
 
     Other runs whose undo refuses cannot be abandoned: they may keep components down that only `resume` starts again.
@@ -33,16 +33,16 @@ def undo_or_abandon(run: str, plan: Plan, past: Past) -> Plan:
     if not kind.undo:
         return Plan("release", f"release {run}", ())
     try:
-        return undo(run, plan, past)
+        return undo(run, plan, previous)
     except Refused:
         if not kind.maintenance:
             raise
-    return _plan_with(Run().undo, run, plan, past)
+    return _plan_with(Run().undo, run, plan, previous)
 
 
-def _plan_with(planner: str, run: str, plan: Plan, past: Past) -> Plan:
-    undone: Plan = load(planner)(run, plan, past)
-    return replace(undone, waves=(*undone.waves, *hold_again(run, plan, past)))
+def _plan_with(planner: str, run: str, plan: Plan, previous: Past) -> Plan:
+    undone: Plan = load(planner)(run, plan, previous)
+    return replace(undone, waves=(*undone.waves, *hold_again(run, plan, previous)))
 
 
 def undoes_everything(kind: str, release: Plan) -> bool:
@@ -61,7 +61,7 @@ def would_undo(run: str) -> bool:
     except OrchestratorError:
         return bool(run_kind(runs.kind_of(run)).undo)
     try:
-        release = undo(run, known.plan, known.past)
+        release = undo(run, known.plan, known.previous)
     except OrchestratorError:
         return False
     except KeyError:  # the journal lacks a fact. That must not hide the error that is being reported
@@ -80,16 +80,18 @@ def would_stay_open(run: str) -> bool:
     Raise Refused if the run is past the point at which it can be released or abandoned.
     """
     known = journal.read(runs.directory(run))
-    if not known.past or would_undo(run):
+    if not known.previous or would_undo(run):
         return False
     if not run_kind(known.plan.kind).undo:
         return True
-    return not undoes_everything(known.plan.kind, undo(run, known.plan, known.past))
+    return not undoes_everything(known.plan.kind, undo(run, known.plan, known.previous))
 
 
 def _cordons(run: Contents) -> dict[str, bool]:
     """Return each node that the run began to cordon, and whether the run has left it cordoned."""
-    last = {step.node: step for step in run.plan.steps() if step.id in run.past and step.action in (_CORDON, _RETURN)}
+    last = {
+        step.node: step for step in run.plan.steps() if step.id in run.previous and step.action in (_CORDON, _RETURN)
+    }
     return {node: step.action == _CORDON or step.id not in run.done for node, step in last.items()}
 
 

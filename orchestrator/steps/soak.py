@@ -32,23 +32,23 @@ class Soak:
         self._clock = clock
         self._began: dict[str, float] = {}  # step -> since when the time counts, by the wall clock
 
-    def probe(self, view: ClusterReader, step: Step[Any]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
         """Read what the gate reads, and the time."""
-        return {**self._gate.probe(view, step), "at": self._clock.wall(), "began": self._began.get(step.id)}
+        return {**self._gate.probe(reader, step), "at": self._clock.wall(), "began": self._began.get(step.id)}
 
-    def decide(self, now: Facts, step: Step[Any], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[Any], previous: Past) -> Decision:
         """Done when the checks pass, and have for the whole time."""
-        if step.id not in past:
+        if step.id not in previous:
             return Needed(f"the cluster has to stay healthy for {step.params.soak_s:g} s")
-        healthy = self._gate.decide(now, step, past)
+        healthy = self._gate.decide(facts, step, previous)
         if not isinstance(healthy, Done):
             return Needed(healthy.why, again=True)
-        end = (now["began"] or past[step.id]["at"]) + step.params.soak_s
-        if now["at"] < end:
+        end = (facts["began"] or previous[step.id]["at"]) + step.params.soak_s
+        if facts["at"] < end:
             return Needed(f"healthy; the others follow at {datetime.fromtimestamp(end, UTC):%H:%M:%S} UTC")
         return Done(f"healthy for {step.params.soak_s:g} s")
 
-    def apply(self, hands: ClusterWriter, step: Step[Any], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
         """Begin the time: first where an earlier process began it, and anew after a problem."""
-        self._gate.apply(hands, step, now, run)
+        self._gate.apply(writer, step, facts, run)
         self._began[step.id] = self._clock.wall() if step.id in self._began else run.before["at"]

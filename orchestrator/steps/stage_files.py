@@ -35,9 +35,9 @@ class StageFiles:
 
     params = StageFilesParams
 
-    def probe(self, view: ClusterReader, step: Step[StageFilesParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[StageFilesParams]) -> Facts:
         programs = step.params.programs
-        parts = sections(view.ask(step.node, STAGED, *(f"{p.version}:{p.place or p.name}" for p in programs)))
+        parts = sections(reader.ask(step.node, STAGED, *(f"{p.version}:{p.place or p.name}" for p in programs)))
         staged = [[*section.text.split("\n"), "", ""][:3] for section in parts.get("staged", ())]
         there = set(parts.text("images").split())
         return {
@@ -45,10 +45,10 @@ class StageFiles:
             "images": sorted(name for archive in step.params.images for name in archive.names - there),
         }
 
-    def decide(self, now: Facts, step: Step[StageFilesParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[StageFilesParams], previous: Past) -> Decision:
         """Done when the host has the files with their checksums, and each program tells its version there."""
         missing = []
-        for program, staged in zip(step.params.programs, now["programs"], strict=True):
+        for program, staged in zip(step.params.programs, facts["programs"], strict=True):
             if staged["sha256"] != program.sha256:
                 missing.append(program.name)
             elif staged["version"] != program.version:
@@ -57,13 +57,13 @@ class StageFiles:
                     f"{step.node}: {program.path} should be {program.name} {program.version}, and {what}",
                     "start anew with the right file; the programs in use were not changed",
                 )
-        if now["images"]:
-            missing.append(f"{len(now['images'])} images" if len(now["images"]) > 1 else now["images"][0])
+        if facts["images"]:
+            missing.append(f"{len(facts['images'])} images" if len(facts["images"]) > 1 else facts["images"][0])
         return Needed(f"to send: {names(missing, 10)}") if missing else Done("the files are there")
 
-    def apply(self, hands: ClusterWriter, step: Step[StageFilesParams], now: Facts, run: StepContext) -> None:
-        host, remedy = hands.host(step.node), f"see `df -h` on {step.node}, then `orchestrator resume {run.run}`"
-        for program, staged in zip(step.params.programs, now["programs"], strict=True):
+    def apply(self, writer: ClusterWriter, step: Step[StageFilesParams], facts: Facts, run: StepContext) -> None:
+        host, remedy = writer.host(step.node), f"see `df -h` on {step.node}, then `orchestrator resume {run.run}`"
+        for program, staged in zip(step.params.programs, facts["programs"], strict=True):
             if staged["sha256"] != program.sha256:
                 run.guard()
                 directory = staged["path"].rpartition("/")[0]
@@ -71,12 +71,12 @@ class StageFiles:
                 check_result(host, host.run(argv, timeout_s=30.0, repeatable=True), remedy=remedy)
                 host.send(_unchanged(program), staged["path"], mode=0o755, owner="", timeout_s=SEND_S)
         for archive in step.params.images:
-            if archive.names & set(now["images"]):
+            if archive.names & set(facts["images"]):
                 run.guard()
                 argv = ["sh", "-c", IMPORT_IMAGE, "sh", *archive.images]
                 done = host.run(argv, timeout_s=SEND_S, stdin=_unchanged(archive), repeatable=True)
                 check_result(host, done, remedy=remedy)
-        hands.host(step.node)  # drops cached facts
+        writer.host(step.node)  # drops cached facts
 
 
 def _unchanged(file: ProgramFile | ImageArchive) -> Path:

@@ -57,31 +57,31 @@ class HostStep:
     shell: str  # the script; it needs etcd_data.sh
     release = "; or release, which puts everything back"  # the end of the remedy if the script fails
 
-    def probe(self, view: ClusterReader, step: Step[Any]) -> Facts:
-        answer = sections(view.ask(step.node, RESTORE, *query_words(step.params)))
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
+        answer = sections(reader.ask(step.node, RESTORE, *query_words(step.params)))
         if "end" not in answer:
             raise FactUnreadable(f"{step.node}: the answer is incomplete", remedy=f"check {step.node}, then resume")
         return parse_static_pods(answer)
 
-    def apply(self, hands: ClusterWriter, step: Step[Any], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
         run.guard()
-        self.run_script(hands, step, self.shell, self.words(step, now))
+        self.run_script(writer, step, self.shell, self.words(step, facts))
 
     def places(self, params: Any) -> tuple[str, ...]:
         """Return the first arguments of every script."""
         return params.plan, params.data, params.target, " ".join(params.units)
 
-    def words(self, step: Step[Any], now: Facts) -> Sequence[str]:
+    def words(self, step: Step[Any], facts: Facts) -> Sequence[str]:
         """Return the other arguments of this step's script."""
         return ()
 
-    def run_script(self, hands: ClusterWriter, step: Step[Any], shell: str, words: Sequence[str] = ()) -> None:
+    def run_script(self, writer: ClusterWriter, step: Step[Any], shell: str, words: Sequence[str] = ()) -> None:
         """Run any script on the step's host."""
-        host = hands.host(step.node)
+        host = writer.host(step.node)
         argv = ["sh", "-c", shell, "sh", *self.places(step.params), *words]
         done = host.run(argv, timeout_s=step.timeout_s or 600.0, repeatable=True)
         check_result(host, done, remedy=f"correct that on {step.node}, then resume{self.release}")
-        hands.host(step.node)  # drops what was read of the host before
+        writer.host(step.node)  # drops what was read of the host before
 
 
 def query_words(params: HostParams) -> tuple[str, ...]:
@@ -91,9 +91,9 @@ def query_words(params: HostParams) -> tuple[str, ...]:
     return (params.plan, params.data, params.target) if params.target else (params.plan, params.data)
 
 
-def needed_unless_running(now: Facts, step: Step[Any], why: str, *names: str, stopped: str = "") -> Needed | Blocked:
+def needed_unless_running(facts: Facts, step: Step[Any], why: str, *names: str, stopped: str = "") -> Needed | Blocked:
     """Return Blocked if one of these static pods runs on the host. `stopped` is the id of the step that stops it."""
-    running = [name for name in names if name in now["processes"]]
+    running = [name for name in names if name in facts["processes"]]
     if not running:
         return Needed(why)
     remedy = "resume, which stops it first" if stopped else "stop it, then resume"
@@ -140,14 +140,14 @@ class StopStaticPods(HostStep):
     params: type[Params] = StopParams
     shell = script(__file__, "stop_static_pods.sh")
 
-    def decide(self, now: Facts, step: Step[StopParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[StopParams], previous: Past) -> Decision:
         """Done when there is neither a manifest nor a process."""
-        if step.params.back and not now["before"]:
+        if step.params.back and not facts["before"]:
             return Done("the old data are in place, so nothing has to stop")
-        left = [n for n in step.params.names if n in now["manifests"] or n in now["processes"]]
+        left = [n for n in step.params.names if n in facts["manifests"] or n in facts["processes"]]
         return Needed(f"stop {', '.join(left)}") if left else Done(f"stopped: {', '.join(step.params.names)}")
 
-    def words(self, step: Step[StopParams], now: Facts) -> Sequence[str]:
+    def words(self, step: Step[StopParams], facts: Facts) -> Sequence[str]:
         """Return what stops the processes, and the names."""
         return "kubelet" if step.params.by_kubelet else "hand", *step.params.names
 
@@ -166,20 +166,22 @@ class StartStaticPods(HostStep):
     params: type[Params] = StartParams
     shell = script(__file__, "start_static_pods.sh")
 
-    def decide(self, now: Facts, step: Step[StartParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[StartParams], previous: Past) -> Decision:
         """Done when all that have a manifest run."""
-        if not past:  # a preview: nothing is stopped yet
+        if not previous:  # a preview: nothing is stopped yet
             return Needed(f"start {', '.join(step.params.names)}")
-        known = self.words(step, now)
+        known = self.words(step, facts)
         waiting = [
-            n for n in known if n not in now["manifests"] or n not in now["processes"] or n in now.get("kept_down", ())
+            n
+            for n in known
+            if n not in facts["manifests"] or n not in facts["processes"] or n in facts.get("kept_down", ())
         ]
         if not known:
             return Blocked(f"{step.node} has no manifest of {', '.join(step.params.names)}", "look in /etc/kubernetes")
-        if not waiting and now["halted"]:  # the command that stopped the kubelet was killed
+        if not waiting and facts["halted"]:  # the command that stopped the kubelet was killed
             return Needed("start the kubelet")
         return Needed(f"start {', '.join(waiting)}") if waiting else Done(f"running: {', '.join(known)}")
 
-    def words(self, step: Step[StartParams], now: Facts) -> Sequence[str]:
+    def words(self, step: Step[StartParams], facts: Facts) -> Sequence[str]:
         """Return the names that have a manifest."""
-        return [name for name in step.params.names if name in now["manifests"] or name in now["aside"]]
+        return [name for name in step.params.names if name in facts["manifests"] or name in facts["aside"]]

@@ -23,12 +23,12 @@ def static_pod_versions(host: HostFacts) -> dict[str, Any]:
     }
 
 
-def outdated_static_pods(view: ClusterReader, node: str) -> tuple[str, ...]:
+def outdated_static_pods(reader: ClusterReader, node: str) -> tuple[str, ...]:
     """Return the components whose pod, or mirror pod in the API, does not match the manifest."""
-    return parse_static_pods(view.ask(node, queries.STATIC_PODS, node))
+    return parse_static_pods(reader.ask(node, queries.STATIC_PODS, node))
 
 
-def find_other_data(view: ClusterReader, host: HostFacts, then: str) -> OtherData | None:
+def find_other_data(reader: ClusterReader, host: HostFacts, then: str) -> OtherData | None:
     """Return the data on which a new manifest would start etcd, if these are not its present data.
 
     `then` is the data directory in the new manifest, or the path of that manifest.
@@ -36,28 +36,28 @@ def find_other_data(view: ClusterReader, host: HostFacts, then: str) -> OtherDat
     now = host.manifests["etcd"].data_dir if "etcd" in host.manifests else ""
     if not now or not then or now == then:
         return None
-    return parse_other_data(view.ask(host.node, queries.OTHER_DATA, now, then), now)
+    return parse_other_data(reader.ask(host.node, queries.OTHER_DATA, now, then), now)
 
 
 def find_misplaced_data(
-    view: ClusterReader, hosts: Mapping[str, HostFacts], configuration: str
+    reader: ClusterReader, hosts: Mapping[str, HostFacts], configuration: str
 ) -> dict[str, tuple[str, str]]:
     """Return each control plane whose etcd kubeadm would start on other data: where these are, and the way out.
 
     `hosts` has all control planes, `configuration` is kubeadm's ClusterConfiguration.
     """
     then = data_dir(configuration)
-    found = run_all(tuple(hosts), lambda name: find_other_data(view, hosts[name], then))
+    found = run_all(tuple(hosts), lambda name: find_other_data(reader, hosts[name], then))
     directories = [host.manifests["etcd"].data_dir for host in hosts.values() if "etcd" in host.manifests]
     return {
         name: (str(data), keep_data(name, data, configuration, directories)) for name, data in found.items() if data
     }
 
 
-def describe_static_pods(view: ClusterReader, node: str) -> str:
+def describe_static_pods(reader: ClusterReader, node: str) -> str:
     """Describe what runs on a control plane, for an error."""
     try:
-        versions = static_pod_versions(host_facts(view, node))
+        versions = static_pod_versions(host_facts(reader, node))
     except HostError as err:
         return f"what {node} runs now is not known: {err}"
     manifests, components = versions["manifests"], versions["components"]

@@ -183,7 +183,7 @@ def _carry_out(
         soak_s=soak_s,
     )
     prepared = maintenance.prepare(app, options, log)
-    took = durations(run for past in ("upgrade", "os-upgrade", "reboot") for run in runs.durations(past))
+    took = durations(run for previous in ("upgrade", "os-upgrade", "reboot") for run in runs.durations(previous))
     log(report.text(prepared.work, took))
     if prepared.findings:
         if unaccepted := all_checks.unaccepted(prepared.findings, accept):

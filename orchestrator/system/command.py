@@ -99,21 +99,21 @@ class PreparedMaintenance:
 
 def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None]) -> PreparedMaintenance:
     """Read the hosts and make the plan. Nothing is changed."""
-    view = app.reader
+    reader = app.reader
     if app.settings.dry_run is DryRun.NONE:
         app.check_not_locked()
-    nodes = {node.name: node for node in view.nodes()}
+    nodes = {node.name: node for node in reader.nodes()}
     selected = [nodes[name] for name in options.nodes]
     app.machines.add_nodes(selected)
     say(f"asking {names(options.nodes)}")
-    refuse_unfinished(view, options.kind, options.nodes, nodes.values())
-    control_planes = find_control_planes(view, nodes, options.nodes)
-    etcd = read_members(view, control_planes) if set(control_planes) & set(options.nodes) else EtcdFacts()
-    leaders = leading_hosts(view, control_planes, etcd)
+    refuse_unfinished(reader, options.kind, options.nodes, nodes.values())
+    control_planes = find_control_planes(reader, nodes, options.nodes)
+    etcd = read_members(reader, control_planes) if set(control_planes) & set(options.nodes) else EtcdFacts()
+    leaders = leading_hosts(reader, control_planes, etcd)
     workers = sum(1 for node in selected if node.name not in control_planes)
     options, why = resolve_strategy(options, nodes.values(), workers)
     replaces = options.strategy == "replace"
-    work = read_work(view, selected, options.hosts, control_planes, leaders, replaces_workers=replaces)
+    work = read_work(reader, selected, options.hosts, control_planes, leaders, replaces_workers=replaces)
     if rancher.distribution(selected) and len(control_planes) > 1:
         needed = only_servers(nodes.values(), etcd)
         outages = tuple(t.name for t in work.targets if t.name in needed and t.reboot is not False)
@@ -132,7 +132,7 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     return PreparedMaintenance(plan, work, options.strategy, why, findings)
 
 
-def find_control_planes(view: ClusterReader, nodes: Mapping[str, Node], selected: Sequence[str]) -> tuple[str, ...]:
+def find_control_planes(reader: ClusterReader, nodes: Mapping[str, Node], selected: Sequence[str]) -> tuple[str, ...]:
     """Return the nodes that have etcd or an API server, and so are out of service one at a time.
 
     Where nobody has labelled them, their hosts tell. Other hosts are asked only if a selected one is such a node.
@@ -140,7 +140,7 @@ def find_control_planes(view: ClusterReader, nodes: Mapping[str, Node], selected
     found = {name for name, node in nodes.items() if node.control_plane or rancher.ETCD_ROLE in node.roles}
 
     def serves(name: str) -> bool:
-        return name in found or parse_units(view.ask(name, UNITS)).control_plane
+        return name in found or parse_units(reader.ask(name, UNITS)).control_plane
 
     answers = run_all(selected, serves)
     if unlabelled := {name for name, does in answers.items() if does} - found:
@@ -212,7 +212,7 @@ def _new_workers(
 
 
 def read_work(
-    view: ClusterReader,
+    reader: ClusterReader,
     nodes: Sequence[Node],
     options: HostOptions,
     control_planes: Sequence[str],
@@ -222,8 +222,8 @@ def read_work(
 ) -> HostWork:
     """Read what the hosts of `nodes` need. Refuse a reboot that cannot work; workers that are replaced get none."""
     staying = [node for node in nodes if node.name in control_planes or not replaces_workers]
-    refusals = _cannot_reboot(view, staying, options) if options.policy is not RebootPolicy.NEVER else {}
-    hosts = run_all([node.name for node in nodes], partial(_read_host, view, options, refusals))
+    refusals = _cannot_reboot(reader, staying, options) if options.policy is not RebootPolicy.NEVER else {}
+    hosts = run_all([node.name for node in nodes], partial(_read_host, reader, options, refusals))
     targets = []
     for name, host in hosts.items():
         reboot = planner.needs_reboot(host, options.policy)
@@ -244,13 +244,13 @@ def read_work(
     return HostWork(hosts, tuple(targets), outages, of)
 
 
-def _read_host(view: ClusterReader, options: HostOptions, refusals: Mapping[str, Refused], name: str) -> HostUpdates:
+def _read_host(reader: ClusterReader, options: HostOptions, refusals: Mapping[str, Refused], name: str) -> HostUpdates:
     """Return what the host has to update, and whether it needs a reboot already."""
     if options.selection:
-        return read_updates(view, name, options.selection)
+        return read_updates(reader, name, options.selection)
     if options.policy is not RebootPolicy.IF_REQUIRED:
         return HostUpdates("")
-    answer = parse_reboot(view.ask(name, REBOOT))
+    answer = parse_reboot(reader.ask(name, REBOOT))
     if answer.required is None:
         raise refusals.get(name) or Refused(
             f"{name}: it is not known whether it needs a reboot: {answer.unknown}",
@@ -259,11 +259,11 @@ def _read_host(view: ClusterReader, options: HostOptions, refusals: Mapping[str,
     return HostUpdates("", reboot=answer.required, reboots=answer.packages)
 
 
-def _cannot_reboot(view: ClusterReader, nodes: Sequence[Node], options: HostOptions) -> dict[str, Refused]:
+def _cannot_reboot(reader: ClusterReader, nodes: Sequence[Node], options: HostOptions) -> dict[str, Refused]:
     """Return the error for each of these nodes whose host must not be rebooted."""
     flags = ("--reboot", "never") if options.selection else ()
     update_only = "; or update it without a reboot" if flags else ""
-    containers = find_unbootable(view, [node.name for node in nodes])
+    containers = find_unbootable(reader, [node.name for node in nodes])
     found = {}
     for node in nodes:
         if node.name in containers:

@@ -28,9 +28,9 @@ _NAMED = 5
 _RUNS = "an installation that began earlier still runs"
 
 
-def read_updates(view: ClusterReader, node: str, selection: facts.UpdateSelection) -> facts.HostUpdates:
+def read_updates(reader: ClusterReader, node: str, selection: facts.UpdateSelection) -> facts.HostUpdates:
     """Ask a node's host what it would install. Raise an error if it cannot install that."""
-    return facts.parse_updates(node, view.ask(node, facts.UPDATES, *facts.ask_for(selection)))
+    return facts.parse_updates(node, reader.ask(node, facts.UPDATES, *facts.ask_for(selection)))
 
 
 class UpdatesParams(Params, frozen=True):
@@ -50,22 +50,22 @@ class FetchUpdates:
 
     params = FetchParams
 
-    def probe(self, view: ClusterReader, step: Step[FetchParams]) -> Facts:
-        status = job_status(view, step)
-        return {**_state(view, step), "fetched": status.succeeded, "trace": status.state}
+    def probe(self, reader: ClusterReader, step: Step[FetchParams]) -> Facts:
+        status = job_status(reader, step)
+        return {**_state(reader, step), "fetched": status.succeeded, "trace": status.state}
 
-    def decide(self, now: Facts, step: Step[FetchParams], past: Past) -> Decision:
-        if not now["missing"]:
+    def decide(self, facts: Facts, step: Step[FetchParams], previous: Past) -> Decision:
+        if not facts["missing"]:
             return Done("installed already")
-        return Done("downloaded") if now["fetched"] else Needed(f"to download: {names(now['missing'], _NAMED)}")
+        return Done("downloaded") if facts["fetched"] else Needed(f"to download: {names(facts['missing'], _NAMED)}")
 
-    def apply(self, hands: ClusterWriter, step: Step[FetchParams], now: Facts, run: StepContext) -> None:
-        if _waited_for_earlier(hands, step, now, run, "a download that began earlier still runs"):
-            now = self.probe(hands, step)
-            if isinstance(self.decide(now, step, {}), Done):
+    def apply(self, writer: ClusterWriter, step: Step[FetchParams], facts: Facts, run: StepContext) -> None:
+        if _waited_for_earlier(writer, step, facts, run, "a download that began earlier still runs"):
+            facts = self.probe(writer, step)
+            if isinstance(self.decide(facts, step, {}), Done):
                 return
         run.guard()
-        done = run_job(hands, step, ["sh", "-c", FETCH, "sh", *_missing(step, now)], run)
+        done = run_job(writer, step, ["sh", "-c", FETCH, "sh", *_missing(step, facts)], run)
         _check(step, run, done, f"see that {step.node} reaches its package repositories, and `df -h`")
 
 
@@ -83,16 +83,16 @@ class InstallUpdates:
     def __init__(self, shell: str = INSTALL) -> None:
         self._shell = shell
 
-    def probe(self, view: ClusterReader, step: Step[InstallUpdatesParams]) -> Facts:
-        return {**_state(view, step), "trace": job_status(view, step).state}
+    def probe(self, reader: ClusterReader, step: Step[InstallUpdatesParams]) -> Facts:
+        return {**_state(reader, step), "trace": job_status(reader, step).state}
 
-    def decide(self, now: Facts, step: Step[InstallUpdatesParams], past: Past) -> Decision:
+    def decide(self, now: Facts, step: Step[InstallUpdatesParams], previous: Past) -> Decision:
         """Done when the packages have these versions or newer ones, and are held and marked as before."""
         if now["trace"] == "running":
             return Needed(_RUNS)
         if now["missing"]:
             return Needed(f"to install: {names(now['missing'], _NAMED)}")
-        before = past.get(step.id, now)
+        before = previous.get(step.id, now)
         for mark, problem in (("held", "no longer held"), ("auto", "no longer marked as installed automatically")):
             if lost := sorted(set(before[mark]) - set(now[mark])):
                 return Needed(f"{problem}: {names(lost, _NAMED)}")
@@ -100,19 +100,19 @@ class InstallUpdates:
             return Done("installed")
         return Done(f"installed; these services use old files until they restart: {names(now['services'], _NAMED)}")
 
-    def apply(self, hands: ClusterWriter, step: Step[InstallUpdatesParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[InstallUpdatesParams], now: Facts, run: StepContext) -> None:
         """Install what is missing, so that nothing goes back to an older version."""
         before = run.before or now
-        if _waited_for_earlier(hands, step, now, run, _RUNS):
-            now = self.probe(hands, step)
+        if _waited_for_earlier(writer, step, now, run, _RUNS):
+            now = self.probe(writer, step)
             if isinstance(self.decide(now, step, {step.id: before}), Done):
                 return
         used = facts.needs_reboot(now["missing"])
         marks = (" ".join(words) for words in (before["held"], before["auto"], used))
         argv = ["sh", "-c", self._shell, "sh", *marks, *_missing(step, now)]
-        wait_for_quorum_without(hands, step, now, run)
+        wait_for_quorum_without(writer, step, now, run)
         run.guard()
-        done = run_installation(hands, step, argv, now, run)
+        done = run_installation(writer, step, argv, now, run)
         remedy = (
             f"see `df -h`, and `apt-get check` or `dnf check`, on {step.node}; then `orchestrator resume {run.run}`"
         )
@@ -136,48 +136,50 @@ class UpdateMachine:
     def __init__(self) -> None:
         self._install = InstallUpdates(FETCH_AND_INSTALL)
 
-    def probe(self, view: ClusterReader, step: Step[UpdateMachineParams]) -> Facts:
-        found = read_updates(view, step.node, facts.UpdateSelection(step.params.packages, step.params.exclude))
+    def probe(self, reader: ClusterReader, step: Step[UpdateMachineParams]) -> Facts:
+        found = read_updates(reader, step.node, facts.UpdateSelection(step.params.packages, step.params.exclude))
         updates = [f"{update.name}={update.new}" for update in found.updates]
-        state = self._install.probe(view, _installation(step, updates)) if updates else {}
-        return {**state, "updates": updates, "trace": job_status(view, step).state}
+        state = self._install.probe(reader, _installation(step, updates)) if updates else {}
+        return {**state, "updates": updates, "trace": job_status(reader, step).state}
 
-    def decide(self, now: Facts, step: Step[UpdateMachineParams], past: Past) -> Decision:
-        if now["trace"] == "running":
+    def decide(self, facts: Facts, step: Step[UpdateMachineParams], previous: Past) -> Decision:
+        if facts["trace"] == "running":
             return Needed(_RUNS)
-        return Needed(f"to install: {names(now['updates'], _NAMED)}") if now["updates"] else Done("up to date")
+        return Needed(f"to install: {names(facts['updates'], _NAMED)}") if facts["updates"] else Done("up to date")
 
-    def apply(self, hands: ClusterWriter, step: Step[UpdateMachineParams], now: Facts, run: StepContext) -> None:
-        if _waited_for_earlier(hands, step, now, run, _RUNS):
-            now = self.probe(hands, step)
-        if now["updates"]:
-            install = _installation(step, now["updates"])
-            self._install.apply(hands, install, self._install.probe(hands, install), run)
+    def apply(self, writer: ClusterWriter, step: Step[UpdateMachineParams], facts: Facts, run: StepContext) -> None:
+        if _waited_for_earlier(writer, step, facts, run, _RUNS):
+            facts = self.probe(writer, step)
+        if facts["updates"]:
+            install = _installation(step, facts["updates"])
+            self._install.apply(writer, install, self._install.probe(writer, install), run)
 
 
 def _installation(step: Step[Any], updates: Iterable[str]) -> Step[InstallUpdatesParams]:
     return replace(step, params=InstallUpdatesParams(plan=step.params.plan, updates=tuple(updates)))
 
 
-def _state(view: ClusterReader, step: Step[Any]) -> Facts:
+def _state(reader: ClusterReader, step: Step[Any]) -> Facts:
     return facts.parse_installed_updates(
-        view.ask(step.node, facts.INSTALLED, *step.params.updates), step.params.updates
+        reader.ask(step.node, facts.INSTALLED, *step.params.updates), step.params.updates
     )
 
 
-def _waited_for_earlier(hands: ClusterWriter, step: Step[Any], now: Facts, run: StepContext, why: str) -> bool:
+def _waited_for_earlier(writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext, why: str) -> bool:
     """Wait for the step's command if it outlived its run. Return whether it did.
 
     The command cannot be continued: it has all packages that were missing when it began, and now there may be fewer.
     """
-    if now["trace"] != "running":
+    if facts["trace"] != "running":
         return False
-    poll_until_clear(run, lambda: why if job_status(hands, step).state == "running" else "", step.timeout_s or math.inf)
+    poll_until_clear(
+        run, lambda: why if job_status(writer, step).state == "running" else "", step.timeout_s or math.inf
+    )
     return True
 
 
-def _missing(step: Step[Any], now: Facts) -> list[str]:
-    return [update for update in step.params.updates if update.partition("=")[0] in now["missing"]]
+def _missing(step: Step[Any], facts: Facts) -> list[str]:
+    return [update for update in step.params.updates if update.partition("=")[0] in facts["missing"]]
 
 
 def _check(step: Step[Any], run: StepContext, done: Completed, remedy: str) -> None:

@@ -50,17 +50,17 @@ class CheckReboot:
     def __init__(self) -> None:
         self._recorded: set[str] = set()
 
-    def probe(self, view: ClusterReader, step: Step[CheckRebootParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[CheckRebootParams]) -> Facts:
         """Ask the host. If it cannot tell, no reboot is needed."""
-        answer = parse_reboot(view.ask(step.node, REBOOT))
+        answer = parse_reboot(reader.ask(step.node, REBOOT))
         return {"needed": answer.required is True, "packages": list(answer.packages)}
 
-    def decide(self, now: Facts, step: Step[CheckRebootParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[CheckRebootParams], previous: Past) -> Decision:
         if step.id not in self._recorded:
             return Needed("asks the host whether it needs a reboot now")
-        return Done("a reboot is needed" if past[step.id]["needed"] else "no reboot is needed")
+        return Done("a reboot is needed" if previous[step.id]["needed"] else "no reboot is needed")
 
-    def apply(self, hands: ClusterWriter, step: Step[CheckRebootParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[CheckRebootParams], facts: Facts, run: StepContext) -> None:
         """Change nothing: the journal has the facts of the probe."""
         self._recorded.add(step.id)
 
@@ -84,10 +84,10 @@ class Reboot:
         self._leases = LeaseAge(clock)
         self._seen: dict[str, float] = {}  # node -> when its host answered last
 
-    def probe(self, view: ClusterReader, step: Step[RebootParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[RebootParams]) -> Facts:
         """Read the boot id, the units that run, and what the API server says. `away` tells why the host is silent."""
         try:
-            parts = sections(view.ask(step.node, BOOT))
+            parts = sections(reader.ask(step.node, BOOT))
         except OtherMachine:
             raise
         except HostError as err:
@@ -97,67 +97,67 @@ class Reboot:
         self._seen[step.node] = self._clock.wall()
         units = {section.words[0]: section.words[1] for section in parts.get("unit", ())}
         boot = parts.text("boot")
-        problem, pods = ("", {}) if step.params.bare else self._ask_api(view, step, boot)
+        problem, pods = ("", {}) if step.params.bare else self._ask_api(reader, step, boot)
         return {"boot": boot, "units": units, "away": "", "problem": problem, "pods": pods}
 
-    def _ask_api(self, view: ClusterReader, step: Step[Any], boot: str) -> tuple[str, dict[str, list[str]]]:
+    def _ask_api(self, reader: ClusterReader, step: Step[Any], boot: str) -> tuple[str, dict[str, list[str]]]:
         """Return why the API server does not see the node Ready in this boot, or "", and pod -> running containers."""
         try:
-            pods = {pod.key: list(pod.containers) for pod in view.pods_on(step.node).pods if pod.containers}
-            if view.node(step.node).boot_id != boot:
+            pods = {pod.key: list(pod.containers) for pod in reader.pods_on(step.node).pods if pod.containers}
+            if reader.node(step.node).boot_id != boot:
                 return "its kubelet has not reported since the boot", pods
-            return node_problem(self._leases, view, step.node), pods
+            return node_problem(self._leases, reader, step.node), pods
         except OrchestratorError as err:
             if not err.retryable:
                 raise
             return f"the API server does not answer: {err}", {}
 
-    def decide(self, now: Facts, step: Step[RebootParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RebootParams], previous: Past) -> Decision:
         """Done when the host has another boot id, and what ran before runs again."""
-        before = past.get(step.id)
+        before = previous.get(step.id)
         if before is None:
-            if now["away"]:
-                return Blocked(f"{step.node} {now['away']}", f"orchestrator hosts check {step.node}")
+            if facts["away"]:
+                return Blocked(f"{step.node} {facts['away']}", f"orchestrator hosts check {step.node}")
             return Needed("reboots")
-        if now["away"]:
-            return Needed(f"{step.node} {now['away']}")
-        if now["boot"] == before["boot"]:
+        if facts["away"]:
+            return Needed(f"{step.node} {facts['away']}")
+        if facts["boot"] == before["boot"]:
             return Needed("has not gone down yet")
-        down = [f"{unit} is {now['units'].get(unit, 'inactive')}" for unit, state in before["units"].items()
-                if state == "active" and now["units"].get(unit) != "active"]  # fmt: skip
+        down = [f"{unit} is {facts['units'].get(unit, 'inactive')}" for unit, state in before["units"].items()
+                if state == "active" and facts["units"].get(unit) != "active"]  # fmt: skip
         # A kubelet reports its node Ready before its pods run again, such as those of the pod network.
-        old = [pod for pod, containers in now["pods"].items() if {*containers} & {*before["pods"].get(pod, ())}]
+        old = [pod for pod, containers in facts["pods"].items() if {*containers} & {*before["pods"].get(pod, ())}]
         waiting = [f"has not started these pods again: {', '.join(old[:MOST_PROBLEMS])}"] if old else []
-        problems = [*down, *filter(None, [now["problem"]]), *waiting]
+        problems = [*down, *filter(None, [facts["problem"]]), *waiting]
         return (
             Needed(f"{step.node} booted, but {'; '.join(problems)}")
             if problems
             else Done("booted" if step.params.bare else "booted, and Ready")
         )
 
-    def apply(self, hands: ClusterWriter, step: Step[RebootParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[RebootParams], facts: Facts, run: StepContext) -> None:
         """Reboot, unless an earlier attempt did, and wait for the node."""
-        if now["boot"] == run.before["boot"]:
-            self._reboot(hands, step, run)
+        if facts["boot"] == run.before["boot"]:
+            self._reboot(writer, step, run)
 
         def waits_for() -> str:
-            hands.host(step.node)  # drops cached facts
-            decision = self.decide(self.probe(hands, step), step, {step.id: run.before})
+            writer.host(step.node)  # drops cached facts
+            decision = self.decide(self.probe(writer, step), step, {step.id: run.before})
             return "" if isinstance(decision, Done) else decision.why
 
         poll_until_clear(run, waits_for, step.timeout_s or math.inf)
 
-    def _reboot(self, hands: ClusterWriter, step: Step[RebootParams], run: StepContext) -> None:
+    def _reboot(self, writer: ClusterWriter, step: Step[RebootParams], run: StepContext) -> None:
         def others() -> str:
-            found = others_at_work(step.node, sections(hands.ask(step.node, OTHERS)))
+            found = others_at_work(step.node, sections(writer.ask(step.node, OTHERS)))
             return next((f.text for f in found if f.check in PASSING and f.check not in step.params.accept), "")
 
         if why := poll_until_clear(run, others, OTHERS_S):
             remedy = f"when that has ended: orchestrator resume {run.run}"
             raise Refused(f"{step.node} is not rebooted: {why}", remedy=remedy)
-        wait_for_quorum_without(hands, step, {"trace": ""}, run)
+        wait_for_quorum_without(writer, step, {"trace": ""}, run)
         run.guard()
-        host = hands.host(step.node)
+        host = writer.host(step.node)
         command = (*REBOOT_COMMAND, "sh", "-i") if "ShutdownBlocked" in step.params.accept else REBOOT_COMMAND
         with contextlib.suppress(HostConnectionLost):  # the host may go down already; if it does not, the wait says so
             check_result(host, host.run(command, timeout_s=30.0))

@@ -90,11 +90,11 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
     It is an error if the cluster, all control planes or all selected nodes do not answer. A single host that does not
     answer is a finding.
     """
-    view = app.reader
+    reader = app.reader
     say("reading the cluster")
     if app.settings.dry_run is DryRun.NONE:
         app.check_not_locked()
-    nodes = view.nodes()  # workers are upgraded in this order
+    nodes = reader.nodes()  # workers are upgraded in this order
     check_kubeadm_upgrades(nodes)
     known = tuple(node.name for node in nodes)
     if options.nodes and options.trial is TrialPhase.FINISH:
@@ -108,7 +108,7 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
     app.machines.add_nodes(nodes)
     planes = [node.name for node in nodes if node.control_plane]
     refuse_unfinished(
-        view,
+        reader,
         _COMMANDS[options.trial],
         planes,
         nodes,
@@ -143,7 +143,7 @@ def _prepare_kubeadm(
     say: Callable[[str], None],
 ) -> PreparedUpgrade:
     """Prepare the upgrade of a cluster whose API servers are kubeadm's static pods."""
-    view, nodes = app.reader, survey.nodes
+    reader, nodes = app.reader, survey.nodes
     workers = sum(1 for name in state.selected if name not in state.control_planes)
     options, why = resolve_strategy(options, nodes, workers)
     replaces, at_once = options.strategy == "replace", options.strategy == "all-at-once"
@@ -159,8 +159,8 @@ def _prepare_kubeadm(
     files = ReleaseFiles(options.files, say)
     etcd = services.read_etcd(app.reader, found, options, files)
     options = replace(options, files=()) if only_for_etcd else options
-    packages = kubeadm_cluster.read_packages(view, state, files, options.to, asked)
-    keys = signing_key.find_renewals(view, packages, options.trusted_keys, options.confirm_key, app.clock.wall())
+    packages = kubeadm_cluster.read_packages(reader, state, files, options.to, asked)
+    keys = signing_key.find_renewals(reader, packages, options.trusted_keys, options.confirm_key, app.clock.wall())
     packages = keys.packages
     if replaces:
         options = replace(options, workers=WorkerOrder.LAST)
@@ -176,9 +176,9 @@ def _prepare_kubeadm(
     # Hosts that do not answer are a finding already.
     hosts = [node for node in nodes if node.name in state.selected and node.name in state.hosts]
     leaders = leading_nodes(state.etcd)
-    work = read_work(view, hosts, options.hosts, state.control_planes, leaders) if options.hosts else HostWork()
+    work = read_work(reader, hosts, options.hosts, state.control_planes, leaders) if options.hosts else HostWork()
     if path:
-        options = replace(options, proxy_server=local_proxy_server(view, state.planes[0].node))
+        options = replace(options, proxy_server=local_proxy_server(reader, state.planes[0].node))
     plan = _plan(options, state, path, files, work.targets, etcd, keys)
     situation = replace(
         kubeadm_cluster.situation(app, plan, survey, state, packages, files, path),

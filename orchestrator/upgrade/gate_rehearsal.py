@@ -24,30 +24,30 @@ from orchestrator.upgrade.preflight.facts import CLUSTER
 PATIENCE_S = 30.0
 
 
-def rehearse_gates(view: ClusterReader, clock: Clock, control_planes: Sequence[str]) -> dict[str, tuple[str, ...]]:
+def rehearse_gates(reader: ClusterReader, clock: Clock, control_planes: Sequence[str]) -> dict[str, tuple[str, ...]]:
     """Return the checks that keep failing, by control plane node; `CLUSTER` has those of no single node."""
     leases, end = LeaseAge(clock), clock.now() + PATIENCE_S
     while True:
-        outcomes = attempt_all(control_planes, partial(_node_problems, view))
+        outcomes = attempt_all(control_planes, partial(_node_problems, reader))
         found = {each.item: each.value or () for each in outcomes}  # other checks report a host that does not answer
-        found[CLUSTER] = _leader_problems(view, leases)
+        found[CLUSTER] = _leader_problems(reader, leases)
         failing = {where: problems for where, problems in found.items() if problems}
         if not failing or clock.now() >= end:
             return failing
         clock.sleep(PAUSE_S)
 
 
-def _node_problems(view: ClusterReader, node: str) -> tuple[str, ...]:
-    host = host_facts(view, node)
+def _node_problems(reader: ClusterReader, node: str) -> tuple[str, ...]:
+    host = host_facts(reader, node)
     problems = [f"{name} is not running" for name in STATIC if name in host.manifests and name not in host.components]
-    if endpoint := parse_endpoint(view.ask(node, queries.ENDPOINT, "0")):
+    if endpoint := parse_endpoint(reader.ask(node, queries.ENDPOINT, "0")):
         problems.append(f"the cluster's endpoint does not answer this node: {endpoint}")
     return tuple(problems)
 
 
-def _leader_problems(view: ClusterReader, leases: LeaseAge) -> tuple[str, ...]:
+def _leader_problems(reader: ClusterReader, leases: LeaseAge) -> tuple[str, ...]:
     try:
-        held = {name: lease for name in LEADERS if (lease := view.leader_lease(name))}
+        held = {name: lease for name in LEADERS if (lease := reader.leader_lease(name))}
     except OrchestratorError as err:
         return (f"the leader election Leases cannot be read: {err}",)
     stale = [name for name, lease in held.items() if leases.age_s(name, lease, LEADER_LEASE_S) > LEADER_LEASE_S]

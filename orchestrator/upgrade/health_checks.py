@@ -20,39 +20,39 @@ from orchestrator.steps.health_gate import GateParams
 from orchestrator.steps.packages import host_facts, wanted_version
 
 
-def has_pods_to_drain(view: ClusterReader, step: Step[GateParams], now: float) -> bool:
+def has_pods_to_drain(reader: ClusterReader, step: Step[GateParams], now: float) -> bool:
     """Return whether the drain in the step's parameters would move a pod that runs."""
     # A finished pod is deleted at once, without its kubelet: kubeadm's own health check often leaves one. Source:
     # Kubernetes 1.36, `pkg/registry/core/pod/strategy.go`, `CheckGracefulDelete`.
-    pods = judge_pods(view, step.node, msgspec.convert(step.params.drain, DrainParams), now)
+    pods = judge_pods(reader, step.node, msgspec.convert(step.params.drain, DrainParams), now)
     return any(not verdict.pod.finished for verdict in pods.having(PodAction.EVICT))
 
 
-def check_etcd(view: ClusterReader, step: Step[GateParams]) -> list[str]:
+def check_etcd(reader: ClusterReader, step: Step[GateParams]) -> list[str]:
     """Ask every member of etcd. Return what is wrong, except members that `find_absent_members` returns."""
-    facts = read_members(view, step.params.control_planes)
+    facts = read_members(reader, step.params.control_planes)
     if not facts.members:
         return ["no member of etcd answers"] if facts.stacked else []
     return [
         *find_problems(without_absent(facts)),
         *facts.alarms,
-        *_check_versions(view, step, facts),
+        *_check_versions(reader, step, facts),
     ]
 
 
-def find_absent_members(view: ClusterReader, control_planes: tuple[str, ...]) -> dict[str, str]:
+def find_absent_members(reader: ClusterReader, control_planes: tuple[str, ...]) -> dict[str, str]:
     """Return each member of etcd that never started or does not answer, with its problems."""
-    return absent_members(read_members(view, control_planes))
+    return absent_members(read_members(reader, control_planes))
 
 
-def _check_versions(view: ClusterReader, step: Step[GateParams], etcd: EtcdFacts) -> Iterator[str]:
+def _check_versions(reader: ClusterReader, step: Step[GateParams], etcd: EtcdFacts) -> Iterator[str]:
     """Members have the versions of their manifests, and one version once all control planes are upgraded."""
     names = {member.id: member.name for member in etcd.members}
     running = {names.get(status.id, ""): status.version for status in etcd.statuses}
     mixed = len(set(running.values())) > 1
     # With one version everywhere, the manifest of this node is enough.
     nodes = step.params.control_planes if mixed else [step.node]
-    hosts = run_all(nodes, lambda name: host_facts(view, name)).values()
+    hosts = run_all(nodes, lambda name: host_facts(reader, name)).values()
     for host in hosts:
         manifest = host.manifests.get("etcd")
         version = running.get(manifest.flag("name") or host.node, "") if manifest else ""

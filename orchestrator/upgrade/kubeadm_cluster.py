@@ -107,12 +107,12 @@ def _current_version(hosts: Mapping[str, HostFacts], control_planes: Sequence[st
 
 
 def read_packages(
-    view: ClusterReader, state: KubeadmCluster, files: ReleaseFiles, to: str, nodes: Sequence[str]
+    reader: ClusterReader, state: KubeadmCluster, files: ReleaseFiles, to: str, nodes: Sequence[str]
 ) -> NodePackages:
     """Ask what nodes are offered, from the current minor version to the wanted one."""
     current, wanted = state.current, parse_target(to, state.current)
     minors = [f"{current.major}.{number}" for number in range(current.minor, max(current.minor, wanted.minor) + 1)]
-    found = offers.read_offers(view, [state.hosts[name] for name in nodes if name in state.hosts], files, minors, to)
+    found = offers.read_offers(reader, [state.hosts[name] for name in nodes if name in state.hosts], files, minors, to)
     return {name: found.get(name, {}) for name in nodes}
 
 
@@ -167,12 +167,14 @@ def situation(
     path: UpgradePath,
 ) -> Situation:
     """Run the checks of the new kubeadm on the hosts, and read all else that the preflight judges."""
-    view, hosts, current = app.reader, state.hosts, state.current
+    reader, hosts, current = app.reader, state.hosts, state.current
     first, last = (path[0].to, path[-1].to) if path else (None, None)
     control_planes = [name for name in state.control_planes if name in hosts]
     selected = [name for name in state.selected if name in hosts]
     checks = (
-        run_all(selected, lambda n: offers.run_kubeadm_checks(view, hosts[n], packages, files, first)) if first else {}
+        run_all(selected, lambda n: offers.run_kubeadm_checks(reader, hosts[n], packages, files, first))
+        if first
+        else {}
     )
     imported = {
         image for step in plan.steps_of(StageFilesParams) for each in step.params.images for image in each.names
@@ -181,7 +183,7 @@ def situation(
     comparable = [name for name in checks if name in control_planes and hosts[name].kubeadm == hosts[name].server]
     options = [option for step in plan.steps_of(KubeadmParams) for option in step.params.options]
     patches = next((option.partition("=")[2] for option in options if option.startswith("--patches=")), "")
-    diffs = run_all(comparable, partial(_diff, view, hosts, patches))
+    diffs = run_all(comparable, partial(_diff, reader, hosts, patches))
     facts = replace(
         read_situation(app, survey, plan, control_planes, current, path),
         etcd=state.etcd,
@@ -193,34 +195,34 @@ def situation(
         unlisted_images={name: problem for name, (_, _, problem) in checks.items() if problem},
         manifest_diffs={name: diff for name, (diff, _) in diffs.items()},
         not_compared={name: problem for name, (_, problem) in diffs.items() if problem},
-        misplaced_data=find_misplaced_data(view, {name: hosts[name] for name in control_planes}, state.configuration),
-        addons=_addons(view, hosts, patches, comparable),
+        misplaced_data=find_misplaced_data(reader, {name: hosts[name] for name in control_planes}, state.configuration),
+        addons=_addons(reader, hosts, patches, comparable),
         configuration=state.configuration,
-        kubelet=view.component_configuration("kubelet") if last else "",
-        proxy=view.component_configuration("kube-proxy") if last else "",
+        kubelet=reader.component_configuration("kubelet") if last else "",
+        proxy=reader.component_configuration("kube-proxy") if last else "",
         upgrading=state.selected,
     )
     serving = [name for name in control_planes if not facts.api_problems[name]]  # the others are findings already
     return replace(
         facts,
-        membership=survey_membership(view, hosts_to_check_for_stale_members(facts)),
-        failing_gates=rehearse_gates(view, app.clock, serving) if path and serving else {},
+        membership=survey_membership(reader, hosts_to_check_for_stale_members(facts)),
+        failing_gates=rehearse_gates(reader, app.clock, serving) if path and serving else {},
     )
 
 
-def _diff(view: ClusterReader, hosts: Mapping[str, HostFacts], patches: str, name: str) -> tuple[str, str]:
+def _diff(reader: ClusterReader, hosts: Mapping[str, HostFacts], patches: str, name: str) -> tuple[str, str]:
     """Return how manifests differ from what kubeadm would write with these patches, and why the diff is incomplete."""
     try:
         return kubeadm.parse_edited(
-            view.ask(name, queries.EDITED, str(hosts[name].server), *([patches] if patches else []))
+            reader.ask(name, queries.EDITED, str(hosts[name].server), *([patches] if patches else []))
         )
     except OrchestratorError as err:
         return "", str(err)
 
 
-def _addons(view: ClusterReader, hosts: Mapping[str, HostFacts], patches: str, names: Sequence[str]) -> str:
+def _addons(reader: ClusterReader, hosts: Mapping[str, HostFacts], patches: str, names: Sequence[str]) -> str:
     """Have one control plane say what kubeadm would make of the cluster's addons; "" if it does not answer."""
     try:
-        return view.ask(names[0], queries.ADDONS, str(hosts[names[0]].server), patches) if names else ""
+        return reader.ask(names[0], queries.ADDONS, str(hosts[names[0]].server), patches) if names else ""
     except OrchestratorError:
         return ""  # another check reports the host

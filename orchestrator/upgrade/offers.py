@@ -41,7 +41,7 @@ def check_files_given(hosts: Sequence[HostFacts], locations: Sequence[str]) -> N
 
 
 def read_offers(
-    view: ClusterReader, hosts: Sequence[HostFacts], files: ReleaseFiles, minors: Sequence[str], to: str
+    reader: ClusterReader, hosts: Sequence[HostFacts], files: ReleaseFiles, minors: Sequence[str], to: str
 ) -> NodePackages:
     """Ask what each host is offered of these minor versions. `to` is the version that the user asked for."""
     plain = files.versions("kubelet", [*minors, to] if to else minors)
@@ -52,7 +52,7 @@ def read_offers(
             versions = {version: str(version) for version in plain if minor(version) == line}
             return AvailablePackages(versions, "", absent=not versions)
         try:
-            return parse_available(view.ask(host.node, SOURCES[host.source].offers, line))
+            return parse_available(reader.ask(host.node, SOURCES[host.source].offers, line))
         except OrchestratorError as err:
             return AvailablePackages({}, str(err))
 
@@ -79,7 +79,7 @@ def files_to_send(
 
 
 def run_kubeadm_checks(
-    view: ClusterReader, host: HostFacts, offers: NodePackages, files: ReleaseFiles, to: Version
+    reader: ClusterReader, host: HostFacts, offers: NodePackages, files: ReleaseFiles, to: Version
 ) -> KubeadmChecks:
     """Run the preflight checks of the new kubeadm on a node, without installing it."""
     offer = offers[host.node].get(minor(to))
@@ -89,7 +89,7 @@ def run_kubeadm_checks(
     ignored = kubeadm.SYSTEM_VERIFICATION if host.layout.container else ""
     program = {"stdin": Path(files.program("kubeadm", to, host.architecture).path)} if source is FILES else {}
     try:
-        answer = view.ask(host.node, source.preflight, *words, offer.with_key, ignored, **program)
+        answer = reader.ask(host.node, source.preflight, *words, offer.with_key, ignored, **program)
     except OrchestratorError as err:
         return ((), str(err)), (), ""
     return kubeadm.parse_preflight(answer), kubeadm.parse_wanted(answer), kubeadm.parse_unlisted(answer)

@@ -91,7 +91,7 @@ def findings_text(findings: Sequence[Finding], accepted: Collection[str]) -> str
         suffix = ", accepted" if check in accepted else ""
         lines += wrapped(f"{severity.upper()}  {check}{suffix} ({names([f.where for f in same])}): {text}", 4)
         if remedy and check not in accepted:
-            lines += [f"    remedy: {line}" for line in remedy.splitlines()]
+            lines += [f"    hint: {line}" for line in remedy.splitlines()]
         lines += [f"    | {line}" for line in detail.splitlines()[:40]]
     return "\n".join(lines)
 

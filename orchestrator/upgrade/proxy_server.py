@@ -19,9 +19,9 @@ READ_PROXY_SERVER = define("proxy-server", script(__file__, "read_proxy_server.s
 SET_PROXY_SERVER = script(__file__, "set_proxy_server.sh")
 
 
-def local_proxy_server(view: ClusterReader, control_plane: str) -> str:
+def local_proxy_server(reader: ClusterReader, control_plane: str) -> str:
     """Return the URL at which kube-proxy reaches the API if that is on loopback, else ""."""
-    server = sections(view.ask(control_plane, READ_PROXY_SERVER)).text("server")
+    server = sections(reader.ask(control_plane, READ_PROXY_SERVER)).text("server")
     return server if is_loopback_url(server) else ""
 
 
@@ -38,20 +38,20 @@ class KeepProxyServer:
 
     params = ProxyServerParams
 
-    def probe(self, view: ClusterReader, step: Step[ProxyServerParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[ProxyServerParams]) -> Facts:
         """Read the URL; "" if the API server does not answer."""
-        return {"server": sections(view.ask(step.node, READ_PROXY_SERVER)).text("server")}
+        return {"server": sections(reader.ask(step.node, READ_PROXY_SERVER)).text("server")}
 
-    def decide(self, now: Facts, step: Step[ProxyServerParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ProxyServerParams], previous: Past) -> Decision:
         """Done when the ConfigMap has the URL."""
-        if now["server"] == step.params.server:
+        if facts["server"] == step.params.server:
             return Done(f"kube-proxy uses {step.params.server}")
-        return Needed(f"{now['server'] or 'unknown'} to {step.params.server}")
+        return Needed(f"{facts['server'] or 'unknown'} to {step.params.server}")
 
-    def apply(self, hands: ClusterWriter, step: Step[ProxyServerParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[ProxyServerParams], facts: Facts, run: StepContext) -> None:
         """Change the ConfigMap, and restart kube-proxy."""
         run.guard()
-        host = hands.host(step.node)
+        host = writer.host(step.node)
         done = host.run(["sh", "-c", SET_PROXY_SERVER, "sh", step.params.server], timeout_s=90.0, repeatable=True)
         check_result(host, done, remedy=f"see that kubectl works on {step.node}, then resume")
-        hands.host(step.node)  # drops cached facts
+        writer.host(step.node)  # drops cached facts

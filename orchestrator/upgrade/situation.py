@@ -77,9 +77,9 @@ def read_situation(
     app: Connection, survey: HostSurvey, plan: Plan, control_planes: Sequence[str], current: Version, path: UpgradePath
 ) -> Situation:
     """Read API servers, pods and the use of APIs. The facts of etcd, packages and kubeadm stay empty."""
-    view, now, last = app.reader, app.clock.wall(), path[-1].to if path else None
-    drains = {step.node: judge_pods(view, step.node, step.params, now) for step in plan.steps_of(DrainParams)}
-    surveyed = survey_plan(view, plan, now)
+    reader, now, last = app.reader, app.clock.wall(), path[-1].to if path else None
+    drains = {step.node: judge_pods(reader, step.node, step.params, now) for step in plan.steps_of(DrainParams)}
+    surveyed = survey_plan(reader, plan, now)
     facts = surveyed.facts
     return Situation(
         nodes=survey.nodes,
@@ -87,14 +87,14 @@ def read_situation(
         clocks=survey.clocks,
         unreachable={name: (str(err), err.remedy) for name, err in survey.unreachable.items()},
         etcd=EtcdFacts(),
-        api_problems=run_all(control_planes, partial(_api_problem, view)),
+        api_problems=run_all(control_planes, partial(_api_problem, reader)),
         available={},
         kubeadm_checks={},
         manifest_diffs={},
         pods=facts.pods,
         budgets=facts.budgets,
         # A forecast does without controllers, the gates do not: so the refusal is raised here.
-        workloads=view.workloads() if "workloads" in facts.unread else facts.workloads,
+        workloads=reader.workloads() if "workloads" in facts.unread else facts.workloads,
         forecast=surveyed.forecast,
         refused_pods={
             node: {
@@ -104,10 +104,10 @@ def read_situation(
             }
             for node, pods in drains.items()
         },
-        deprecated_requests=_deprecated_apis(view, control_planes),
-        removed_api_uses=view.field_manager_uses(removed_apis.until(current, last)) if last else (),
+        deprecated_requests=_deprecated_apis(reader, control_planes),
+        removed_api_uses=reader.field_manager_uses(removed_apis.until(current, last)) if last else (),
         configuration="",
-        unreadable_objects=_unreadable_objects(view, current, last) if last else (),
+        unreadable_objects=_unreadable_objects(reader, current, last) if last else (),
         hops=path,
         upgrading=(),
         now=now,
@@ -115,28 +115,28 @@ def read_situation(
 
 
 def _unreadable_objects(
-    view: ClusterReader, current: Version, to: Version
+    reader: ClusterReader, current: Version, to: Version
 ) -> tuple[tuple[removed_apis.RemovedFeature, int], ...] | None:
     """Count objects that the new version cannot read; None if this user may not see the counts."""
     kinds = removed_apis.unreadable(current, to)
-    counts = view.object_counts() if kinds else {}
+    counts = reader.object_counts() if kinds else {}
     return None if counts is None else tuple((kind, counts[kind.name]) for kind in kinds if counts.get(kind.name, 0))
 
 
-def _deprecated_apis(view: ClusterReader, control_planes: Sequence[str]) -> tuple[str, ...] | None:
+def _deprecated_apis(reader: ClusterReader, control_planes: Sequence[str]) -> tuple[str, ...] | None:
     """Return the deprecated APIs that clients requested from any API server; None if no API server says."""
 
     def ask(name: str) -> tuple[str, ...]:
-        answer = sections(view.ask(name, queries.REQUESTED))["requested"]
+        answer = sections(reader.ask(name, queries.REQUESTED))["requested"]
         return requested_deprecated_apis("\n".join(section.text for section in answer))
 
     answers = [o.value for o in attempt_all(control_planes, ask) if o.value is not None]
-    own = view.deprecated_apis_in_use()
+    own = reader.deprecated_apis_in_use()
     return tuple(sorted(set().union(own or (), *answers))) if answers or own is not None else None
 
 
-def _api_problem(view: ClusterReader, name: str) -> str:
+def _api_problem(reader: ClusterReader, name: str) -> str:
     try:
-        return parse_api(view.ask(name, queries.API, "0"))[0]
+        return parse_api(reader.ask(name, queries.API, "0"))[0]
     except OrchestratorError as err:
         return str(err)

@@ -55,34 +55,34 @@ class UpgradeWithKubeadm:
 
     params = KubeadmParams
 
-    def probe(self, view: ClusterReader, step: Step[KubeadmParams]) -> Facts:
-        host = packages.host_facts(view, step.node)
-        job = packages.job_status(view, step)
+    def probe(self, reader: ClusterReader, step: Step[KubeadmParams]) -> Facts:
+        host = packages.host_facts(reader, step.node)
+        job = packages.job_status(reader, step)
         return {
             "control_plane": host.control_plane,
             "kubeadm": str(host.kubeadm or ""),
             "kubelet": {"installed": str(host.kubelet or ""), "running": str(host.running or "")},
             **static_pods.static_pod_versions(host),
-            "servers": _server_versions(view, step.params.control_planes),
+            "servers": _server_versions(reader, step.params.control_planes),
             "trace": job.state,
             "rc": job.rc,
             **({} if step.params.emulated is None else {"emulated": emulated_versions(host.manifests)}),
         }
 
-    def decide(self, now: Facts, step: Step[KubeadmParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[KubeadmParams], previous: Past) -> Decision:
         """Blocked without the right kubeadm, or if the version skew policy forbids the upgrade."""
         version = packages.target_version(step)
-        succeeded = now["trace"] == "ended" and now["rc"] == 0
-        new_kubelet = set(now["kubelet"].values()) == {str(version)}
-        if now["control_plane"]:
-            outdated = outdated_components(now, dict.fromkeys(CONTROL_PLANE, str(version)))
-            astray = [name for name, emulated in now.get("emulated", {}).items() if emulated != step.params.emulated]
+        succeeded = facts["trace"] == "ended" and facts["rc"] == 0
+        new_kubelet = set(facts["kubelet"].values()) == {str(version)}
+        if facts["control_plane"]:
+            outdated = outdated_components(facts, dict.fromkeys(CONTROL_PLANE, str(version)))
+            astray = [name for name, emulated in facts.get("emulated", {}).items() if emulated != step.params.emulated]
             if succeeded and astray:
                 return _wrong_emulation(step, astray)
             outdated = outdated or astray
             # New static pods are not all that kubeadm changes, so its command has to succeed. If another run started
             # that, only a new kubelet shows that it did: the kubelet is installed afterwards.
-            upgraded_before = step.params.mode == "node" and now["trace"] == "absent" and new_kubelet
+            upgraded_before = step.params.mode == "node" and facts["trace"] == "absent" and new_kubelet
             if not outdated and (succeeded or upgraded_before):
                 return Done(f"static pods run {version}")
             work = f"{', '.join(outdated) or 'its settings'} to {version}"
@@ -90,32 +90,32 @@ class UpgradeWithKubeadm:
             if succeeded or new_kubelet:
                 return Done(f"kubelet configuration is of {version}")
             work = f"the kubelet configuration to {version}"
-        if now["kubeadm"] != str(version) and now["trace"] != "running":
+        if facts["kubeadm"] != str(version) and facts["trace"] != "running":
             return Blocked(
-                f"{step.node}: kubeadm is {now['kubeadm'] or 'not installed'}, and cannot upgrade to {version}",
+                f"{step.node}: kubeadm is {facts['kubeadm'] or 'not installed'}, and cannot upgrade to {version}",
                 f"install kubeadm {version} on {step.node}, or resume, which does it",
                 until=step.params.kubeadm,
                 then=work,
             )
-        return _skew(now, step, version, work) or Needed(work + _earlier_attempt(now))
+        return _skew(facts, step, version, work) or Needed(work + _earlier_attempt(facts))
 
-    def apply(self, hands: ClusterWriter, step: Step[KubeadmParams], now: Facts, run: StepContext) -> None:
-        control_plane = now["control_plane"]
-        if control_plane and now["trace"] != "running":
+    def apply(self, writer: ClusterWriter, step: Step[KubeadmParams], facts: Facts, run: StepContext) -> None:
+        control_plane = facts["control_plane"]
+        if control_plane and facts["trace"] != "running":
             # Somebody may have restored etcd since the preflight checks.
-            hosts = {name: packages.host_facts(hands, name) for name in step.params.control_planes}
-            misplaced = static_pods.find_misplaced_data(hands, hosts, hands.kubeadm_configuration())
+            hosts = {name: packages.host_facts(writer, name) for name in step.params.control_planes}
+            misplaced = static_pods.find_misplaced_data(writer, hosts, writer.kubeadm_configuration())
             if step.node in misplaced:
                 text, remedy = misplaced[step.node]
                 raise Refused(f"{step.node}: {text}", remedy=f"{remedy}\nthen resume")
-            wait_for_quorum_without(hands, step, now, run)
-            poll_until_clear(run, lambda: _missing_mirror_pods(hands, step.node), MIRROR_PODS_S)
+            wait_for_quorum_without(writer, step, facts, run)
+            poll_until_clear(run, lambda: _missing_mirror_pods(writer, step.node), MIRROR_PODS_S)
         run.guard()
         argv = kubeadm_command(step)
         if control_plane:
             argv = ["sh", "-c", RUN_KUBEADM, "sh", "yes" if step.params.close_connections else "no", *argv]
             argv = [*(WITH_DETOUR if step.params.detour else ()), *argv]
-        elif hands.layout(step.node).extra_path:  # the script puts kubeadm on the PATH
+        elif writer.layout(step.node).extra_path:  # the script puts kubeadm on the PATH
             argv = ["sh", "-c", RUN_KUBEADM, "sh", "no", *argv]
         lines: list[str] = []
 
@@ -126,17 +126,17 @@ class UpgradeWithKubeadm:
 
         timeout_s = step.params.limit_s or step.timeout_s or 0.0
         try:
-            restart = now["trace"] == "ended"
-            done = packages.run_job(hands, step, argv, run, timeout_s=timeout_s, restart=restart, on_line=report)
+            restart = facts["trace"] == "ended"
+            done = packages.run_job(writer, step, argv, run, timeout_s=timeout_s, restart=restart, on_line=report)
         except (CommandTimedOut, CommandVanished) as err:
             if isinstance(err, CommandTimedOut):
                 err.add_note(f"kubeadm was ended after {timeout_s:g} s (--kubeadm-timeout)")
-            err.add_note(_describe(hands, step.node, "\n".join(lines)))
+            err.add_note(_describe(writer, step.node, "\n".join(lines)))
             err.remedy = static_pods.recovery_commands(step, run.run, control_plane=control_plane)
             raise
         if done.rc:
             remedy = static_pods.recovery_commands(step, run.run, control_plane=control_plane)
-            raise CommandFailed(_failure(hands, step, done), remedy=remedy, rc=done.rc)
+            raise CommandFailed(_failure(writer, step, done), remedy=remedy, rc=done.rc)
 
 
 def _wrong_emulation(step: Step[KubeadmParams], components: Iterable[str]) -> Blocked:
@@ -147,18 +147,18 @@ def _wrong_emulation(step: Step[KubeadmParams], components: Iterable[str]) -> Bl
     )
 
 
-def _failure(view: ClusterReader, step: Step[KubeadmParams], done: Completed) -> str:
+def _failure(reader: ClusterReader, step: Step[KubeadmParams], done: Completed) -> str:
     """Describe why kubeadm failed, and what the node runs now."""
     stdout, stderr = (output.decode(errors="replace") for output in (done.stdout, done.stderr))
     lines = [line for line in stderr.splitlines() if line.strip()]
     errors = [line for line in lines if "[ERROR" in line or line.startswith("error:")] or lines[-1:]
     command, reason = " ".join(kubeadm_command(step)[:3]), " ".join(errors[-3:]).strip()[:600]
-    state = _describe(view, step.node, f"{stdout}\n{stderr}")
+    state = _describe(reader, step.node, f"{stdout}\n{stderr}")
     log = f"\nfull output: {done.log}" if done.log else ""
     return f"{step.node}: `{command}` failed with exit code {done.rc}: {reason}\n{state}{log}"
 
 
-def _describe(view: ClusterReader, node: str, output: str) -> str:
+def _describe(reader: ClusterReader, node: str, output: str) -> str:
     """Describe what kubeadm changed, by its output, and what the node runs now."""
     progress = parse_progress(output)
     changes = "kubeadm replaced no manifest\n" if output else ""
@@ -169,16 +169,16 @@ def _describe(view: ClusterReader, node: str, output: str) -> str:
         if progress.recovered and "etcd.yaml" in names and len(progress.replaced) > 1:
             restored += ", except etcd.yaml"
         changes = f"kubeadm replaced {names} {restored}; copies: {', '.join(sorted(set(progress.replaced.values())))}\n"
-    return changes + static_pods.describe_static_pods(view, node)
+    return changes + static_pods.describe_static_pods(reader, node)
 
 
-def _missing_mirror_pods(view: ClusterReader, node: str) -> str:
+def _missing_mirror_pods(reader: ClusterReader, node: str) -> str:
     """Return the static pods whose mirror pods are outdated; "" if there are none, or the host does not answer."""
     # kubeadm reads the hash of a mirror pod, replaces the manifest, and waits until the hash is another one. After a
     # rollback, an outdated mirror pod may already have the hash of the new manifest: kubeadm would wait for five
     # minutes in vain. Source: kubeadm 1.36, `apiclient.WaitForStaticPodHashChange`; seen.
     try:
-        outdated = static_pods.outdated_static_pods(view, node)
+        outdated = static_pods.outdated_static_pods(reader, node)
     except HostError:
         return ""
     return f"not of their manifests yet, or without current mirror pods: {', '.join(outdated)}" if outdated else ""
@@ -194,10 +194,10 @@ def kubeadm_command(step: Step[KubeadmParams]) -> list[str]:
     return ["kubeadm", "upgrade", "apply", "--yes", *prerelease, *accept, *step.params.options, str(version)]
 
 
-def outdated_components(now: Facts, wanted: Mapping[str, str]) -> list[str]:
+def outdated_components(facts: Facts, wanted: Mapping[str, str]) -> list[str]:
     """Return the components whose manifest or process has another version than wanted, with what runs."""
-    outdated = {*other_versions(now["manifests"], wanted), *other_versions(now["components"], wanted)}
-    return [f"{name} {now['components'].get(name, 'not running')}" for name in wanted if name in outdated]
+    outdated = {*other_versions(facts["manifests"], wanted), *other_versions(facts["components"], wanted)}
+    return [f"{name} {facts['components'].get(name, 'not running')}" for name in wanted if name in outdated]
 
 
 def other_versions(versions: Mapping[str, str], wanted: Mapping[str, str]) -> list[str]:
@@ -212,37 +212,37 @@ def other_versions(versions: Mapping[str, str], wanted: Mapping[str, str]) -> li
     return [name for name in wanted if not matches(name)]
 
 
-def _earlier_attempt(now: Facts) -> str:
-    ended = f"kubeadm failed before, with exit code {now['rc']}" if now["rc"] else "kubeadm succeeded before"
+def _earlier_attempt(facts: Facts) -> str:
+    ended = f"kubeadm failed before, with exit code {facts['rc']}" if facts["rc"] else "kubeadm succeeded before"
     attempts = {
         "running": "kubeadm runs already",
         "vanished": "kubeadm was interrupted before",
         "late": "kubeadm took too long before",
         "ended": ended,
     }
-    return f" ({attempts[now['trace']]})" if now["trace"] in attempts else ""
+    return f" ({attempts[facts['trace']]})" if facts["trace"] in attempts else ""
 
 
-def _server_versions(view: ClusterReader, control_planes: Iterable[str]) -> dict[str, str]:
+def _server_versions(reader: ClusterReader, control_planes: Iterable[str]) -> dict[str, str]:
     """Return control plane -> the version of its API server, the older one of manifest and process; "" without one."""
-    return {name: str(packages.host_facts(view, name).server or "") for name in control_planes}
+    return {name: str(packages.host_facts(reader, name).server or "") for name in control_planes}
 
 
-def _skew(now: Facts, step: Step[KubeadmParams], version: Version, work: str) -> Blocked | None:
+def _skew(facts: Facts, step: Step[KubeadmParams], version: Version, work: str) -> Blocked | None:
     """Return why the version skew policy forbids the upgrade, if it does."""
     # API servers are within one minor version of each other. Workers follow all API servers: `kubeadm upgrade node`
     # takes its settings from the upgraded cluster. Source: Kubernetes "Version Skew Policy".
-    for name, text in now["servers"].items():
+    for name, text in facts["servers"].items():
         server = parse(text)
         if server is None:
             return Blocked(f"{name}: the version of its API server is not known", f"see why it is down on {name}")
-        if now["control_plane"] and abs(server.minor - version.minor) > 1:
+        if facts["control_plane"] and abs(server.minor - version.minor) > 1:
             return Blocked(
                 f"{step.node}: to {version} while the API server of {name} is {server}: one minor version apart is the"
                 " most that is allowed",
                 f"upgrade {name} to a neighbouring minor version first",
             )
-        if not now["control_plane"] and server.line < version.line:
+        if not facts["control_plane"] and server.line < version.line:
             return Blocked(
                 f"{step.node}: to {version} while the API server of {name} is {server}: workers follow",
                 f"upgrade {name} first",
@@ -271,24 +271,26 @@ class UpgradeKubelet:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
 
-    def probe(self, view: ClusterReader, step: Step[KubeletParams]) -> Facts:
-        host = packages.host_facts(view, step.node)
-        pods = judge_pods(view, step.node, step.params.drain, self._clock.wall()).having(PodAction.EVICT)
+    def probe(self, reader: ClusterReader, step: Step[KubeletParams]) -> Facts:
+        host = packages.host_facts(reader, step.node)
+        pods = judge_pods(reader, step.node, step.params.drain, self._clock.wall()).having(PodAction.EVICT)
         return {
-            **kubelet_state(view, step),
-            "servers": _server_versions(view, (step.node,) if host.uses_own_api_server else step.params.control_planes),
-            "unschedulable": view.node(step.node).unschedulable,
+            **kubelet_state(reader, step),
+            "servers": _server_versions(
+                reader, (step.node,) if host.uses_own_api_server else step.params.control_planes
+            ),
+            "unschedulable": reader.node(step.node).unschedulable,
             "left": [verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)],
         }
 
-    def decide(self, now: Facts, step: Step[KubeletParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[KubeletParams], previous: Past) -> Decision:
         """Blocked if the kubelet would be newer than an API server, or the node is not drained."""
-        version, before = packages.target_version(step), past.get(step.id, now)
-        problem = packages.package_problem(now, tuple(step.params.packages), version, before["held"])
-        if not problem and now["running"] == str(version) and not now["replaced"]:
+        version, before = packages.target_version(step), previous.get(step.id, facts)
+        problem = packages.package_problem(facts, tuple(step.params.packages), version, before["held"])
+        if not problem and facts["running"] == str(version) and not facts["replaced"]:
             return Done(f"{version} runs")
-        work = f"kubelet {now['running'] or 'not running'} to {version}"
-        for name, text in now["servers"].items():
+        work = f"kubelet {facts['running'] or 'not running'} to {version}"
+        for name, text in facts["servers"].items():
             server = parse(text)
             if server is None or server.line < version.line:
                 return Blocked(
@@ -297,37 +299,37 @@ class UpgradeKubelet:
                     until=step.params.after.get(name, ""),
                     then=work,
                 )
-        if not now["unschedulable"]:
+        if not facts["unschedulable"]:
             reason = f"{step.node} takes new pods: it is not cordoned"
-        elif now["left"]:
-            reason = f"{step.node} is not drained: {len(now['left'])} pods are on it, {', '.join(now['left'][:5])}"
+        elif facts["left"]:
+            reason = f"{step.node} is not drained: {len(facts['left'])} pods are on it, {', '.join(facts['left'][:5])}"
         else:
             return Needed(work)
         return Blocked(reason, "resume, which cordons and drains the node", until=step.params.drained, then=work)
 
-    def apply(self, hands: ClusterWriter, step: Step[KubeletParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[KubeletParams], facts: Facts, run: StepContext) -> None:
         then = RESTART_KUBELET if step.params.close_connections else ""
-        install_and_restart(hands, step, now, run, command=packages.source_of(now).install(then))
+        install_and_restart(writer, step, facts, run, command=packages.source_of(facts).install(then))
 
 
-def kubelet_state(view: ClusterReader, step: Step[Any]) -> dict[str, Any]:
+def kubelet_state(reader: ClusterReader, step: Step[Any]) -> dict[str, Any]:
     """Read the step's packages, the status of its command, and which kubelet runs."""
-    host = packages.host_facts(view, step.node)
+    host = packages.host_facts(reader, step.node)
     return {
         **packages.package_state(host, tuple(step.params.packages)),
-        "trace": packages.job_status(view, step).state,
+        "trace": packages.job_status(reader, step).state,
         "running": str(host.running or ""),
         "replaced": host.replaced,
     }
 
 
 def install_and_restart(
-    hands: ClusterWriter, step: Step[Any], now: Facts, run: StepContext, *, command: str, remedy: str = ""
+    writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext, *, command: str, remedy: str = ""
 ) -> None:
     """Install the step's packages. If the kubelet restarts a member of etcd, wait until the others do not need it."""
     # The first start of a kubelet with another minor version restarts static pods: see `steps.health_gate`.
-    running = parse(now["running"])
+    running = parse(facts["running"])
     if running is None or running.line != packages.target_version(step).line:
-        wait_for_quorum_without(hands, step, now, run)
+        wait_for_quorum_without(writer, step, facts, run)
     run.guard()
-    packages.install(hands, step, now, run, command=command, remedy=remedy)
+    packages.install(writer, step, facts, run, command=command, remedy=remedy)

@@ -37,7 +37,7 @@ class RealHarness:
         self._clock = SystemClock()
         self._nodes = []
         self._outside = []  # the paths of other objects that do not go with the namespace
-        self.hands = ApiWriter(self._session, self._clock, NullSink())
+        self.writer = ApiWriter(self._session, self._clock, NullSink())
         self.leases = KubeLeases(self._session)
         self.namespace = f"contract-{next(NUMBERS)}"
         client.attempt("DELETE", LEASE)
@@ -53,7 +53,7 @@ class RealHarness:
         self._client.delete([f"/api/v1/namespaces/{self.namespace}", LEASE, *self._outside])
 
     @property
-    def view(self):
+    def reader(self):
         return ApiReader(self._session, self._clock, NullSink())
 
     def node(self, **labels):
@@ -93,7 +93,7 @@ class RealHarness:
             self._client.patch(f"{path}/status", {"status": {"phase": phase, "conditions": [condition]}})
 
         def found():
-            pods = [p for p in self.view.pods() if p.namespace == self.namespace and p.name == name]
+            pods = [p for p in self.reader.pods() if p.namespace == self.namespace and p.name == name]
             return next((p for p in pods if p.phase == phase and p.ready == (ready and phase == "Running")), None)
 
         return self.until(f"{name} to be {phase}", found)
@@ -152,7 +152,7 @@ class RealHarness:
         self._client.create(made)
 
     def _ready(self, app):
-        mine = [p for p in self.view.pods() if (p.namespace, p.labels.get("app")) == (self.namespace, app)]
+        mine = [p for p in self.reader.pods() if (p.namespace, p.labels.get("app")) == (self.namespace, app)]
         return sum(p.ready for p in mine)
 
     def budget(self, name, *, min_available=None, max_unavailable=None, **labels):
@@ -160,12 +160,12 @@ class RealHarness:
         described = objects.budget(name, rule, namespace=self.namespace)
         described["spec"]["selector"] = {"matchLabels": labels}
         self._client.create(described)
-        ready = [p for p in self.view.pods() if p.namespace == self.namespace and labels.items() <= p.labels.items()]
+        ready = [p for p in self.reader.pods() if p.namespace == self.namespace and labels.items() <= p.labels.items()]
         healthy = sum(p.ready for p in ready)
         key = f"{self.namespace}/{name}"
         self.until(
             f"{key} to be counted",
-            lambda: any(b.key == key and b.observed and b.healthy == healthy for b in self.view.budgets()),
+            lambda: any(b.key == key and b.observed and b.healthy == healthy for b in self.reader.budgets()),
         )
 
     def remove_budget(self, name):

@@ -29,7 +29,7 @@ def problem(said):
     """The lines of an error, which has to be one error with a remedy, and no traceback."""
     lines = said.stderr.splitlines()
     assert sum(line.startswith("error: ") for line in lines) == 1, said.stderr
-    assert any(line.startswith("remedy: ") for line in lines), said.stderr
+    assert any(line.startswith("hint: ") for line in lines), said.stderr
     assert "Traceback" not in said.stderr
     assert said.stdout == ""
     return said.stderr

@@ -72,7 +72,7 @@ def asked(world, orchestrator, *words):
 class RealSide:
     def __init__(self, world, plane):
         world.put("db", "n1", spec=RESPONDS)
-        self.hands = ApiWriter(connect(str(plane.kubeconfig), None), SystemClock(), NullSink())
+        self.writer = ApiWriter(connect(str(plane.kubeconfig), None), SystemClock(), NullSink())
         self.until = world.until
         self.report = lambda says: respond(world, says)
         self.complete = lambda: respond(world, "done", complete=True)
@@ -84,7 +84,7 @@ class FakeSide:
         self._cluster.add_pod("default", "db", "n1", responders=(OPERATOR,))
         lifecycle = self._cluster.lifecycle
         lifecycle.served, lifecycle.controlled = True, plane.version == CONTROLLED
-        self.hands = self._cluster.hands()
+        self.writer = self._cluster.writer()
         self.report = lambda says: lifecycle.report("default/db", says)
         self.complete = lambda: lifecycle.complete("default/db")
 
@@ -97,26 +97,26 @@ class FakeSide:
 @pytest.mark.parametrize("kind", [FakeSide, RealSide])
 def test_a_request_goes_from_responder_to_responder_until_the_pod_is_gone(world, plane, kind):
     side = kind(world, plane)
-    (pod,) = side.hands.pods_on("n1").pods
+    (pod,) = side.writer.pods_on("n1").pods
 
     def request():
-        (only,) = side.hands.eviction_requests("n1")
+        (only,) = side.writer.eviction_requests("n1")
         return only
 
-    side.hands.request_eviction(pod)
-    side.hands.request_eviction(pod)
+    side.writer.request_eviction(pod)
+    side.writer.request_eviction(pod)
     side.until("the operator's turn", lambda: request().responder == OPERATOR)
     assert (pod.responders, request().pod_uid, request().says) == ((OPERATOR,), pod.uid, "")
     assert request().heard_at > 0
-    assert side.hands.eviction_requests("n2") == ()
+    assert side.writer.eviction_requests("n2") == ()
     side.report("promoting db-1")
     assert request().says == "promoting db-1"
     side.complete()
-    side.until("the eviction", lambda: request().evicted and not side.hands.pods_on("n1").pods)
+    side.until("the eviction", lambda: request().evicted and not side.writer.pods_on("n1").pods)
     fulfilled = request()
-    side.hands.withdraw(fulfilled)
-    side.hands.withdraw(fulfilled)
-    assert side.hands.eviction_requests("n1") == ()
+    side.writer.withdraw(fulfilled)
+    side.writer.withdraw(fulfilled)
+    assert side.writer.eviction_requests("n1") == ()
 
 
 @with_controllers

@@ -44,7 +44,7 @@ class SideBySide:
         self._numbers = itertools.count()
 
     @property
-    def view(self):
+    def reader(self):
         return ApiReader(self._session, SystemClock(), NullSink(), chunk_size=0)
 
     def create(self):
@@ -90,7 +90,9 @@ class SideBySide:
         """Wait until the scheduler knows the nodes as they are: it then places a pod on one that came later."""
 
         def tainted():
-            own = ((n, [t.key for t in n.taints if t.key.startswith("node.kubernetes.io/")]) for n in self.view.nodes())
+            own = (
+                (n, [t.key for t in n.taints if t.key.startswith("node.kubernetes.io/")]) for n in self.reader.nodes()
+            )
             return all(n.ready and keys == ["node.kubernetes.io/unschedulable"] * n.unschedulable for n, keys in own)
 
         self._wait("the taints of the nodes", tainted)
@@ -103,8 +105,8 @@ class SideBySide:
         )
 
     def forecasts(self, flags):
-        view = self.view
-        facts = read_facts(view, time.time(), drained=(), removed=True)
+        reader = self.reader
+        facts = read_facts(reader, time.time(), drained=(), removed=True)
         found = []
         for cluster in self.clusters:
             nodes = tuple(node for node in facts.nodes if node.labels.get(CLUSTER) == cluster.name)
@@ -155,7 +157,7 @@ class SideBySide:
                 complete = len(pods[key]) == len(nodes) or ordered
                 if not complete or len(ready) + len(unfit) < len(pods[key]) or any(p.uid in gone for p in pods[key]):
                     return False
-            return all([self._counted(each, pods[each.namespace, each.name]) for each in self.view.budgets()])  # noqa: C419
+            return all([self._counted(each, pods[each.namespace, each.name]) for each in self.reader.budgets()])  # noqa: C419
 
         self._wait("the scheduler and the controllers", settled)
         return [pod for own in pods.values() for pod in own]
@@ -172,7 +174,7 @@ class SideBySide:
 
     def _pods(self):
         found = {key: [] for key in self._places}
-        for pod in self.view.pods():
+        for pod in self.reader.pods():
             found.get((pod.namespace, pod.labels.get("app")), []).append(pod)
         return found
 

@@ -87,7 +87,7 @@ def kubectl_verdicts(plane, node, flags):
     return set(EVICTED.findall(done.stdout)), refused
 
 
-def our_verdicts(view, node, flags, later_s=0.0):
+def our_verdicts(reader, node, flags, later_s=0.0):
     """Ours in the same form, as they would be later; each refused pod with all of its reasons' flags."""
     values = dict(flag.removeprefix("--").partition("=")[::2] for flag in flags)
     params = DrainParams(
@@ -100,24 +100,24 @@ def our_verdicts(view, node, flags, later_s=0.0):
         grace_period_s=None,
         parallel=1,
     )
-    found = judge_pods(view, node, params, time.time() + later_s)
+    found = judge_pods(reader, node, params, time.time() + later_s)
     evicted = {v.pod.key for v in found.having(PodAction.EVICT)}
     refused = {(v.pod.key, reason.flag) for v in found.having(PodAction.REFUSE) for reason in v.reasons}
     return evicted, refused
 
 
 @pytest.fixture(scope="module")
-def view(still):
-    return App(ConnectionSettings(str(still.kubeconfig)), NullSink()).view
+def reader(still):
+    return App(ConnectionSettings(str(still.kubeconfig)), NullSink()).read_only
 
 
 @pytest.mark.parametrize(
     "name", [name if name in HAND_MADE else pytest.param(name, marks=pytest.mark.lab_full) for name in MIXES]
 )
-def test_verdicts_equal_kubectls(still, view, name):
+def test_verdicts_equal_kubectls(still, reader, name):
     for flags in dict.fromkeys(((), ALL, *MIXES[name][1])):
         evicted, refused = kubectl_verdicts(still, node_of(name), flags)
-        ours_evicted, ours_refused = our_verdicts(view, node_of(name), flags)
+        ours_evicted, ours_refused = our_verdicts(reader, node_of(name), flags)
 
         assert {pod for pod, _ in ours_refused} == {pod for pod, _ in refused}, flags
         assert refused <= ours_refused, flags  # ours names further reasons, never fewer
@@ -131,7 +131,7 @@ def test_the_mixes_are_many_and_some_differ_in_every_way():
     assert {pod.phase for pod in pods} == {"Running", "Pending", "Succeeded", "Failed", "Unknown"}
 
 
-def test_a_pod_under_two_budgets_is_refused_beforehand_where_kubectl_would_fail_half_way(still, view):
+def test_a_pod_under_two_budgets_is_refused_beforehand_where_kubectl_would_fail_half_way(still, reader):
     node = "two-budgets"
     with Client(still) as client:
         client.create(objects.node(node))
@@ -141,7 +141,7 @@ def test_a_pod_under_two_budgets_is_refused_beforehand_where_kubectl_would_fail_
         client.create(*(objects.budget(name, {"minAvailable": 0}, app="both") for name in ("one", "two")))
 
     evicted, refused = kubectl_verdicts(still, node, ())
-    fresh = App(ConnectionSettings(str(still.kubeconfig)), NullSink()).view
+    fresh = App(ConnectionSettings(str(still.kubeconfig)), NullSink()).read_only
 
     assert (evicted, refused) == ({"default/both"}, set())
     assert our_verdicts(fresh, node, ()) == ({"default/both"}, set())  # somebody may be swapping them

@@ -104,7 +104,7 @@ def test_the_plan_of_an_upgrade_says_in_three_lines_how_it_is_done(orchestrator,
 
     said = orchestrator("upgrade", "plan", code=20).stderr
 
-    before, each, after = said.partition("remedy:")[2].splitlines()
+    before, each, after = said.partition("hint:")[2].splitlines()
     assert ("etcd-snapshot save" in before, own in each, "orchestrator status" in after) == (True, True, True)
 
 

@@ -150,4 +150,4 @@ def test_a_mistake_is_named_before_anything_is_made(orchestrator, words, told):
     done = orchestrator("rehearse", *words, code=2)
 
     assert told in done.stderr
-    assert "remedy:" in done.stderr
+    assert "hint:" in done.stderr

@@ -18,7 +18,7 @@ def harness(request):
 
 def doubts(harness, *, rollout=False):
     """Workload name -> its doubt."""
-    reader = harness.view
+    reader = harness.reader
     pods = [pod for pod in reader.pods() if pod.namespace == harness.namespace]
     found = survey_replacements(reader, pods, 0.0, rollout=rollout).by_application()
     return {key.name: doubt.kind for key, doubt in found.items()}
@@ -45,11 +45,11 @@ def test_next_pod_of_a_stateful_set_gets_the_volumes_of_its_claim_templates(harn
     made["spec"] |= {"serviceName": "db", "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}]}
     load.create(made)
 
-    admitted = harness.view.check_new_pod(harness.namespace, "db", "StatefulSet")
+    admitted = harness.reader.check_new_pod(harness.namespace, "db", "StatefulSet")
     harness.restrict_pods()
 
     assert admitted is None
-    assert harness.until("the refusal", lambda: harness.view.check_new_pod(harness.namespace, "db", "StatefulSet"))
+    assert harness.until("the refusal", lambda: harness.reader.check_new_pod(harness.namespace, "db", "StatefulSet"))
 
 
 @pytest.mark.parametrize(("limit", "when_deleted"), [(2, {}), (1, {"web": DoubtKind.NOT_ADMITTED})])
@@ -57,12 +57,12 @@ def test_full_quota_blocks_a_rollout_and_an_exceeded_one_any_replacement(harness
     harness.deployment("web", 2, harness.node(), max_surge=1)
 
     harness.set_quota(limit)
-    harness.until("the quota to apply", lambda: "exceeded" in str(harness.view.check_new_pod(*replica_set(harness))))
+    harness.until("the quota to apply", lambda: "exceeded" in str(harness.reader.check_new_pod(*replica_set(harness))))
 
     assert doubts(harness) == when_deleted
     assert doubts(harness, rollout=True) == {"web": DoubtKind.NOT_ADMITTED}
 
 
 def replica_set(harness):
-    pod = next(pod for pod in harness.view.pods() if pod.namespace == harness.namespace)
+    pod = next(pod for pod in harness.reader.pods() if pod.namespace == harness.namespace)
     return pod.namespace, pod.controller.name

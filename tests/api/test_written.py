@@ -13,7 +13,7 @@ INGRESSES = "networking.k8s.io/v1/ingresses"
 
 
 @pytest.fixture
-def view(plane):
+def reader(plane):
     return KubeMaintenance(connect(str(plane.kubeconfig), None), SystemClock(), NullSink())
 
 
@@ -32,16 +32,16 @@ def ingress(load):
     load.delete([f"{path}/shop"])
 
 
-def test_managed_fields_name_the_version_in_which_an_object_was_written(view, ingress):
-    (one,) = view.field_manager_uses([INGRESSES, "networking.k8s.io/v1beta1"])
+def test_managed_fields_name_the_version_in_which_an_object_was_written(reader, ingress):
+    (one,) = reader.field_manager_uses([INGRESSES, "networking.k8s.io/v1beta1"])
 
     assert (one.api, one.count, one.example) == (INGRESSES, 1, ingress)
     assert one.manager != ""
-    assert view.field_manager_uses(["networking.k8s.io/v1beta1", "no.such.group/v1"]) == ()
+    assert reader.field_manager_uses(["networking.k8s.io/v1beta1", "no.such.group/v1"]) == ()
 
 
-def test_all_resources_of_a_version_are_looked_at(view, ingress):
-    found = view.field_manager_uses(["networking.k8s.io/v1", "flowcontrol.apiserver.k8s.io/v1"])
+def test_all_resources_of_a_version_are_looked_at(reader, ingress):
+    found = reader.field_manager_uses(["networking.k8s.io/v1", "flowcontrol.apiserver.k8s.io/v1"])
 
     assert {INGRESSES, "flowcontrol.apiserver.k8s.io/v1/flowschemas"} <= {one.api for one in found}
     assert all(isinstance(one, FieldManagerUse) and one.count > 0 for one in found)

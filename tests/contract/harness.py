@@ -31,7 +31,7 @@ class Harness(Protocol):
     """
 
     @property
-    def view(self):
+    def reader(self):
         """A View that has read nothing yet, with no way to change anything."""
         ...
 
@@ -147,15 +147,15 @@ class FakeHarness:
     def __init__(self):
         self.clock = FakeClock()
         self.cluster = FakeCluster(self.clock)
-        self.hands = self.cluster.hands()
+        self.writer = self.cluster.writer()
         self.leases = FakeLeases(self.clock)
         self.namespace = "contract"
         self.cluster.namespaces[self.namespace] = {"kubernetes.io/metadata.name": self.namespace}
         self._numbers = itertools.count(1)
 
     @property
-    def view(self):
-        return self.cluster.view()
+    def reader(self):
+        return self.cluster.reader()
 
     def node(self, **labels):
         return self.cluster.add_node(f"node-{next(self._numbers)}", labels=labels).name

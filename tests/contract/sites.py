@@ -1,6 +1,6 @@
 """What the hosts behind a cluster's nodes do, as actions see them. Imported whole by what has a `place` to hold to it.
 
-`place` has `hands`, a SiteHands; `clock`, its time; `looks()`, how many questions came to the host of `node-1`;
+`place` has `writer`, a SiteHands; `clock`, its time; `looks()`, how many questions came to the host of `node-1`;
 `command`, one that notes each of its runs (`runs()`) and ends with `rc`, or not at all when it `hangs`; `another` one;
 `lose(errand)`, as if the host had gone down under it; `file(contents)`, a file on the host; `endpoints()`, a
 context with an address and a port that take connections, and others that refuse them.
@@ -25,7 +25,7 @@ STEP = JobId("plan-1", "1/node-1/packages.install")
 
 
 def finish(place, errand=STEP, argv=None, **how):
-    return place.hands.run_to_completion("node-1", argv or place.command, errand, **{"timeout_s": LONG_S, **how})
+    return place.writer.run_to_completion("node-1", argv or place.command, errand, **{"timeout_s": LONG_S, **how})
 
 
 # ---- questions --------------------------------------------------------------------------------------------------
@@ -35,35 +35,35 @@ def test_a_host_is_asked_nothing_but_the_questions_that_there_are(place):
     another = replace(queries.LOOK, script="reboot")
 
     with pytest.raises(ValueError, match="is not a defined query"):
-        place.hands.ask("node-1", another)
+        place.writer.ask("node-1", another)
 
     assert place.looks() == 0
 
 
 def test_an_answer_is_in_the_frame_that_is_read(place):
-    assert parse_look("node-1", place.hands.ask("node-1", queries.LOOK)).boot
+    assert parse_look("node-1", place.writer.ask("node-1", queries.LOOK)).boot
 
 
 def test_an_answer_serves_again_while_it_is_fresh(place):
-    first = place.hands.ask("node-1", queries.LOOK)
+    first = place.writer.ask("node-1", queries.LOOK)
     place.clock.pass_to(place.clock.now() + FRESH_S * 0.9)
 
-    assert place.hands.ask("node-1", queries.LOOK) == first
+    assert place.writer.ask("node-1", queries.LOOK) == first
     assert place.looks() == 1
 
 
 def test_an_answer_that_is_no_longer_fresh_is_asked_for_again(place):
-    place.hands.ask("node-1", queries.LOOK)
+    place.writer.ask("node-1", queries.LOOK)
     place.clock.pass_to(place.clock.now() + FRESH_S * 1.1)
 
-    place.hands.ask("node-1", queries.LOOK)
+    place.writer.ask("node-1", queries.LOOK)
 
     assert place.looks() == 2
 
 
 def test_many_who_ask_the_same_at_once_are_told_by_one_answer(place):
     with ThreadPoolExecutor(8) as crew:
-        answers = set(crew.map(lambda _: place.hands.ask("node-1", queries.LOOK), range(8)))
+        answers = set(crew.map(lambda _: place.writer.ask("node-1", queries.LOOK), range(8)))
 
     assert len(answers) == 1
     assert place.looks() == 1
@@ -71,25 +71,25 @@ def test_many_who_ask_the_same_at_once_are_told_by_one_answer(place):
 
 @pytest.mark.parametrize(("touched", "looks"), [("node-1", 2), ("node-2", 1)])
 def test_who_may_do_something_to_a_host_has_its_answers_forgotten_and_no_others(place, touched, looks):
-    place.hands.ask("node-1", queries.LOOK)
-    place.hands.host(touched)
+    place.writer.ask("node-1", queries.LOOK)
+    place.writer.host(touched)
 
-    place.hands.ask("node-1", queries.LOOK)
+    place.writer.ask("node-1", queries.LOOK)
 
     assert place.looks() == looks
 
 
 def test_after_a_command_nothing_counts_that_was_said_before(place):
-    place.hands.ask("node-1", queries.LOOK)
+    place.writer.ask("node-1", queries.LOOK)
     finish(place)
 
-    assert STEP.plan in parse_look("node-1", place.hands.ask("node-1", queries.LOOK)).job_plans
+    assert STEP.plan in parse_look("node-1", place.writer.ask("node-1", queries.LOOK)).job_plans
     assert place.looks() == 2
 
 
 def test_a_connection_succeeds_or_its_error_is_told(place):
     with place.endpoints() as (there, not_there):
-        answer = place.hands.ask("node-1", queries.CONNECT, *map(str, (*there, *not_there)))
+        answer = place.writer.ask("node-1", queries.CONNECT, *map(str, (*there, *not_there)))
 
     assert parse_connections(answer) == {there: "", not_there: "Connection refused"}
 
@@ -98,7 +98,7 @@ def test_a_connection_succeeds_or_its_error_is_told(place):
 
 
 def test_a_command_that_was_never_started_has_left_nothing(place):
-    assert place.hands.job_status("node-1", STEP) == JobStatus("absent")
+    assert place.writer.job_status("node-1", STEP) == JobStatus("absent")
 
 
 @pytest.mark.parametrize("rc", [0, 7])
@@ -108,7 +108,7 @@ def test_a_command_is_carried_out_to_its_end_and_its_end_stays_known(place, rc):
     done = finish(place)
 
     assert (done.rc, done.stdout, done.stderr) == (rc, b"out\n", b"err\n")
-    assert place.hands.job_status("node-1", STEP) == JobStatus("ended", rc)
+    assert place.writer.job_status("node-1", STEP) == JobStatus("ended", rc)
 
 
 def test_one_that_ended_well_is_found_again_and_not_run_again(place):
@@ -176,7 +176,7 @@ def test_one_that_takes_too_long_is_ended_and_that_stays_known_until_it_is_run_a
     place.hangs = True
     with pytest.raises(CommandTimedOut):
         finish(place, timeout_s=1.0)
-    assert place.hands.job_status("node-1", STEP).state == "late"
+    assert place.writer.job_status("node-1", STEP).state == "late"
     place.hangs = False
 
     assert finish(place, timeout_s=1.0).rc == 0
@@ -186,7 +186,7 @@ def test_one_that_takes_too_long_is_ended_and_that_stays_known_until_it_is_run_a
 def test_one_that_its_host_lost_is_run_again(place):
     finish(place)
     place.lose(STEP)
-    assert place.hands.job_status("node-1", STEP).state == "vanished"
+    assert place.writer.job_status("node-1", STEP).state == "vanished"
 
     assert finish(place).rc == 0
     assert place.runs() == 2
@@ -197,11 +197,11 @@ def test_one_that_its_host_lost_is_run_again(place):
 
 def test_a_file_that_was_fetched_is_found_by_its_name(place):
     path = place.file(b"\x00snapshot\xff")
-    assert place.hands.local_file("cluster.db") is None
+    assert place.writer.local_file("cluster.db") is None
 
-    local = place.hands.download("node-1", path, "cluster.db", timeout_s=LONG_S)
+    local = place.writer.download("node-1", path, "cluster.db", timeout_s=LONG_S)
 
-    assert place.hands.local_file("cluster.db") == local
+    assert place.writer.local_file("cluster.db") == local
     assert local.read_bytes() == b"\x00snapshot\xff"
     assert local.stat().st_mode & 0o777 == 0o600
 
@@ -210,35 +210,35 @@ def test_a_file_that_is_not_there_is_not_kept(place):
     missing = f"{place.file(b'x')}.missing"
 
     with pytest.raises(HostFileMissing):
-        place.hands.download("node-1", missing, "cluster.db", timeout_s=LONG_S)
+        place.writer.download("node-1", missing, "cluster.db", timeout_s=LONG_S)
 
-    assert place.hands.local_file("cluster.db") is None
+    assert place.writer.local_file("cluster.db") is None
 
 
 def test_a_file_that_was_fetched_may_be_in_a_directory_that_nobody_else_enters(place):
     path = place.file(b"snapshot")
 
-    local = place.hands.download("node-1", path, "staging/plan-1.db", timeout_s=LONG_S)
+    local = place.writer.download("node-1", path, "staging/plan-1.db", timeout_s=LONG_S)
 
-    assert place.hands.local_file("staging/plan-1.db") == local
+    assert place.writer.local_file("staging/plan-1.db") == local
     assert local.parent.name == "staging"
     assert [each.stat().st_mode & 0o777 for each in (local.parent, local.parent.parent)] == [0o700, 0o700]
 
 
 def test_the_place_of_a_file_is_told_before_it_is_there_and_nothing_is_made(place):
-    before = place.hands.local_path("staging/plan-1.db")
+    before = place.writer.local_path("staging/plan-1.db")
     assert not before.parent.parent.exists()
-    assert place.hands.local_file("staging/plan-1.db") is None
+    assert place.writer.local_file("staging/plan-1.db") is None
 
-    local = place.hands.download("node-1", place.file(b"snapshot"), "staging/plan-1.db", timeout_s=LONG_S)
+    local = place.writer.download("node-1", place.file(b"snapshot"), "staging/plan-1.db", timeout_s=LONG_S)
 
-    assert place.hands.local_path("staging/plan-1.db") == before == local
+    assert place.writer.local_path("staging/plan-1.db") == before == local
 
 
 def test_a_directory_is_not_a_file_that_was_fetched(place):
-    place.hands.download("node-1", place.file(b"snapshot"), "staging/plan-1.db", timeout_s=LONG_S)
+    place.writer.download("node-1", place.file(b"snapshot"), "staging/plan-1.db", timeout_s=LONG_S)
 
-    assert place.hands.local_file("staging") is None
+    assert place.writer.local_file("staging") is None
 
 
 # ---- destinations of backups ------------------------------------------------------------------------------------
@@ -247,12 +247,12 @@ def test_a_directory_is_not_a_file_that_was_fetched(place):
 def test_what_is_stored_is_on_the_shelf(place, tmp_path):
     (tmp_path / "local").write_bytes(b"snapshot")
     where = str(tmp_path / "new" / "backups")
-    store = place.hands.store(where, "node-1", open_store)
+    store = place.writer.store(where, "node-1", open_store)
 
     store.put(tmp_path / "local", "a.db", hashlib.sha256(b"snapshot").hexdigest())
     store.put_bytes(b"{}", "a.json")
 
-    shelf = place.hands.read_store(where, "node-1", open_store)
+    shelf = place.writer.read_store(where, "node-1", open_store)
     assert (store.url, shelf.url) == (where, where)
     assert [(file.name, file.size_bytes) for file in shelf.names()] == [("a.db", 8), ("a.json", 2)]
     assert shelf.get_bytes("a.json") == b"{}"
@@ -262,7 +262,7 @@ def test_what_is_stored_is_on_the_shelf(place, tmp_path):
 
 def test_a_store_takes_nothing_that_is_not_what_it_should_be_and_removes(place, tmp_path):
     (tmp_path / "local").write_bytes(b"snapshot")
-    store = place.hands.store(str(tmp_path / "backups"), "node-1", open_store)
+    store = place.writer.store(str(tmp_path / "backups"), "node-1", open_store)
 
     with pytest.raises(StoreError, match=r"a\.db was read back"):
         store.put(tmp_path / "local", "a.db", hashlib.sha256(b"another").hexdigest())
@@ -274,7 +274,7 @@ def test_a_store_takes_nothing_that_is_not_what_it_should_be_and_removes(place, 
 
 
 def test_a_shelf_has_nothing_to_change_it_with(place, tmp_path):
-    shelf = place.hands.read_store(str(tmp_path / "backups"), "node-1", open_store)
+    shelf = place.writer.read_store(str(tmp_path / "backups"), "node-1", open_store)
 
     assert [name for name in ("put", "put_bytes", "remove", "tidy") if hasattr(shelf, name)] == []
     assert list(shelf.names()) == []
@@ -286,21 +286,23 @@ def test_a_destination_that_cannot_be_used_says_so(place, tmp_path):
     where = str(tmp_path / "file")
 
     with pytest.raises(StoreError, match=where):
-        place.hands.read_store(where, "node-1", open_store).names()
+        place.writer.read_store(where, "node-1", open_store).names()
     with pytest.raises(StoreError, match=where):
-        place.hands.store(where, "node-1", open_store).put_bytes(b"", "a")
+        place.writer.store(where, "node-1", open_store).put_bytes(b"", "a")
     with pytest.raises(StoreError, match="there is no a"):
-        place.hands.read_store(str(tmp_path), "node-1", open_store).get_bytes("a")
+        place.writer.read_store(str(tmp_path), "node-1", open_store).get_bytes("a")
 
 
 def test_a_destination_on_the_node_is_the_one_of_its_host(place, tmp_path):
     directory = tmp_path / "on-node"
 
-    place.hands.store(f"node:{directory}", "node-1", open_store).put_bytes(b"{}", "a.json")
+    place.writer.store(f"node:{directory}", "node-1", open_store).put_bytes(b"{}", "a.json")
 
-    assert place.hands.read_store(f"node-1:{directory}", "node-2", open_store).get_bytes("a.json") == b"{}"
-    assert place.hands.read_store(f"node:{directory}", "node-1", open_store).get_bytes("a.json") == b"{}"
-    assert [place.hands.read_store(f"{name}:{directory}", "node-1", open_store).url for name in ("node", "node-1")] == [
+    assert place.writer.read_store(f"node-1:{directory}", "node-2", open_store).get_bytes("a.json") == b"{}"
+    assert place.writer.read_store(f"node:{directory}", "node-1", open_store).get_bytes("a.json") == b"{}"
+    assert [
+        place.writer.read_store(f"{name}:{directory}", "node-1", open_store).url for name in ("node", "node-1")
+    ] == [
         f"node:{directory}",
         f"node-1:{directory}",
     ]
@@ -309,16 +311,16 @@ def test_a_destination_on_the_node_is_the_one_of_its_host(place, tmp_path):
 @pytest.mark.parametrize("url", ["ftp://host/dir", "s3://user:secret@bucket/x"])
 def test_what_is_no_destination_is_refused(place, url):
     with pytest.raises(BadUsage):
-        place.hands.read_store(url, "node-1", open_store)
+        place.writer.read_store(url, "node-1", open_store)
     with pytest.raises(BadUsage):
-        place.hands.store(url, "node-1", open_store)
+        place.writer.store(url, "node-1", open_store)
 
 
 # ---- files on a host --------------------------------------------------------------------------------------------
 
 
 def test_a_host_reads_what_was_written_and_sent_there(place, tmp_path):
-    host, path = place.hands.host("node-1"), place.file(b"old")
+    host, path = place.writer.host("node-1"), place.file(b"old")
     local = tmp_path / "local"
     local.write_bytes(b"sent")
 

@@ -15,16 +15,16 @@ RECORD = CordonRecord("ann@laptop", "a new kernel", "run-1", 1_795_000_000.25)
 
 
 def evict(harness, pod, grace_s=None):
-    return harness.hands.evict(pod, grace_s=grace_s, timeout_s=30.0)
+    return harness.writer.evict(pod, grace_s=grace_s, timeout_s=30.0)
 
 
 def delete(harness, pod, grace_s=None):
-    return harness.hands.delete(pod, grace_s=grace_s, timeout_s=30.0)
+    return harness.writer.delete(pod, grace_s=grace_s, timeout_s=30.0)
 
 
 def there(harness, pod):
     """The pod as it is now; None when it is gone."""
-    return next((p for p in harness.view.pods() if p.uid == pod.uid), None)
+    return next((p for p in harness.reader.pods() if p.uid == pod.uid), None)
 
 
 def gone(harness, pod):
@@ -32,11 +32,11 @@ def gone(harness, pod):
 
 
 def budget(harness, name):
-    return next((b for b in harness.view.budgets() if b.key == f"{harness.namespace}/{name}"), None)
+    return next((b for b in harness.reader.budgets() if b.key == f"{harness.namespace}/{name}"), None)
 
 
 def pods_of(harness, app):
-    return [p for p in harness.view.pods() if p.namespace == harness.namespace and p.labels.get("app") == app]
+    return [p for p in harness.reader.pods() if p.namespace == harness.namespace and p.labels.get("app") == app]
 
 
 def ready_of(harness, app):
@@ -49,7 +49,7 @@ def ready_of(harness, app):
 def test_a_node_is_read_by_its_name(harness):
     name = harness.node()
 
-    node = harness.view.node(name)
+    node = harness.reader.node(name)
 
     assert (node.name, node.unschedulable, node.ready, node.cordon) == (name, False, True, None)
     assert node.uid
@@ -58,130 +58,130 @@ def test_a_node_is_read_by_its_name(harness):
 
 def test_a_node_that_is_not_there_is_not_found_and_named(harness):
     with pytest.raises(ApiNotFound, match="no-such-node"):
-        harness.view.node("no-such-node")
+        harness.reader.node("no-such-node")
 
 
 def test_nodes_come_by_name_and_by_selector(harness):
     names = [harness.node(shelf="a"), harness.node(shelf="b"), harness.node(shelf="a")]
 
-    assert [n.name for n in harness.view.nodes() if n.name in names] == sorted(names)
-    assert [n.name for n in harness.view.nodes("shelf=b")] == [names[1]]
+    assert [n.name for n in harness.reader.nodes() if n.name in names] == sorted(names)
+    assert [n.name for n in harness.reader.nodes("shelf=b")] == [names[1]]
 
 
 def test_schedulable_nodes_are_those_without_a_cordon_and_no_more_than_wanted(harness):
     cordoned, other = harness.node(), harness.node()
     harness.cordon_by_hand(cordoned)
 
-    names = {n.name for n in harness.view.schedulable(500)}
+    names = {n.name for n in harness.reader.schedulable(500)}
 
     assert other in names
     assert cordoned not in names
-    assert len(harness.view.schedulable(1)) == 1
+    assert len(harness.reader.schedulable(1)) == 1
 
 
 def test_a_cordon_is_stored_with_its_record(harness):
     name = harness.node()
 
-    stored = harness.hands.cordon(harness.hands.node(name), RECORD)
+    stored = harness.writer.cordon(harness.writer.node(name), RECORD)
 
     assert (stored.unschedulable, stored.cordon) == (True, RECORD)
-    seen = harness.view.node(name)
+    seen = harness.reader.node(name)
     assert (seen.unschedulable, seen.cordon, seen.uid) == (True, RECORD, stored.uid)
 
 
 def test_an_uncordon_removes_the_cordon_and_its_record(harness):
     name = harness.node()
-    cordoned = harness.hands.cordon(harness.hands.node(name), RECORD)
+    cordoned = harness.writer.cordon(harness.writer.node(name), RECORD)
 
-    stored = harness.hands.uncordon(cordoned)
+    stored = harness.writer.uncordon(cordoned)
 
     assert (stored.unschedulable, stored.cordon) == (False, None)
-    seen = harness.view.node(name)
+    seen = harness.reader.node(name)
     assert (seen.unschedulable, seen.cordon) == (False, None)
 
 
 def test_a_taint_is_added_and_removed_beside_others(harness):
     name, kept = harness.node(), Taint("lab/kept", "yes", "NoSchedule")
-    harness.hands.add_taint(harness.hands.node(name), kept)
+    harness.writer.add_taint(harness.writer.node(name), kept)
 
     for value in ("first", "second"):
-        harness.hands.add_taint(harness.hands.node(name), Taint("lab/ours", value, "NoSchedule"))
-    both = harness.view.node(name).taints
-    harness.hands.remove_taint(harness.hands.node(name), Taint("lab/ours", "", "NoSchedule"))
+        harness.writer.add_taint(harness.writer.node(name), Taint("lab/ours", value, "NoSchedule"))
+    both = harness.reader.node(name).taints
+    harness.writer.remove_taint(harness.writer.node(name), Taint("lab/ours", "", "NoSchedule"))
 
     assert [str(taint) for taint in both] == ["lab/kept=yes:NoSchedule", "lab/ours=second:NoSchedule"]
-    assert [str(taint) for taint in harness.view.node(name).taints] == ["lab/kept=yes:NoSchedule"]
+    assert [str(taint) for taint in harness.reader.node(name).taints] == ["lab/kept=yes:NoSchedule"]
 
 
 def test_conditions_are_set_beside_others(harness):
     name, busy, idle = harness.node(), NodeCondition("True", "Begun", "busy"), NodeCondition("False", "Ended", "idle")
 
     for condition in (busy, idle):
-        harness.hands.set_conditions(harness.hands.node(name), {"LabFirst": condition})
-    harness.hands.set_conditions(harness.hands.node(name), {"LabSecond": busy})
+        harness.writer.set_conditions(harness.writer.node(name), {"LabFirst": condition})
+    harness.writer.set_conditions(harness.writer.node(name), {"LabSecond": busy})
 
-    conditions = harness.view.node(name).conditions
+    conditions = harness.reader.node(name).conditions
     assert (conditions["LabFirst"], conditions["LabSecond"]) == (idle, busy)
 
 
 def test_every_change_of_a_node_gives_it_another_version(harness):
-    node = harness.hands.node(harness.node())
+    node = harness.writer.node(harness.node())
 
-    cordoned = harness.hands.cordon(node, RECORD)
+    cordoned = harness.writer.cordon(node, RECORD)
 
     assert cordoned.resource_version != node.resource_version
 
 
 def test_a_cordon_goes_through_though_something_else_of_the_node_has_changed(harness):
-    node = harness.hands.node(harness.node())
+    node = harness.writer.node(harness.node())
     harness.touch_node(node.name)
 
-    assert harness.hands.cordon(node, RECORD).unschedulable
-    assert harness.view.node(node.name).cordon == RECORD
+    assert harness.writer.cordon(node, RECORD).unschedulable
+    assert harness.reader.node(node.name).cordon == RECORD
 
 
 def test_a_cordon_is_a_conflict_when_somebody_cordoned_the_node_meanwhile(harness):
-    node = harness.hands.node(harness.node())
+    node = harness.writer.node(harness.node())
     harness.cordon_by_hand(node.name)
 
     with pytest.raises(ApiConflict):
-        harness.hands.cordon(node, RECORD)
+        harness.writer.cordon(node, RECORD)
 
-    assert harness.view.node(node.name).cordon is None
+    assert harness.reader.node(node.name).cordon is None
 
 
 def test_an_uncordon_is_a_conflict_when_somebody_uncordoned_the_node_meanwhile(harness):
-    node = harness.hands.cordon(harness.hands.node(harness.node()), RECORD)
+    node = harness.writer.cordon(harness.writer.node(harness.node()), RECORD)
     harness.cordon_by_hand(node.name, unschedulable=False)
 
     with pytest.raises(ApiConflict):
-        harness.hands.uncordon(node)
+        harness.writer.uncordon(node)
 
 
 def test_a_node_that_is_removed_meanwhile_cannot_be_cordoned(harness):
-    node = harness.hands.node(harness.node())
+    node = harness.writer.node(harness.node())
     harness.remove_node(node.name)
 
     with pytest.raises(ApiNotFound, match=node.name):
-        harness.hands.cordon(node, RECORD)
+        harness.writer.cordon(node, RECORD)
 
 
 def test_a_deleted_node_is_gone_and_may_be_deleted_again(harness):
-    node = harness.hands.node(harness.node())
+    node = harness.writer.node(harness.node())
 
-    harness.hands.delete_node(node)
-    harness.hands.delete_node(node)
+    harness.writer.delete_node(node)
+    harness.writer.delete_node(node)
 
     with pytest.raises(ApiNotFound, match=node.name):
-        harness.hands.node(node.name)
+        harness.writer.node(node.name)
 
 
 def test_a_node_is_not_deleted_when_another_one_has_its_name(harness):
-    node = harness.hands.node(harness.node())
+    node = harness.writer.node(harness.node())
 
-    harness.hands.delete_node(replace(node, uid="00000000-0000-0000-0000-000000000000"))
+    harness.writer.delete_node(replace(node, uid="00000000-0000-0000-0000-000000000000"))
 
-    assert harness.hands.node(node.name).uid == node.uid
+    assert harness.writer.node(node.name).uid == node.uid
 
 
 # ---- pods -------------------------------------------------------------------------------------------------------
@@ -192,7 +192,7 @@ def test_the_pods_of_a_node_are_those_bound_to_it(harness):
     pods = [harness.pod(here), harness.pod(here)]
     other = harness.pod(elsewhere)
 
-    found = harness.view.pods_on(here)
+    found = harness.reader.pods_on(here)
 
     assert {p.uid for p in found.pods} == {p.uid for p in pods}
     assert found.resource_version
@@ -204,7 +204,7 @@ def test_the_pods_of_a_node_can_be_selected_by_label(harness):
     harness.pod(node, shelf="a")
     wanted = harness.pod(node, shelf="b")
 
-    assert [p.uid for p in harness.view.pods_on(node, "shelf=b").pods] == [wanted.uid]
+    assert [p.uid for p in harness.reader.pods_on(node, "shelf=b").pods] == [wanted.uid]
 
 
 def test_a_pod_is_described_by_its_phase_labels_grace_and_readiness(harness):
@@ -227,7 +227,7 @@ def test_a_controller_that_cannot_create_its_pods_has_the_reason_until_it_can(ha
     (pod,) = pods_of(harness, "web")
 
     def warning():
-        return harness.view.warning(harness.namespace, pod.controller.uid)
+        return harness.reader.warning(harness.namespace, pod.controller.uid)
 
     before = warning()
     harness.set_quota(0)
@@ -242,7 +242,7 @@ def test_a_controller_that_cannot_create_its_pods_has_the_reason_until_it_can(ha
 
 
 def test_an_object_without_events_has_no_warning(harness):
-    assert harness.view.warning(harness.namespace, "no-such-uid") == ""
+    assert harness.reader.warning(harness.namespace, "no-such-uid") == ""
 
 
 # ---- evictions --------------------------------------------------------------------------------------------------
@@ -446,7 +446,7 @@ def test_the_pods_of_a_budget_are_those_that_it_covers_on_any_node(harness):
     harness.pod(harness.node(), app="api")
     harness.budget("web", max_unavailable=1, app="web")
 
-    found = harness.view.pods_of(budget(harness, "web"))
+    found = harness.reader.pods_of(budget(harness, "web"))
 
     assert {p.uid for p in found} == {p.uid for p in covered}
 
@@ -469,7 +469,7 @@ def test_no_pod_is_brought_back_onto_a_cordoned_node(harness):
     harness.node()
     harness.controller("ReplicaSet", "web", 1, node)
     (before,) = harness.until("a pod", lambda: ready_of(harness, "web"))
-    harness.hands.cordon(harness.hands.node(before.node), RECORD)
+    harness.writer.cordon(harness.writer.node(before.node), RECORD)
 
     evict(harness, before)
 
@@ -482,7 +482,7 @@ def test_a_workload_is_read_with_how_many_pods_it_wants_and_has_ready(harness, k
     harness.controller(kind, "web", 2, harness.node())
 
     def found():
-        known = [w for w in harness.view.workloads() if (w.namespace, w.name) == (harness.namespace, "web")]
+        known = [w for w in harness.reader.workloads() if (w.namespace, w.name) == (harness.namespace, "web")]
         return next((w for w in known if w.kind == kind and w.ready == 2), None)
 
     assert harness.until("two ready pods", found).wanted == 2
@@ -491,8 +491,8 @@ def test_a_workload_is_read_with_how_many_pods_it_wants_and_has_ready(harness, k
 def test_a_daemon_set_is_missing_in_the_words_of_the_api_or_not_missing(harness):
     harness.controller("DaemonSet", "proxy", 1, harness.node())
 
-    assert harness.view.daemon_set_missing(harness.namespace, "proxy") == ""
-    assert harness.view.daemon_set_missing(harness.namespace, "other") == 'daemonsets.apps "other" not found'
+    assert harness.reader.daemon_set_missing(harness.namespace, "proxy") == ""
+    assert harness.reader.daemon_set_missing(harness.namespace, "other") == 'daemonsets.apps "other" not found'
 
 
 # ---- moves ------------------------------------------------------------------------------------------------------
@@ -503,7 +503,7 @@ HASH = "pod-template-hash"
 def leave(harness, pod):
     """The pod leaves its ReplicaSet. Returns how it goes back."""
     record = MoveRecord(pod.controller.name, {HASH: pod.labels[HASH]}, 1, "run-1", 1_795_000_000.25)
-    stored = harness.hands.relabel(pod, {HASH: None}, record)
+    stored = harness.writer.relabel(pod, {HASH: None}, record)
     assert (stored.uid, stored.move, HASH in stored.labels) == (pod.uid, record, False)
     return record
 
@@ -525,7 +525,7 @@ def test_a_pod_that_gets_its_hash_back_has_its_controller_again_and_is_not_one_t
     record = leave(harness, pod)
     harness.until("no controller", lambda: there(harness, pod).controller is None)
 
-    back = harness.hands.relabel(pod, record.labels, None)
+    back = harness.writer.relabel(pod, record.labels, None)
 
     assert (back.move, back.labels) == (None, pod.labels)
     # The ReplicaSet deletes either this one or the new one.
@@ -538,15 +538,15 @@ def test_a_budget_counts_anew_when_another_pod_is_noted_as_the_replacement(harne
     pod, other = ready_of(harness, "web")
 
     def healthy():
-        return next(b.healthy for b in harness.view.budgets() if b.namespace == harness.namespace)
+        return next(b.healthy for b in harness.reader.budgets() if b.namespace == harness.namespace)
 
     leave(harness, pod)
     harness.until("the new pod to count, too", lambda: healthy() == 3)
-    harness.hands.relabel(pod, {"app": "moved"}, None)
+    harness.writer.relabel(pod, {"app": "moved"}, None)
 
-    assert harness.hands.note_replacement(other, pod)
+    assert harness.writer.note_replacement(other, pod)
     harness.until("a new count", lambda: healthy() == 2)
-    assert not harness.hands.note_replacement(replace(other, name="missing"), pod)
+    assert not harness.writer.note_replacement(replace(other, name="missing"), pod)
 
 
 def test_a_pod_that_left_goes_with_its_deployment(harness):
@@ -563,12 +563,12 @@ def test_a_pod_that_left_goes_with_its_deployment(harness):
 def test_a_service_connects_ready_pods_with_its_labels(harness):
     harness.deployment("web", 1, harness.node())
     (pod,) = ready_of(harness, "web")
-    assert harness.view.connected_pods(harness.namespace) == frozenset()
+    assert harness.reader.connected_pods(harness.namespace) == frozenset()
     harness.service("web", app="web")
 
-    harness.until("an endpoint", lambda: harness.view.connected_pods(harness.namespace) == {pod.uid})
-    harness.hands.relabel(pod, {"app": None, HASH: None}, None)
-    harness.until("none", lambda: pod.uid not in harness.view.connected_pods(harness.namespace))
+    harness.until("an endpoint", lambda: harness.reader.connected_pods(harness.namespace) == {pod.uid})
+    harness.writer.relabel(pod, {"app": None, HASH: None}, None)
+    harness.until("none", lambda: pod.uid not in harness.reader.connected_pods(harness.namespace))
 
 
 def test_labels_are_given_to_no_other_pod_of_the_same_name(harness):
@@ -576,10 +576,10 @@ def test_labels_are_given_to_no_other_pod_of_the_same_name(harness):
     pod = harness.pod(node, name="db-0")
     harness.remove_pod(pod)
 
-    missing = harness.hands.relabel(pod, {"shelf": "a"}, None)
+    missing = harness.writer.relabel(pod, {"shelf": "a"}, None)
     other = harness.pod(node, name="db-0")
 
-    assert (missing, harness.hands.relabel(pod, {"shelf": "a"}, None)) == (None, None)
+    assert (missing, harness.writer.relabel(pod, {"shelf": "a"}, None)) == (None, None)
     assert "shelf" not in there(harness, other).labels
 
 
@@ -587,7 +587,7 @@ def test_the_server_says_whether_it_would_evict_a_pod_and_does_not(harness):
     free, kept = harness.pod(harness.node()), harness.pod(harness.node(), app="web")
     harness.budget("web", min_available=1, app="web")
 
-    answers = [harness.hands.would_evict(pod, grace_s=None, timeout_s=30.0) for pod in (free, kept)]
+    answers = [harness.writer.would_evict(pod, grace_s=None, timeout_s=30.0) for pod in (free, kept)]
 
     assert [type(answer) for answer in answers] == [Evicted, BudgetExhausted]
     assert there(harness, free).deleting_since is None
@@ -599,45 +599,45 @@ def test_what_moves_depend_on_is_read_for_one_namespace(harness):
     harness.policy("policy", {"app": "web"}, {"app": "shop"})
 
     def counted():
-        return next((d for d in harness.view.deployments(harness.namespace) if d.pods == 2), None)
+        return next((d for d in harness.reader.deployments(harness.namespace) if d.pods == 2), None)
 
     expected = Deployment(harness.namespace, "web", 2, 2, "RollingUpdate", 3, 1.0)
     assert harness.until("its pods", counted) == expected
-    [found] = harness.view.services(harness.namespace)
+    [found] = harness.reader.services(harness.namespace)
     assert found == Service({"app": "web"}, namespace=harness.namespace, name="web")
-    assert found in harness.view.services("")
-    own = [each for each in harness.view.policies() if each.policy == f"{harness.namespace}/policy"]
+    assert found in harness.reader.services("")
+    own = [each for each in harness.reader.policies() if each.policy == f"{harness.namespace}/policy"]
     assert [(each.namespace, each.selector.labels["app"]) for each in own] == [
         (harness.namespace, "web"),
         (harness.namespace, "shop"),
     ]
-    assert harness.view.policy_engines() == ()
-    assert harness.view.deployments("elsewhere") == ()
+    assert harness.reader.policy_engines() == ()
+    assert harness.reader.deployments("elsewhere") == ()
 
 
 def test_dry_runs_of_a_move_change_nothing(harness):
     node = harness.node()
     harness.deployment("web", 1, node)
-    [pod] = harness.view.pods_on(node).pods
+    [pod] = harness.reader.pods_on(node).pods
     replica_set = pod.controller.name
     record = MoveRecord(replica_set, {"pod-template-hash": pod.labels["pod-template-hash"]}, 1, "", 0.0)
 
-    assert harness.view.check_relabel(pod, {"pod-template-hash": None}, record) is None
-    assert harness.view.check_new_pod(pod.namespace, replica_set) is None
-    assert harness.view.creation_failure(pod.namespace, replica_set) is None
-    assert [each for each in harness.view.pods() if each.namespace == pod.namespace] == [pod]
+    assert harness.reader.check_relabel(pod, {"pod-template-hash": None}, record) is None
+    assert harness.reader.check_new_pod(pod.namespace, replica_set) is None
+    assert harness.reader.creation_failure(pod.namespace, replica_set) is None
+    assert [each for each in harness.reader.pods() if each.namespace == pod.namespace] == [pod]
 
 
 def test_a_pod_that_is_not_admitted_is_refused_in_a_dry_run_and_to_its_replica_set(harness):
     node = harness.node()
     harness.deployment("web", 1, node)
-    [pod] = harness.view.pods_on(node).pods
+    [pod] = harness.reader.pods_on(node).pods
     names = pod.namespace, pod.controller.name
 
     harness.restrict_pods()
-    checked = harness.until("the refusal", lambda: harness.view.check_new_pod(*names))
-    harness.hands.evict(pod, grace_s=0, timeout_s=30)
-    failure = harness.until("the failure", lambda: harness.view.creation_failure(*names))
+    checked = harness.until("the refusal", lambda: harness.reader.check_new_pod(*names))
+    harness.writer.evict(pod, grace_s=0, timeout_s=30)
+    failure = harness.until("the failure", lambda: harness.reader.creation_failure(*names))
 
     assert (checked.by, failure.by) == (RefusedBy.KUBERNETES, RefusedBy.KUBERNETES)
     assert checked.message.startswith("violates PodSecurity")
@@ -650,7 +650,7 @@ def test_a_watch_of_pods_tells_that_a_pod_is_leaving_and_that_it_is_gone(harness
     node = harness.node()
     pod = harness.pod(node, goes_after_s=1.0)
 
-    with harness.view.watch_pods(node, harness.view.pods_on(node)) as changes:
+    with harness.reader.watch_pods(node, harness.reader.pods_on(node)) as changes:
         evict(harness, pod)
         leaving = first(changes, lambda c: c.pod.uid == pod.uid and c.pod.deleting_since is not None)
         end = leaving if leaving.gone else first(changes, lambda c: c.gone)
@@ -661,11 +661,11 @@ def test_a_watch_of_pods_tells_that_a_pod_is_leaving_and_that_it_is_gone(harness
 def test_a_watch_of_pods_misses_nothing_since_the_list(harness):
     node = harness.node()
     pod = harness.pod(node)
-    since = harness.view.pods_on(node)
+    since = harness.reader.pods_on(node)
     evict(harness, pod)
     gone(harness, pod)
 
-    with harness.view.watch_pods(node, since) as changes:
+    with harness.reader.watch_pods(node, since) as changes:
         end = first(changes, lambda c: c.gone)
 
     assert end.pod.uid == pod.uid
@@ -676,7 +676,7 @@ def test_a_watch_of_pods_tells_nothing_of_other_nodes_or_other_labels(harness):
     others = [harness.pod(harness.node(), app="web"), harness.pod(node, app="api")]
     wanted = harness.pod(node, app="web")
 
-    with harness.view.watch_pods(node, harness.view.pods_on(node, "app=web"), "app=web") as changes:
+    with harness.reader.watch_pods(node, harness.reader.pods_on(node, "app=web"), "app=web") as changes:
         for pod in (*others, wanted):
             evict(harness, pod)
             gone(harness, pod)
@@ -689,7 +689,7 @@ def test_a_watch_of_pods_tells_nothing_of_other_nodes_or_other_labels(harness):
 def test_a_watch_without_a_node_tells_of_the_pods_of_all(harness):
     node = harness.node()
 
-    with harness.view.watch_pods("", harness.view.pods_on(node)) as changes:
+    with harness.reader.watch_pods("", harness.reader.pods_on(node)) as changes:
         pods = {harness.pod(node).uid, harness.pod(harness.node()).uid}
         seen = set()
         first(changes, lambda c: seen.add(c.pod.uid) or pods <= seen)
@@ -700,7 +700,7 @@ def test_a_watch_without_a_node_tells_of_the_pods_of_all(harness):
 def test_a_watch_of_pods_tells_of_new_ones(harness):
     node = harness.node()
 
-    with harness.view.watch_pods(node, harness.view.pods_on(node)) as changes:
+    with harness.reader.watch_pods(node, harness.reader.pods_on(node)) as changes:
         pod = harness.pod(node)
         change = first(changes, lambda c: c.pod.uid == pod.uid)
 
@@ -712,14 +712,14 @@ def test_a_watch_of_budgets_begins_with_all_of_them_as_they_are(harness):
     harness.budget("web", max_unavailable=0, app="web")
     harness.budget("api", min_available=0, app="api")
 
-    with harness.view.watch_budgets() as changes:
+    with harness.reader.watch_budgets() as changes:
         found = {first(changes, lambda b: b.name == "api").name, first_of(harness, "web").name}
 
     assert found == {"api", "web"}
 
 
 def first_of(harness, name):
-    with harness.view.watch_budgets() as changes:
+    with harness.reader.watch_budgets() as changes:
         return first(changes, lambda b: b.key == f"{harness.namespace}/{name}")
 
 
@@ -728,7 +728,7 @@ def test_a_watch_of_budgets_tells_that_an_eviction_was_counted(harness):
     pods = [harness.pod(node, stuck=True, app="web") for _ in range(2)]
     harness.budget("web", min_available=1, app="web")
 
-    with harness.view.watch_budgets() as changes:
+    with harness.reader.watch_budgets() as changes:
         before = first(changes, lambda b: b.key == f"{harness.namespace}/web" and b.allowed == 1)
         evict(harness, pods[0])
         after = first(changes, lambda b: b.key == before.key and b.allowed == 0)
@@ -740,7 +740,7 @@ def test_a_watch_of_budgets_tells_of_a_deleted_one_as_one_that_covers_nothing(ha
     pod = harness.pod(harness.node(), app="web")
     harness.budget("web", max_unavailable=0, app="web")
 
-    with harness.view.watch_budgets() as changes:
+    with harness.reader.watch_budgets() as changes:
         first(changes, lambda b: b.key == f"{harness.namespace}/web")
         harness.remove_budget("web")
         last = first(changes, lambda b: b.key == f"{harness.namespace}/web" and b.selector is None)
@@ -751,7 +751,7 @@ def test_a_watch_of_budgets_tells_of_a_deleted_one_as_one_that_covers_nothing(ha
 def test_a_watch_that_was_left_ends(harness):
     node = harness.node()
 
-    with harness.view.watch_pods(node, harness.view.pods_on(node)) as changes:
+    with harness.reader.watch_pods(node, harness.reader.pods_on(node)) as changes:
         pass
 
     assert list(changes) == []
@@ -761,19 +761,19 @@ def test_a_watch_that_was_left_ends(harness):
 
 
 def test_volumes_webhooks_namespaces_the_autoscaler_and_a_permission_are_read(harness):
-    autoscaled_before, own = harness.view.autoscaled(), harness.namespace
+    autoscaled_before, own = harness.reader.autoscaled(), harness.namespace
     harness.local_volume("data", "node-7")
     harness.webhook("policy")
     harness.autoscaler()
 
-    view = harness.view
+    reader = harness.reader
 
-    [volume] = [each for each in view.volumes() if each.claim == f"{own}/data"]
+    [volume] = [each for each in reader.volumes() if each.claim == f"{own}/data"]
     assert (volume.directory, volume.shared) == (True, False)
     assert [term.holds({"kubernetes.io/hostname": "node-7"}) and not term.holds({}) for term in volume.node_terms] == [
         True
     ]
-    assert Webhook("policy.example.com", own, "policy", pods=Selector({"app": "policy"})) in view.webhooks()
-    assert (own, "policy") in view.webhook_services()
-    assert view.namespaces()[own] == {"kubernetes.io/metadata.name": own}
-    assert (autoscaled_before, view.autoscaled()) == (False, True)
+    assert Webhook("policy.example.com", own, "policy", pods=Selector({"app": "policy"})) in reader.webhooks()
+    assert (own, "policy") in reader.webhook_services()
+    assert reader.namespaces()[own] == {"kubernetes.io/metadata.name": own}
+    assert (autoscaled_before, reader.autoscaled()) == (False, True)

@@ -30,7 +30,7 @@ class InMemory:
     def __init__(self, directory):
         self.clock = FakeClock()
         self.site = FakeSite(self.clock, directory / "kept")
-        self.hands = self.site.hands()
+        self.writer = self.site.writer()
         self.rc, self.hangs = 0, False
         self._runs = 0
         self._numbers = itertools.count()
@@ -93,7 +93,7 @@ class ThisMachine:
             lambda node: machine(self._transports[node.name], name=node.name), self.clock, directory / "kept"
         )
         machines.add_nodes([Node(name, "", "", unschedulable=False, ready=True) for name in self._transports])
-        self.hands = WriteClient(None, self.clock, Recorder(), machines=machines)
+        self.writer = WriteClient(None, self.clock, Recorder(), machines=machines)
         work = f"echo run >> {directory}/runs; [ ! -e {directory}/hangs ] || sleep 30; exit $(cat {directory}/rc)"
         self.command = ("sh", "-c", f"echo out; echo err >&2; {work}")
         self.another = ("true",)
@@ -134,7 +134,7 @@ class ThisMachine:
     def lose(self, errand):
         place = Unit(errand.plan, errand.step, root=str(self._directory / "left")).directory
         argv = ["sh", "-c", "cd $1; rm rc; sed -i 's/[^ ]*$/another-boot/' started", "sh", place]
-        assert self.hands.host("node-1").run(argv, timeout_s=10.0).rc == 0
+        assert self.writer.host("node-1").run(argv, timeout_s=10.0).rc == 0
 
     def file(self, contents):
         path = self._directory / f"file-{next(self._numbers)}"

@@ -18,8 +18,8 @@ class SiteApp(App):
         super().__init__(*args, **kwargs)
         self.clock = site.clock
         self.session = SimpleNamespace(server=SERVER, authority=site.authority, choice=None)
-        self.view = self.hands = site.view()
-        self.machines = self.view.machines
+        self.read_only = self.writer = site.reader()
+        self.machines = self.read_only.machines
 
     def check_not_locked(self):
         pass

@@ -1,7 +1,7 @@
 """A cluster in memory: nodes, pods with controllers and kubelets, disruption budgets, watches. On a fake clock.
 
 What it does is what a real API server, its controllers and kubelets do, as `tests/contract` holds it to; where they
-have a delay, it has one. `view` gives somebody who reads, `hands` somebody who changes.
+have a delay, it has one. `reader` gives somebody who reads, `writer` somebody who changes.
 """
 
 import heapq
@@ -125,10 +125,10 @@ class FakeCluster:
 
     # ---- who uses it --------------------------------------------------------------------------------------------
 
-    def view(self):
+    def reader(self):
         return FakeView(self)
 
-    def hands(self, life=None):
+    def writer(self, life=None):
         return FakeHands(self, life or Life())
 
     # ---- time ---------------------------------------------------------------------------------------------------

@@ -87,19 +87,19 @@ class Deed:
 
     params = DeedParams
 
-    def probe(self, view, step):
-        return view.look(step.id)
+    def probe(self, reader, step):
+        return reader.look(step.id)
 
-    def decide(self, now, step, past):
+    def decide(self, now, step, previous):
         if now["done"]:
             return Done("done")
         if now["why"]:
             return Blocked(now["why"], "mend it", until=now["until"], then="to do")
         return Needed("not done", again=now["again"])
 
-    def apply(self, hands, step, now, run):
+    def apply(self, writer, step, now, run):
         run.guard()
-        hands.do(step.id)
+        writer.do(step.id)
 
 
 DEEDS = {"deed.do": Deed()}

@@ -102,7 +102,7 @@ class RestoreHost:
         self._programs(mount=mount)
         machines = NodeHosts(lambda node: machine(Below(self.root), name=node.name), FakeClock(), directory / "kept")
         machines.add_nodes([Node("cp-1", "", "", unschedulable=False, ready=True)])
-        self.hands = WriteClient(None, FakeClock(), Recorder(), machines=machines)
+        self.writer = WriteClient(None, FakeClock(), Recorder(), machines=machines)
         self.kept = directory / "kept"
 
     def _programs(self, *, mount):

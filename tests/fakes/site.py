@@ -1,4 +1,4 @@
-"""A cluster together with its hosts, in memory: `view` gives somebody who reads, `hands` somebody who changes.
+"""A cluster together with its hosts, in memory: `reader` gives somebody who reads, `writer` somebody who changes.
 
 What a kubeadm cluster does in an upgrade, it does with the delays that were seen on real ones; what an upgrade may
 never do fails the test at once (`site_rules`).
@@ -127,10 +127,10 @@ class FakeSite(FakeCluster):
 
     # ---- who uses it ------------------------------------------------------------------------------------------------
 
-    def view(self):
+    def reader(self):
         return FakeSiteView(self)
 
-    def hands(self, life=None):
+    def writer(self, life=None):
         return FakeSiteHands(self, life or Life())
 
     def machine_of(self, node):
@@ -177,7 +177,7 @@ class FakeSite(FakeCluster):
 
     def facts(self, node):
         """What its host says of itself."""
-        return host_facts(self.view(), node)
+        return host_facts(self.reader(), node)
 
     def evictable(self, node):
         """Pods that a drain moves, and that do not come back in spite of the cordon."""

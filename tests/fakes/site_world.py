@@ -101,7 +101,7 @@ class SiteWorld(World):
         return self.site.machines[node]
 
     def preview(self, plan):
-        return runner.preview(plan, self.cluster.view(), self.actions)
+        return runner.preview(plan, self.cluster.reader(), self.actions)
 
     def targets(self, *, new=False):
         """As the use case finds them; `new`: as it found them before anything was done."""
@@ -125,7 +125,7 @@ class SiteWorld(World):
                 "flags": FLAGS,
                 "drain_timeout_s": 600.0,
                 "max_unavailable": self.site.rules.max_unavailable,
-                "configuration": self.site.view().kubeadm_configuration(),
+                "configuration": self.site.reader().kubeadm_configuration(),
                 **request,
             }
         )
@@ -262,7 +262,7 @@ class Desk:
         self.site, self.clock = self.world.site, self.world.clock
         self.said = []
         self.metrics = root / "etcd.prom"
-        reader = self.site.view()
+        reader = self.site.reader()
         self.app = SimpleNamespace(
             settings=ConnectionSettings(context="lab"),
             session=SimpleNamespace(server=SERVER, authority=""),
@@ -315,7 +315,7 @@ class Desk:
         try:
             work()
         except OrchestratorError as err:
-            if self.world.read(run).past:
+            if self.world.read(run).previous:
                 err.run = run
             raise
 

@@ -27,7 +27,7 @@ class Stage:
     more: str = ""
     to: str = "1.37.2"
     request: dict = field(default_factory=dict)
-    past: dict = field(default_factory=dict)
+    previous: dict = field(default_factory=dict)
     plan: Plan | None = None
 
     def __post_init__(self):
@@ -42,20 +42,20 @@ class Stage:
         """A new process."""
         self.doing = self.world.actions[self.action]
         self.life = Life()
-        self.hands = self.world.site.hands(self.life)
+        self.writer = self.world.site.writer(self.life)
 
     def change(self, **params):
         self.step = replace(self.step, params=msgspec.structs.replace(self.step.params, **params))
 
     def facts(self):
-        return self.doing.probe(self.world.site.view(), self.step)
+        return self.doing.probe(self.world.site.reader(), self.step)
 
     def decide(self):
-        return self.doing.decide(self.facts(), self.step, self.past)
+        return self.doing.decide(self.facts(), self.step, self.previous)
 
     def apply(self):
         now = self.facts()
-        self.past.setdefault(self.step.id, now)
+        self.previous.setdefault(self.step.id, now)
         clock = self.world.clock
         applying = StepContext(
             "run-1",
@@ -64,9 +64,9 @@ class Stage:
             clock,
             lambda name, **fields: self.events.append((name, fields)),
             lambda: None,
-            self.past[self.step.id],
+            self.previous[self.step.id],
         )
-        self.doing.apply(self.hands, self.step, now, applying)
+        self.doing.apply(self.writer, self.step, now, applying)
         return self.decide()
 
 

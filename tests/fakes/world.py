@@ -53,7 +53,7 @@ class World:
         self.sink = Recorder()
         self.effects = []
         self.crews = []
-        self.hands = None
+        self.writer = None
         self.meta = {}
 
     @property
@@ -80,7 +80,7 @@ class World:
         return journal.read(self.place(run))
 
     def preview(self, plan):
-        return runner.preview(plan, self.cluster.view(), self.actions)
+        return runner.preview(plan, self.cluster.reader(), self.actions)
 
     def start(self, plan, *, run="run-1", life=None, **how):
         """A new run."""
@@ -113,7 +113,7 @@ class World:
         life = life or Life()
         known = self.read(run)
         with Journal.open(self.place(run), self.clock.wall, life.write) as record:
-            plan = plan_release(run, known.plan, known.past)
+            plan = plan_release(run, known.plan, known.previous)
             if any(not isinstance(p.decision, runner.Done) for p in self.preview(plan)):
                 self.start(plan, run=by, life=life, **how)
             record.mark("released")
@@ -122,12 +122,12 @@ class World:
         self, record, life, *, resumed=False, stop=None, sink=None, holder="ann@laptop", leases=None, actions=None
     ):
         self.leases.life = life
-        self.hands = self.cluster.hands(life)
+        self.writer = self.cluster.writer(life)
         actions = actions or self.actions
         try:
             runner.execute(
                 record.plan,
-                self.hands,
+                self.writer,
                 actions,
                 journal=record,
                 leases=leases or self.leases,

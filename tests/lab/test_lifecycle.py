@@ -105,7 +105,7 @@ def test_up_with_other_settings_is_refused(real, daemon, other):
     done = lab("up", "--name", NAME, *SETTINGS, *other, code=1)
 
     assert f"error: {NAME} is up with other settings: 1+2, 1.33.4, offering 1.33.4, 1.34.3" in done.stderr
-    assert f"remedy: python -m lab down --name {NAME}, or choose another --name" in done.stderr
+    assert f"hint: python -m lab down --name {NAME}, or choose another --name" in done.stderr
     assert nodes(daemon) == before
 
 
@@ -124,7 +124,7 @@ def test_up_with_other_settings_is_refused(real, daemon, other):
 def test_what_cannot_be_meant_is_refused_with_a_remedy(real, words, said):
     done = lab(*words, code=1)
 
-    error, _, remedy = done.stderr.partition("remedy: ")
+    error, _, remedy = done.stderr.partition("hint: ")
     assert "error: " in error
     assert said in remedy
     assert state.load("wrong") is None
@@ -136,7 +136,7 @@ def test_what_cannot_be_meant_is_refused_with_a_remedy(real, words, said):
 def test_of_a_node_that_is_not_there_those_that_are_there_are_told(real, words):
     done = lab(*words, code=1)
 
-    error, _, remedy = done.stderr.partition("remedy: ")
+    error, _, remedy = done.stderr.partition("hint: ")
     assert "error: " in error
     told = remedy.partition("nodes are: ")[2]  # of other clusters, too, which may stand beside
     assert {CONTROL_PLANE, WORKER, WORKER2} <= set(told.strip().split(", "))
@@ -203,7 +203,7 @@ def test_up_refuses_names_that_others_containers_have(daemon, stranger):
     done = lab("up", "--name", "strange", "--shape", "1+1", *SETTINGS, code=1)
 
     assert f"error: containers named {stranger} exist and are not the lab's" in done.stderr
-    assert "remedy: choose another name" in done.stderr
+    assert "hint: choose another name" in done.stderr
     assert state.load("strange") is None
     assert stranger in daemon.run("ps", "--format={{.Names}}").split()
 

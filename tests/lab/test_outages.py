@@ -71,7 +71,7 @@ def test_a_drain_does_not_wait_for_overdue_pods_of_a_node_that_lost_its_power(st
 def test_without_that_flag_the_drain_ends_with_its_time_and_names_what_is_left(story):
     assert "error: " in story.late
     assert all(name in story.late for name in story.left_on_it)
-    assert "remedy: " in story.late
+    assert "hint: " in story.late
 
 
 @pytest.mark.parametrize("name", [WORKER, WORKER2], ids=["worker", "worker2"])
@@ -112,7 +112,7 @@ def test_power_off_of_a_node_that_is_off_changes_nothing(real):
     lab("power", WORKER2, "off")
 
     assert f"{WORKER2} is off" in lab("network", WORKER2, "cut", code=1).stderr
-    assert f"remedy: python -m lab power {WORKER2} on" in lab("network", WORKER2, "heal", code=1).stderr
+    assert f"hint: python -m lab power {WORKER2} on" in lab("network", WORKER2, "heal", code=1).stderr
     lab("power", WORKER2, "on")
     lab("power", WORKER2, "on")
     real.until_ready(WORKER2)

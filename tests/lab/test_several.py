@@ -100,5 +100,5 @@ def test_the_load_balancer_has_a_power_button_but_is_no_node_to_log_in_to(made):
 
     ha.until_served()
     assert f"{balancer} has no ssh" in done.stderr
-    assert "remedy: docker exec" in done.stderr
+    assert "hint: docker exec" in done.stderr
     assert without.returncode != 0

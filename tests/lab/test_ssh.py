@@ -79,4 +79,4 @@ def test_an_unknown_node_is_answered_with_the_nodes_that_there_are(real):
     done = lab("ssh", "nobody", "--", "true", code=1)
 
     assert "error: there is no node nobody" in done.stderr
-    assert all(name in done.stderr.partition("remedy: nodes are: ")[2] for name in NODES)
+    assert all(name in done.stderr.partition("hint: nodes are: ")[2] for name in NODES)

@@ -23,7 +23,7 @@ def site(tmp_path_factory):
 def remedy(site, *words, code=20):
     """Return the first remedy of a command that is refused."""
     said = site.command(*words, code=code).stderr
-    return next(line.removeprefix("remedy: ") for line in said.splitlines() if line.startswith("remedy: "))
+    return next(line.removeprefix("hint: ") for line in said.splitlines() if line.startswith("hint: "))
 
 
 def words_of(printed):

@@ -116,7 +116,7 @@ def story(tmp_path_factory):
 
 
 def test_without_files_the_command_says_how_to_name_a_node_image(story):
-    remedy = story.without_files.partition("remedy: ")[2]
+    remedy = story.without_files.partition("hint: ")[2]
 
     assert "--files" in remedy
     assert "image:" in remedy

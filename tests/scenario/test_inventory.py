@@ -112,12 +112,12 @@ def test_each_reading_of_the_whole_node_list_saves_it(tmp_path, monkeypatch, clo
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     with Api(nodes=[wire.node("n1", labels={"role": "x"})]) as api:
         session = api.session(tmp_path)
-        view = ReadClient(session, clock, Recorder(), machines=None)
+        reader = ReadClient(session, clock, Recorder(), machines=None)
 
-        assert [node.name for node in view.nodes("role=x")] == ["n1"]
+        assert [node.name for node in reader.nodes("role=x")] == ["n1"]
         assert inventory.saved_nodes(session) == ()
 
-        assert [node.name for node in view.nodes()] == ["n1"]
+        assert [node.name for node in reader.nodes()] == ["n1"]
         assert inventory.saved_nodes(session) == (inventory.node_at("n1", "", control_plane=False),)
 
 

@@ -208,7 +208,7 @@ def test_a_released_run_that_needs_another_flag_is_started_again(run, cluster):
     refused = run("resume", STOPPED)
 
     assert refused.code == 20
-    assert f"remedy: orchestrator release {STOPPED}, then start it again with --delete-emptydir-data\n" in refused.err
+    assert f"hint: orchestrator release {STOPPED}, then start it again with --delete-emptydir-data\n" in refused.err
 
 
 # ---- snapshots ------------------------------------------------------------------------------------------------

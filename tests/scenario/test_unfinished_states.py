@@ -58,7 +58,7 @@ def cli(capsys):
         with pytest.raises(SystemExit) as end:
             main(words, make_app=make_app)
         out, err = capsys.readouterr()
-        remedies = [line.removeprefix("remedy: ") for line in err.splitlines() if line.startswith("remedy: ")]
+        remedies = [line.removeprefix("hint: ") for line in err.splitlines() if line.startswith("hint: ")]
         return SimpleNamespace(code=end.value.code, out=out, err=err, remedies=remedies)
 
     return run
@@ -70,10 +70,10 @@ def words_of(printed):
     return words
 
 
-def refusal(view, command, hosts=("cp-1",)):
+def refusal(reader, command, hosts=("cp-1",)):
     """Return the remedies with which the table refuses a command."""
     with pytest.raises(Refused) as refused:
-        refuse_unfinished(view, command, hosts)
+        refuse_unfinished(reader, command, hosts)
     return refused.value.remedy.splitlines()
 
 
@@ -83,8 +83,8 @@ def refusal(view, command, hosts=("cp-1",)):
 class InState:
     """The reader of a healthy cluster in memory, except that its hosts and nodes show a state."""
 
-    def __init__(self, view, state):
-        self._view, self._state = view, state
+    def __init__(self, reader, state):
+        self._view, self._state = reader, state
 
     def __getattr__(self, name):
         return getattr(self._view, name)
@@ -130,7 +130,7 @@ def test_dry_run_is_refused_with_the_command_that_ends_the_state(cli, tmp_path, 
 
     def make_app(*args, **kwargs):
         app = healthy(*args, **kwargs)
-        app.view = app.hands = InState(app.view, state)
+        app.read_only = app.writer = InState(app.read_only, state)
         return app
 
     refused = cli(make_app, *command.split(), *ARGUMENTS.get(command, ()), "--dry-run")
@@ -143,22 +143,22 @@ def test_dry_run_is_refused_with_the_command_that_ends_the_state(cli, tmp_path, 
 def test_command_passes_the_check_in_all_other_states(command):
     cluster = PowerCluster(FakeClock())
     for state in set(UnfinishedState) - REFUSED_IN[command]:
-        view = InState(SimpleNamespace(nodes=cluster.nodes.values), state)
+        reader = InState(SimpleNamespace(nodes=cluster.nodes.values), state)
 
-        refuse_unfinished(view, command, ["cp-1"], view.nodes())
+        refuse_unfinished(reader, command, ["cp-1"], reader.nodes())
 
-        assert [each.state for each in read_states(view, ["cp-1"], view.nodes())] == [state]
+        assert [each.state for each in read_states(reader, ["cp-1"], reader.nodes())] == [state]
 
 
 def test_state_can_be_ignored_in_an_emergency(monkeypatch):
-    view = InState(None, UnfinishedState.TRIAL)
+    reader = InState(None, UnfinishedState.TRIAL)
 
     monkeypatch.setenv(IGNORE_VARIABLE, "stopped,trial")
-    refuse_unfinished(view, "certificates replace-ca", ["cp-1"])
+    refuse_unfinished(reader, "certificates replace-ca", ["cp-1"])
 
     monkeypatch.setenv(IGNORE_VARIABLE, "all")
     with pytest.raises(BadUsage):
-        refuse_unfinished(view, "certificates replace-ca", ["cp-1"])
+        refuse_unfinished(reader, "certificates replace-ca", ["cp-1"])
 
 
 def test_host_that_cannot_be_read_shows_no_state():
@@ -218,9 +218,9 @@ def test_printed_command_ends_a_paused_ca_replacement(cli, kubeconfig):
 
     assert cli(make_app, "certificates", "replace-ca", "--keep-old", "--yes").code == 0
 
-    assert cli(make_app, *words_of(refusal(apps[0].view, "upgrade apply")[0]), "--yes").code == 0
+    assert cli(make_app, *words_of(refusal(apps[0].read_only, "upgrade apply")[0]), "--yes").code == 0
 
-    assert read_states(apps[-1].view, cluster.hosts) == ()
+    assert read_states(apps[-1].read_only, cluster.hosts) == ()
 
 
 @pytest.mark.parametrize("way", [0, 1], ids=["finish", "rollback"])
@@ -235,9 +235,9 @@ def test_each_printed_command_ends_a_trial(cli, tmp_path, way):
 
     carry_out("run-1", "upgrade", "apply", "--trial")
 
-    carry_out("run-2", *words_of(refusal(world.site.view(), "node add")[way]))
+    carry_out("run-2", *words_of(refusal(world.site.reader(), "node add")[way]))
 
-    assert read_states(world.site.view(), ["cp-1"]) == ()
+    assert read_states(world.site.reader(), ["cp-1"]) == ()
 
 
 # ---- the query, after the scripts that begin and end the states -----------------------------------------------------

@@ -14,7 +14,7 @@ ANNS = {"unschedulable": True, "owner": "ann@pc", "reason": "disk", "run": "run-
 WITHOUT_REASON = {**ANNS, "reason": ""}
 
 
-def drain(*, past=(), unschedulable=True, **found):
+def drain(*, previous=(), unschedulable=True, **found):
     action = Drain(make_workers=None, clock=None)
     nothing = {
         "evict": [],
@@ -27,7 +27,7 @@ def drain(*, past=(), unschedulable=True, **found):
         "without": {},
     }
     now = {"unschedulable": unschedulable, **nothing, **found}
-    return action.decide(now, step("node.drain", "n1", cordon="0/n1/node.cordon"), {key: {} for key in past})
+    return action.decide(now, step("node.drain", "n1", cordon="0/n1/node.cordon"), {key: {} for key in previous})
 
 
 @pytest.mark.parametrize(
@@ -122,7 +122,7 @@ def test_one_pod_that_may_not_go_blocks_the_drain_and_no_step_clears_it(unschedu
 def test_what_somebody_can_mend_forbids_the_start_of_a_drain_and_not_its_end():
     trouble = {"waits": {"a/x": ["covered by 2 budgets"]}, "remedies": ["leave each pod to one budget"]}
 
-    before, meanwhile = drain(**trouble), drain(**trouble, past=["0/n1/node.cordon"])
+    before, meanwhile = drain(**trouble), drain(**trouble, previous=["0/n1/node.cordon"])
 
     assert isinstance(before, Blocked)
     assert before.remedy == "leave each pod to one budget"

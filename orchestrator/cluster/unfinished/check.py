@@ -20,18 +20,18 @@ IGNORE_VARIABLE = "ORCHESTRATOR_IGNORE_STATES"
 HELP = "if that is not possible: orchestrator help states"
 
 
-def read_states(view: ClusterReader, hosts: Iterable[str], nodes: Iterable[Node] = ()) -> tuple[Unfinished, ...]:
+def read_states(reader: ClusterReader, hosts: Iterable[str], nodes: Iterable[Node] = ()) -> tuple[Unfinished, ...]:
     """Return the states that these hosts and Node objects show, in the order in which they have to be ended.
 
     This needs no API. A host that cannot be read shows nothing: each command has its own rules for such hosts.
     """
-    answers = attempt_all(hosts, lambda host: facts.states_of_host(host, view.ask(host, facts.STATES)))
+    answers = attempt_all(hosts, lambda host: facts.states_of_host(host, reader.ask(host, facts.STATES)))
     of_hosts = [each for answer in answers for each in answer.value or ()]
     return tuple(_with_run_to_resume(each) for each in facts.merge([*of_hosts, *facts.states_of_nodes(nodes)]))
 
 
 def refuse_unfinished(
-    view: ClusterReader,
+    reader: ClusterReader,
     command: str,
     hosts: Iterable[str],
     nodes: Iterable[Node] = (),
@@ -44,7 +44,7 @@ def refuse_unfinished(
     states `as_findings` itself, under names that scripts and `--accept` know.
     """
     ignored = {*as_findings, *_ignored_states()}
-    found = [each for each in read_states(view, hosts, nodes) if each.state not in ignored]
+    found = [each for each in read_states(reader, hosts, nodes) if each.state not in ignored]
     if blockers := table.blocking(command, found):
         first = table.to_end_first(blockers[0], found)
         listed = [each for each in found if each in blockers or each.state is first.state]

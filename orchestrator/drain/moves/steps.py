@@ -38,20 +38,20 @@ class EndMoves:
 
     params = EndMovesParams
 
-    def probe(self, view: KubeReader, step: Step[EndMovesParams]) -> Facts:
-        return {"moving": [pod.key for pod in moving_pods(view, step.node)]}
+    def probe(self, reader: KubeReader, step: Step[EndMovesParams]) -> Facts:
+        return {"moving": [pod.key for pod in moving_pods(reader, step.node)]}
 
-    def decide(self, now: Facts, step: Step[EndMovesParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[EndMovesParams], previous: Past) -> Decision:
         """Return Needed while a pod is without its ReplicaSet."""
-        count = len(now["moving"])
+        count = len(facts["moving"])
         if not count:
             return Done("all pods have their controllers")
         left = "1 pod has left its ReplicaSet" if count == 1 else f"{count} pods have left their ReplicaSets"
         return Needed(left, again=True)
 
-    def apply(self, hands: KubeWriter, step: Step[EndMovesParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: KubeWriter, step: Step[EndMovesParams], facts: Facts, run: StepContext) -> None:
         try:
-            handlings = survey_node(hands, step.node, _FLAGS, run.clock.wall()).handlings_on(step.node)
+            handlings = survey_node(writer, step.node, _FLAGS, run.clock.wall()).handlings_on(step.node)
         except (ApiError, FactUnreadable):  # all pods go back to their ReplicaSets
             handlings = {}
-        give_back(hands, step.node, handlings, run)
+        give_back(writer, step.node, handlings, run)

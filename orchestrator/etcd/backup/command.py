@@ -153,12 +153,12 @@ def _warnings(etcd: Etcd, node: str, wanted: BackupRequest) -> Iterator[str]:
         yield "no --recipient: the cluster's keys and certificates are not backed up"
 
 
-def _restore_tool_warnings(view: ClusterReader, etcd: Etcd) -> Iterator[str]:
+def _restore_tool_warnings(reader: ClusterReader, etcd: Etcd) -> Iterator[str]:
     """Warn about members that could not restore this snapshot, while there is still time to install the tool."""
     members = [host for _, host in etcd.running if host.managed]
-    for outcome in attempt_all(members, lambda host: restore_tool.require_for_member(view, host)):
+    for outcome in attempt_all(members, lambda host: restore_tool.require_for_member(reader, host)):
         if isinstance(outcome.error, Refused):
-            yield f"warning: {outcome.error}\nremedy: {outcome.error.remedy}"
+            yield f"warning: {outcome.error}\nhint: {outcome.error.remedy}"
 
 
 def _from_scratch(etcd: Etcd) -> bool:
@@ -220,14 +220,14 @@ def _choose_node(etcd: Etcd, wanted: str, corrupt: Sequence[str]) -> str:
     return wanted or nodes[0]
 
 
-def _check_hashes(view: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> None:
+def _check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> None:
     """Refuse if members have different keys at one revision: no snapshot of one would be one of the cluster."""
     revisions = [s.revision for s in etcd.facts.statuses if not s.learner]
     running = [name for name, host in etcd.hosts.items() if host.runs and name not in corrupt]
     if len(running) < 2 or not revisions:
         return
     revision = min(revisions)
-    hashes = {name: known for name, known in etcds.hashes(view, running, revision).items() if known}
+    hashes = {name: known for name, known in etcds.hashes(reader, running, revision).items() if known}
     if keys_differ(hashes.values()):
         listed = ", ".join(f"{name} {known.hash:x}" for name, known in sorted(hashes.items()))
         raise Refused(
@@ -275,7 +275,7 @@ def _check_local_space(etcd: Etcd, node: str, superseded: Sequence[str]) -> None
 
 
 def _check_destination_space(
-    view: ClusterReader, wanted: BackupRequest, host: EtcdHost, log: Callable[[str], None]
+    reader: ClusterReader, wanted: BackupRequest, host: EtcdHost, log: Callable[[str], None]
 ) -> None:
     """Refuse if no destination has enough space. Log those without; the run reports those that do not answer."""
     short = []
@@ -286,7 +286,7 @@ def _check_destination_space(
         if host.status:
             needed = host.status.db_size_bytes if plain else host.status.in_use_bytes // _COMPRESSED
         try:
-            free = view.read_store(destination.url, host.node, open_store).free_bytes()
+            free = reader.read_store(destination.url, host.node, open_store).free_bytes()
         except (BackupError, HostError, ApiError):
             continue
         if free is not None and free < needed:

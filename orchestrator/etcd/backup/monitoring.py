@@ -49,7 +49,7 @@ def resume(app: Connection, name: str, go_on: Callable[[str], T]) -> T:
             write_failure(app, attempt, err)
         raise
     # An incomplete recovery set, or a failed drill, is still that after the run was resumed.
-    incomplete = any(known_problem(step, journalled.past) for step in plan.steps_of(CheckCompleteParams))
+    incomplete = any(known_problem(step, journalled.previous) for step in plan.steps_of(CheckCompleteParams))
     write_metrics(app, attempt, journalled.run, failed=incomplete)
     return outcome
 

@@ -84,10 +84,10 @@ def backup(request: BackupRequest) -> Plan:
     return build.plan(KIND, f"back up etcd of {request.node}")
 
 
-def undo(run: str, plan: Plan, past: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Past) -> Plan:
     lock = next((s.params.lock for s in plan.steps_of(SnapshotParams)), "")
     build = PlanBuilder(of_run=run, without_api=bool(lock), lock=lock)
     leftovers: list[Step[Any]] = [*plan.steps_of(steps.UnstageParams), *plan.steps_of(TidyParams)]
-    if past and leftovers:
+    if previous and leftovers:
         build.wave([build.step(step.node, step.params, step.timeout_s) for step in leftovers])
     return build.plan("release", f"release {run}")

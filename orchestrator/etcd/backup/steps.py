@@ -57,19 +57,19 @@ class StoreRecoverySet:
 
     params = RecoverySetParams
 
-    def probe(self, view: ClusterReader, step: Step[RecoverySetParams]) -> Facts:
-        return {"there": view.local_file(step.params.file) is not None}
+    def probe(self, reader: ClusterReader, step: Step[RecoverySetParams]) -> Facts:
+        return {"there": reader.local_file(step.params.file) is not None}
 
-    def decide(self, now: Facts, step: Step[RecoverySetParams], past: Past) -> Decision:
-        return Done("collected") if now["there"] else Needed("certificates, keys, manifests and settings to collect")
+    def decide(self, facts: Facts, step: Step[RecoverySetParams], previous: Past) -> Decision:
+        return Done("collected") if facts["there"] else Needed("certificates, keys, manifests and settings to collect")
 
-    def apply(self, hands: ClusterWriter, step: Step[RecoverySetParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[RecoverySetParams], facts: Facts, run: StepContext) -> None:
         """Pack the set on the host, check it as a rebuild would, and encrypt it before any of it is on a disk here."""
         # A set that lacks something stops nothing here, so that the snapshot is stored: see `CheckComplete`.
         run.guard()
-        host = hands.host(step.node)
+        host = writer.host(step.node)
         timeout_s = step.timeout_s or 0.0
-        layout, manifests = hands.layout(step.node), host_facts(hands, step.node).manifests
+        layout, manifests = writer.layout(step.node), host_facts(writer, step.node).manifests
         flags = [pair for name, manifest in manifests.items() for pair in referenced_files(manifest.text, name)]
         named = [*kubelet_files(layout), *(path for flag, path in flags if not _WRITTEN.search(flag))]
         result = host.run(["sh", "-c", _COLLECT, "sh", *named], timeout_s=timeout_s, repeatable=True, private=True)
@@ -77,7 +77,7 @@ class StoreRecoverySet:
         archive = result.stdout
         try:
             archive = recovery.with_layout(archive, layout)
-            archive = recovery.with_configuration(archive, lambda: _kubeadm_configuration(hands, step))
+            archive = recovery.with_configuration(archive, lambda: _kubeadm_configuration(writer, step))
             warnings, problem = recovery.check_collected(io.BytesIO(archive), step.node), None
         except (BackupError, FactUnreadable, Refused) as err:
             warnings, problem = (), err
@@ -85,7 +85,7 @@ class StoreRecoverySet:
             memory.write(archive)
             memory.flush()
             memory.seek(0)
-            target = hands.local_path(step.params.file)
+            target = writer.local_path(step.params.file)
             target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             part = target.with_name(f".{target.name}.part")
             for old in (target, part, _problem_file(target)):
@@ -110,28 +110,28 @@ class CheckComplete:
 
     params = CheckCompleteParams
 
-    def probe(self, view: ClusterReader, step: Step[CheckCompleteParams]) -> Facts:
-        file = _problem_file(view.local_path(step.params.file))
+    def probe(self, reader: ClusterReader, step: Step[CheckCompleteParams]) -> Facts:
+        file = _problem_file(reader.local_path(step.params.file))
         return json.loads(file.read_text()) if file.is_file() else {}
 
-    def decide(self, now: Facts, step: Step[CheckCompleteParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[CheckCompleteParams], previous: Past) -> Decision:
         """Done when the file is complete, or its problem was reported before. Needed before there is a file."""
-        if now or not past:
-            return Needed(now.get("why", "it has to be complete"))
-        before = known_problem(step, past)
+        if facts or not previous:
+            return Needed(facts.get("why", "it has to be complete"))
+        before = known_problem(step, previous)
         return Done(f"reported before: {before}" if before else "nothing is missing")
 
-    def apply(self, hands: ClusterWriter, step: Step[CheckCompleteParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[CheckCompleteParams], facts: Facts, run: StepContext) -> None:
         """Report the problem, once: a resumed run collects no other set."""
-        if now:
-            _problem_file(hands.local_path(step.params.file)).unlink(missing_ok=True)
-            remedy = f"{now['remedy']}; then take another: orchestrator etcd backup"
-            raise BackupError(f"the snapshot is stored, but {now['why']}", remedy=remedy)
+        if facts:
+            _problem_file(writer.local_path(step.params.file)).unlink(missing_ok=True)
+            remedy = f"{facts['remedy']}; then take another: orchestrator etcd backup"
+            raise BackupError(f"the snapshot is stored, but {facts['why']}", remedy=remedy)
 
 
-def known_problem(step: Step[Any], past: Past) -> str:
+def known_problem(step: Step[Any], previous: Past) -> str:
     """Return what was wrong with the file when `CheckComplete` began; "" if it was complete, or not checked."""
-    return str(past.get(step.id, {}).get("why", ""))
+    return str(previous.get(step.id, {}).get("why", ""))
 
 
 def save_problem(staged: Path, why: str, remedy: str) -> None:
@@ -148,14 +148,14 @@ def _problem_file(staged: Path) -> Path:
     return staged.with_name(f"{staged.name}{_PROBLEM}")
 
 
-def _kubeadm_configuration(view: ClusterReader, step: Step[Any]) -> str:
+def _kubeadm_configuration(reader: ClusterReader, step: Step[Any]) -> str:
     """Read kubeadm's configuration from the API, or else from the snapshot; "" if neither has it."""
     try:
         if step.params.without_api:
-            view.ping_api()  # fails at once, where the next request would wait for the API
-        return view.kubeadm_configuration()
+            reader.ping_api()  # fails at once, where the next request would wait for the API
+        return reader.kubeadm_configuration()
     except ApiError:
-        path = view.local_file(step.params.snapshot)
+        path = reader.local_file(step.params.snapshot)
         return kubeadm_configuration(path) if path else ""
 
 
@@ -182,24 +182,24 @@ class StoreSnapshot:
     def __init__(self) -> None:
         self._sealed: dict[str, tuple[Path, Part]] = {}
 
-    def probe(self, view: ClusterReader, step: Step[StoreParams]) -> Facts:
-        record = read_record(view.local_file(step.params.file))
+    def probe(self, reader: ClusterReader, step: Step[StoreParams]) -> Facts:
+        record = read_record(reader.local_file(step.params.file))
         if record is None:
             return {"stored": {}}
-        return {"stored": {url: _is_stored(view, step, url, record) for url in step.params.destinations}}
+        return {"stored": {url: _is_stored(reader, step, url, record) for url in step.params.destinations}}
 
-    def decide(self, now: Facts, step: Step[StoreParams], past: Past) -> Decision:
-        missing = [url for url in step.params.destinations if now["stored"].get(url) is not True]
+    def decide(self, facts: Facts, step: Step[StoreParams], previous: Past) -> Decision:
+        missing = [url for url in step.params.destinations if facts["stored"].get(url) is not True]
         return Needed(f"to {', '.join(missing)}") if missing else Done("at every destination")
 
-    def apply(self, hands: ClusterWriter, step: Step[StoreParams], now: Facts, run: StepContext) -> None:
-        path, record = staged_snapshot(hands, step.params.file)
+    def apply(self, writer: ClusterWriter, step: Step[StoreParams], facts: Facts, run: StepContext) -> None:
+        path, record = staged_snapshot(writer, step.params.file)
         failed: list[tuple[str, OrchestratorError]] = []
-        done = [url for url, stored in now["stored"].items() if stored is True]
+        done = [url for url, stored in facts["stored"].items() if stored is True]
         for url in (u for u in step.params.destinations if u not in done):
             run.guard()
             try:
-                self._put(hands, step, path, record, url, run)
+                self._put(writer, step, path, record, url, run)
                 done.append(url)
             except OrchestratorError as err:
                 failed.append((url, err))
@@ -212,10 +212,10 @@ class StoreSnapshot:
             raise first
 
     def _put(
-        self, hands: ClusterWriter, step: Step[StoreParams], path: Path, record: Record, url: str, run: StepContext
+        self, writer: ClusterWriter, step: Step[StoreParams], path: Path, record: Record, url: str, run: StepContext
     ) -> None:
         destination = parse_destination(url)
-        store = hands.store(destination.url, step.node, open_store)
+        store = writer.store(destination.url, step.node, open_store)
         if url in step.params.used and (gone := missing_directory(url)):
             # Such as a directory on a share that is not mounted.
             make = f"mkdir {shlex.quote(str(gone))}"
@@ -229,7 +229,7 @@ class StoreSnapshot:
         else:
             path, data = self._seal(step, path, record)
             part = None
-            if step.params.recovery and (staged := hands.local_file(step.params.recovery)):
+            if step.params.recovery and (staged := writer.local_file(step.params.recovery)):
                 part = msgspec.structs.replace(measure(staged), file=f"{record.name}{records.RECOVERY}.zst.age")
                 store.put(staged, part.file, part.sha256)
             changes |= {"recovery": part, "recipients": step.params.recipients}
@@ -253,11 +253,11 @@ class StoreSnapshot:
         return self._sealed[step.id]
 
 
-def _is_stored(view: ClusterReader, step: Step[Any], url: str, record: Record) -> bool | str:
+def _is_stored(reader: ClusterReader, step: Step[Any], url: str, record: Record) -> bool | str:
     """Check whether a destination has all files of a snapshot. Return the error if it cannot be read."""
     destination = parse_destination(url)
     try:
-        stored = catalogue.read(view.read_store(destination.url, step.node, open_store)).snapshots
+        stored = catalogue.read(reader.read_store(destination.url, step.node, open_store)).snapshots
     except OrchestratorError as err:
         return str(err)
     return any(
@@ -289,31 +289,31 @@ class ApplyRetention:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
 
-    def probe(self, view: ClusterReader, step: Step[RetentionParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[RetentionParams]) -> Facts:
         """Return for each destination the snapshots to delete, with the reasons."""
         # Nothing is deleted before there is a new snapshot, or for one whose recovery set lacks something: older sets
         # may be complete.
-        record = read_record(view.local_file(step.params.file))
+        record = read_record(reader.local_file(step.params.file))
         if record is None:
             return {"going": None}
         recovery_set = step.params.recovery
-        if recovery_set and has_problem(view.local_path(recovery_set)):
+        if recovery_set and has_problem(reader.local_path(recovery_set)):
             return {"going": {}, "why": "the new recovery set is not whole"}
         urls = (url for url in step.params.destinations if not parse_destination(url).file)
-        return {"going": {url: self._expired(view, step, url, record) for url in urls}}
+        return {"going": {url: self._expired(reader, step, url, record) for url in urls}}
 
-    def decide(self, now: Facts, step: Step[RetentionParams], past: Past) -> Decision:
-        if now["going"] is None:
+    def decide(self, facts: Facts, step: Step[RetentionParams], previous: Past) -> Decision:
+        if facts["going"] is None:
             return Needed(f"delete what {step.params.keep} does not keep")
-        names = [name for expired in now["going"].values() for name in expired]
+        names = [name for expired in facts["going"].values() for name in expired]
         if not names:
-            return Done(now.get("why", "nothing to remove"))
+            return Done(facts.get("why", "nothing to remove"))
         return Needed(f"{len(names)} to remove: {', '.join(names[:3])}")
 
-    def apply(self, hands: ClusterWriter, step: Step[RetentionParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[RetentionParams], facts: Facts, run: StepContext) -> None:
         """Delete the files of each snapshot, the record last, so that a half deleted snapshot is deleted later."""
-        for url, expired in (now["going"] or {}).items():
-            store = hands.store(url, step.node, open_store)
+        for url, expired in (facts["going"] or {}).items():
+            store = writer.store(url, step.node, open_store)
             for stored in catalogue.read(store).snapshots:
                 if stored.record.name in expired:
                     run.guard()
@@ -322,8 +322,8 @@ class ApplyRetention:
                     why = expired[stored.record.name]
                     run.emit("etcd.removed", destination=store.url, snapshot=stored.record.name, why=why)
 
-    def _expired(self, view: ClusterReader, step: Step[RetentionParams], url: str, new: Record) -> dict[str, str]:
-        stored = catalogue.read(view.read_store(url, step.node, open_store)).snapshots
+    def _expired(self, reader: ClusterReader, step: Step[RetentionParams], url: str, new: Record) -> dict[str, str]:
+        stored = catalogue.read(reader.read_store(url, step.node, open_store)).snapshots
         ours = [s for s in stored if (s.record.cluster, s.record.authority) == (new.cluster, new.authority)]
         results = retention.judge(
             [s.record for s in ours],
@@ -350,10 +350,10 @@ class SupersedeParams(Params, frozen=True):
 
 
 class _StagedFilesStep:
-    def apply(self, hands: ClusterWriter, step: Step[Any], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
         run.guard()
-        for name in now["left"]:
-            (hands.local_path(STAGING) / name).unlink(missing_ok=True)
+        for name in facts["left"]:
+            (writer.local_path(STAGING) / name).unlink(missing_ok=True)
 
 
 class SupersedeBackups(_StagedFilesStep):
@@ -361,12 +361,12 @@ class SupersedeBackups(_StagedFilesStep):
 
     params = SupersedeParams
 
-    def probe(self, view: ClusterReader, step: Step[SupersedeParams]) -> Facts:
-        files = (path for plan in step.params.plans for path in staged_files(view.local_path(STAGING), plan))
+    def probe(self, reader: ClusterReader, step: Step[SupersedeParams]) -> Facts:
+        files = (path for plan in step.params.plans for path in staged_files(reader.local_path(STAGING), plan))
         return {"left": sorted(path.name for path in files)}
 
-    def decide(self, now: Facts, step: Step[SupersedeParams], past: Past) -> Decision:
-        if now["left"]:
+    def decide(self, facts: Facts, step: Step[SupersedeParams], previous: Past) -> Decision:
+        if facts["left"]:
             return Needed(f"temporary files of failed runs: {', '.join(step.params.plans)}")
         return Done("no temporary files of failed runs")
 
@@ -380,11 +380,11 @@ class UnstageParams(Params, frozen=True):
 class UnstageFiles(_StagedFilesStep):
     params = UnstageParams
 
-    def probe(self, view: ClusterReader, step: Step[UnstageParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[UnstageParams]) -> Facts:
         """List the files. Only a release deletes the problems of staged files: `CheckComplete` reads them."""
-        staged = staged_files(view.local_path(STAGING), step.params.plan)
+        staged = staged_files(reader.local_path(STAGING), step.params.plan)
         return {"left": sorted(path.name for path in staged if step.params.of_run or path.suffix != _PROBLEM)}
 
-    def decide(self, now: Facts, step: Step[UnstageParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[UnstageParams], previous: Past) -> Decision:
         """Done when there are none. Before the first step, files are still to come."""
-        return Needed("temporary files to delete") if now["left"] or not past else Done("no temporary files")
+        return Needed("temporary files to delete") if facts["left"] or not previous else Done("no temporary files")

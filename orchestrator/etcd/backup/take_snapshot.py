@@ -54,9 +54,9 @@ def read_record(snapshot: Path | None) -> Record | None:
     return records.decode(content, file.name, str(file.parent)) if records.is_record(content) else None
 
 
-def staged_snapshot(view: ClusterReader, file: str) -> tuple[Path, Record]:
+def staged_snapshot(reader: ClusterReader, file: str) -> tuple[Path, Record]:
     """Return the downloaded snapshot of a run, with its record."""
-    path = view.local_file(file)
+    path = reader.local_file(file)
     record = read_record(path)
     if path is None or record is None:
         raise FactUnreadable("the staged snapshot is gone", remedy="start a new backup")
@@ -84,10 +84,10 @@ class TakeSnapshot:
         self._clock = clock
         self._verified: dict[Path, tuple[int, ...]] = {}
 
-    def probe(self, view: ClusterReader, step: Step[SnapshotParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[SnapshotParams]) -> Facts:
         """Check whether the snapshot is here, whole, and has a record."""
         # A file that this process has verified is not read again, unless it was changed.
-        path = view.local_file(step.params.file)
+        path = reader.local_file(step.params.file)
         intact = (
             path is not None
             and read_record(path) is not None
@@ -95,35 +95,35 @@ class TakeSnapshot:
         )
         return {"path": str(path or ""), "intact": intact}
 
-    def decide(self, now: Facts, step: Step[SnapshotParams], past: Past) -> Decision:
-        return Done(f"verified: {now['path']}") if now["intact"] else Needed("save and verify a snapshot")
+    def decide(self, facts: Facts, step: Step[SnapshotParams], previous: Past) -> Decision:
+        return Done(f"verified: {facts['path']}") if facts["intact"] else Needed("save and verify a snapshot")
 
-    def apply(self, hands: ClusterWriter, step: Step[SnapshotParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[SnapshotParams], facts: Facts, run: StepContext) -> None:
         run.guard()
         name = step.params.file.rpartition("/")[2]
         path = f"{STATE}/{step.params.plan}/{name}"
-        host, timeout_s = hands.host(step.node), step.timeout_s or DOWNLOAD_S
-        etcd = parse_host(step.node, hands.ask(step.node, ETCD_HOST))
+        host, timeout_s = writer.host(step.node), step.timeout_s or DOWNLOAD_S
+        etcd = parse_host(step.node, writer.ask(step.node, ETCD_HOST))
         if etcd.service and "etcdctl" not in etcd.tools:
             raise Refused(f"{step.node} has no etcdctl", remedy=etcd.install("etcdctl"))
         # Any member of an external etcd may answer, also the largest.
-        statuses = read_external_members(hands, step.node).statuses if etcd.external else [etcd.status]
+        statuses = read_external_members(writer, step.node).statuses if etcd.external else [etcd.status]
         needed = int(_ROOM * max((status.db_size_bytes for status in statuses if status), default=0))
         share = "" if step.params.reason == "pre-restore" else _SHARE
         argv = ["sh", "-c", _SAVE, "sh", path, f"{timeout_s:.0f}s", str(needed), share]
         result = host.run(argv, timeout_s=timeout_s, repeatable=True)
         check_result(host, result, remedy=f"see that etcd runs on {step.node} and {STATE} has room")
         at = self._clock.wall()
-        local = hands.download(step.node, path, step.params.file, timeout_s=DOWNLOAD_S, compared=False)
+        local = writer.download(step.node, path, step.params.file, timeout_s=DOWNLOAD_S, compared=False)
         try:
             snapshot = examine(local)
-            server = _api_server(hands, etcd, step.params.control_planes)
-            _check_keys(snapshot, step.node, server, host_facts(hands, step.node))
+            server = _api_server(writer, etcd, step.params.control_planes)
+            _check_keys(snapshot, step.node, server, host_facts(writer, step.node))
         except OrchestratorError:
             local.unlink(missing_ok=True)
             raise
         self._verified[local] = _file_version(local)
-        record = _record(hands, step, etcd, server, snapshot, at, run.run)
+        record = _record(writer, step, etcd, server, snapshot, at, run.run)
         write_record(local, record)
         host.run(["rm", "-f", "--", path], timeout_s=30.0, repeatable=True)
         size_bytes, keys, revision = snapshot.size_bytes, snapshot.keys, snapshot.revision
@@ -136,11 +136,11 @@ def _file_version(path: Path) -> tuple[int, ...]:
     return status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
 
 
-def _api_server(view: ClusterReader, etcd: EtcdHost, control_planes: Sequence[str]) -> EtcdHost:
+def _api_server(reader: ClusterReader, etcd: EtcdHost, control_planes: Sequence[str]) -> EtcdHost:
     """Return the member's host if it has an API server, else the first control plane that answers."""
     for name in () if etcd.servers else control_planes:
         with contextlib.suppress(HostError):
-            if (host := parse_host(name, view.ask(name, ETCD_HOST))).servers:
+            if (host := parse_host(name, reader.ask(name, ETCD_HOST))).servers:
                 return host
     return etcd
 
@@ -160,18 +160,18 @@ def _check_keys(snapshot: Snapshot, node: str, server: EtcdHost, host: HostFacts
 
 
 def _record(
-    view: ClusterReader, step: Step[Any], etcd: EtcdHost, server: EtcdHost, snapshot: Snapshot, at: float, run: str
+    reader: ClusterReader, step: Step[Any], etcd: EtcdHost, server: EtcdHost, snapshot: Snapshot, at: float, run: str
 ) -> Record:
-    host = host_facts(view, step.node)
+    host = host_facts(reader, step.node)
     try:
         if step.params.without_api:
-            view.ping_api()  # fails at once, where the next request would wait for the API
-        name = cluster_name(view.kubeadm_configuration())
+            reader.ping_api()  # fails at once, where the next request would wait for the API
+        name = cluster_name(reader.kubeadm_configuration())
     except ApiError:  # during a restore the API is down
         # Source: kubeadm writes `clusterName` of its ClusterConfiguration into this manifest, as `--cluster-name`.
         manager = host.manifests.get("kube-controller-manager")
         name = (manager.flag("cluster-name") if manager else "") or CLUSTER
-    facts = read_external_members(view, step.node) if etcd.external else read_members(view, (step.node,))
+    facts = read_external_members(reader, step.node) if etcd.external else read_members(reader, (step.node,))
     cluster_id = next((s.cluster for s in facts.statuses), 0)
     return Record(
         name=records.snapshot_name(name, at, snapshot.revision),
@@ -200,15 +200,15 @@ def _record(
         ),
         hosts=step.params.hosts,
         tool=__version__,
-        hashed=_key_hash(view, step.node, snapshot.revision),
+        hashed=_key_hash(reader, step.node, snapshot.revision),
     )
 
 
-def _key_hash(view: ClusterReader, node: str, revision: int) -> KeyHash | None:
+def _key_hash(reader: ClusterReader, node: str, revision: int) -> KeyHash | None:
     """Ask the member for the hash of its keys at a revision; None if it cannot tell, as after a compaction."""
     # Source: seen on etcd 3.6.6: after a compaction the member may answer with the stored hash of a later revision, and
     # names that revision. etcd 3.5 does not name the revision of its answer.
-    answer = parse_hash(view.ask(node, ETCD_HASH, str(revision)))
+    answer = parse_hash(reader.ask(node, ETCD_HASH, str(revision)))
     if answer is None or answer.revision != revision:
         return None
     return KeyHash(value=answer.hash, compact_revision=answer.compact_revision)

@@ -36,10 +36,10 @@ def stored_in_snapshot(path: Path, *, trailer: bool = True, prefix: str = "") ->
     return facts.group_stored(((entry.key, entry.value) for entry in live), prefix)
 
 
-def stored_in_etcd(view: ClusterReader, node: str, *, prefix: str = "") -> tuple[StoredObjects, ...]:
+def stored_in_etcd(reader: ClusterReader, node: str, *, prefix: str = "") -> tuple[StoredObjects, ...]:
     """Read the same from the running etcd that this node has or uses. Raise FactUnreadable if it does not answer."""
     prefix = _normalize(prefix)
-    parts = sections(view.ask(node, facts.LIST_STORED, prefix))
+    parts = sections(reader.ask(node, facts.LIST_STORED, prefix))
     if "end" not in parts:
         raise FactUnreadable(f"{node}: etcd did not list its keys", remedy="orchestrator etcd status")
     lines = (line.partition(" ") for line in parts.text("keys").splitlines())
@@ -53,7 +53,7 @@ def _normalize(prefix: str) -> str:
 
 
 def read_server_keys(
-    view: ClusterReader, stored: Sequence[StoredObjects], nodes: Sequence[str], manifests: Mapping[str, str] = {}
+    reader: ClusterReader, stored: Sequence[StoredObjects], nodes: Sequence[str], manifests: Mapping[str, str] = {}
 ) -> dict[str, ServerKeys]:
     """Compare the data with the keys of these nodes' API servers. This needs neither the API nor a running server.
 
@@ -63,27 +63,27 @@ def read_server_keys(
     salt, words = secrets.token_hex(16), facts.visible_words(stored)
 
     def read(node: str) -> ServerKeys | None:
-        path = encryption_config_path(manifests[node]) if node in manifests else _configuration_path(view, node)
+        path = encryption_config_path(manifests[node]) if node in manifests else _configuration_path(reader, node)
         if path is None:
             return None
         if not path:
             return ServerKeys("", "", tuple(facts.find_problems(EncryptionConfiguration(), "", stored)))
-        parts = sections(view.ask(node, facts.READ_CONFIGURATION, path, salt, *words))
+        parts = sections(reader.ask(node, facts.READ_CONFIGURATION, path, salt, *words))
         configuration = facts.parse_configuration(parts["configuration"][0].text) if "configuration" in parts else None
         return ServerKeys(path, parts.text("digest"), tuple(facts.find_problems(configuration, path, stored)))
 
     return {node: keys for node, keys in run_all(list(nodes), read).items() if keys}
 
 
-def _configuration_path(view: ClusterReader, node: str) -> str | None:
-    parts = sections(view.ask(node, facts.FIND_CONFIGURATION))
+def _configuration_path(reader: ClusterReader, node: str) -> str | None:
+    parts = sections(reader.ask(node, facts.FIND_CONFIGURATION))
     if "manifest" in parts:
         return encryption_config_path(parts["manifest"][0].text)
     return parts.text("service") if "service" in parts else None
 
 
 def require_keys(
-    view: ClusterReader,
+    reader: ClusterReader,
     stored: Sequence[StoredObjects],
     nodes: Sequence[str],
     *,
@@ -92,7 +92,7 @@ def require_keys(
     more_remedies: Sequence[str] = (),
 ) -> dict[str, ServerKeys]:
     """Raise Refused unless each API server has a key of the right name for all objects. `what` names the data."""
-    servers = read_server_keys(view, stored, nodes, manifests)
+    servers = read_server_keys(reader, stored, nodes, manifests)
     refuse_problems({node: keys.problems for node, keys in servers.items()}, what, more_remedies)
     return servers
 

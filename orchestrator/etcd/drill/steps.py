@@ -36,21 +36,21 @@ class DrillSnapshot:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
 
-    def probe(self, view: ClusterReader, step: Step[DrillParams]) -> Facts:
-        path = view.local_file(step.params.file)
+    def probe(self, reader: ClusterReader, step: Step[DrillParams]) -> Facts:
+        path = reader.local_file(step.params.file)
         record = read_record(path)
         return {"drilled": bool(path and record and (record.drill or has_problem(path)))}
 
-    def decide(self, now: Facts, step: Step[DrillParams], past: Past) -> Decision:
-        return Done("restored before") if now["drilled"] else Needed("restore it into a temporary etcd")
+    def decide(self, facts: Facts, step: Step[DrillParams], previous: Past) -> Decision:
+        return Done("restored before") if facts["drilled"] else Needed("restore it into a temporary etcd")
 
-    def apply(self, hands: ClusterWriter, step: Step[DrillParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[DrillParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        path, record = staged_snapshot(hands, step.params.file)
+        path, record = staged_snapshot(writer, step.params.file)
         copy = VerifiedSnapshot(path, str(path), examine(path), record)
         drill = None
         try:
-            result = compare_keys(hands.host(step.node), copy, ServerLocation(step.node))
+            result = compare_keys(writer.host(step.node), copy, ServerLocation(step.node))
             text, ok, remedy = summary(result), result.ok, "see `orchestrator etcd status`"
             drill = Drill(at=self._clock.wall(), ok=ok, where=step.node, text=text)
         except OrchestratorError as err:  # says nothing about the snapshot

@@ -17,7 +17,7 @@ ACCEPT = "failed-preflight"
 
 
 def require_prerequisites(
-    view: ClusterReader, hosts: Mapping[str, EtcdHost], *, restarted: Collection[str], members: int, now: float
+    reader: ClusterReader, hosts: Mapping[str, EtcdHost], *, restarted: Collection[str], members: int, now: float
 ) -> None:
     """Raise Refused with all obstacles. That an API server or etcd is down is not one.
 
@@ -26,12 +26,12 @@ def require_prerequisites(
     """
 
     def find_obstacles(node: str) -> list[facts.PreflightFailure]:
-        answer = view.ask(node, facts.PREREQUISITES, *facts.BINARIES)
+        answer = reader.ask(node, facts.PREREQUISITES, *facts.BINARIES)
         obstacles: list[facts.PreflightFailure] = []
         if node in restarted:
             obstacles += facts.host_obstacles(hosts[node], answer, members=members, now=now)
         if hosts[node].servers:
-            error, _ = parse_api(view.ask(node, queries.API, "0"))
+            error, _ = parse_api(reader.ask(node, queries.API, "0"))
             obstacles += facts.api_check_obstacles(node, answer, error, now=now)
         return obstacles
 

@@ -111,7 +111,7 @@ def prepare(
 def _refuse_if_cluster_answers(app: Connection, say: Callable[[str], None]) -> None:
     say("checking that the API is down")
     try:
-        nodes = app.view.nodes()
+        nodes = app.read_only.nodes()
     except ApiUnreachable:
         return
     except ApiError as err:
@@ -229,8 +229,10 @@ def _check_machines(
     app: Connection, recovery: RecoverySet, source: _Source, members: Sequence[NewMember], plan: str
 ) -> None:
     """Refuse if a machine is not fresh, or does not fit the recovery set."""
-    data, view = recovery.info.data, app.reader
-    machines = run_all([m.name for m in members], lambda node: parse_machine(node, view.ask(node, REBUILD, plan, data)))
+    data, reader = recovery.info.data, app.reader
+    machines = run_all(
+        [m.name for m in members], lambda node: parse_machine(node, reader.ask(node, REBUILD, plan, data))
+    )
     problems = [
         f"{m.name}: {problem}"
         for m in members
@@ -244,7 +246,7 @@ def _check_machines(
         )
     if not recovery.info.restore_tool:
         image = recovery.info.manifests["etcd"].image
-        run_all(list(machines), lambda node: restore_tool.require_for_image(view, node, image))
+        run_all(list(machines), lambda node: restore_tool.require_for_image(reader, node, image))
 
 
 def _warnings(source: _Source, recovery: RecoverySet, members: Sequence[NewMember]) -> tuple[str, ...]:

@@ -50,15 +50,15 @@ def rebuild(
     return build.plan(KIND, f"rebuild {upload.cluster_name} of {snapshot} on new machines")
 
 
-def undo(run: str, plan: Plan, past: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Past) -> Plan:
     """Remove what a rebuild installed. Data that etcd ran on are moved aside: later writes are in no backup."""
     uploads = list(plan.steps_of(steps.BringParams))
-    if not any(step.id in past for step in uploads):
+    if not any(step.id in previous for step in uploads):
         return Plan("release", f"release {run}", ())
     first = uploads[0].params
     planes = tuple(ControlPlane(s.node, "", "", s.params.data, s.params.address, s.params.provider) for s in uploads)
     build = ControlPlaneBuilder(first.plan, planes, of_run=run)
-    started = any(step.id in past for step in plan.steps_of(StartParams))
+    started = any(step.id in previous for step in plan.steps_of(StartParams))
     removal = steps.UndoRebuildParams(keep=started, cluster_name=first.cluster_name)
 
     def remove(node: str) -> Iterator[Step[Any]]:

@@ -41,8 +41,8 @@ class MachineStep(HostStep):
 
     release = "; or release, which removes what was installed there"
 
-    def probe(self, view: ClusterReader, step: Step[Any]) -> Facts:
-        host = parse_machine(step.node, view.ask(step.node, REBUILD, step.params.plan, step.params.data))
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
+        host = parse_machine(step.node, reader.ask(step.node, REBUILD, step.params.plan, step.params.data))
         return {name: list(value) if isinstance(value, tuple) else value for name, value in asdict(host).items()}
 
     def places(self, params: Any) -> tuple[str, ...]:
@@ -73,11 +73,11 @@ class BringFiles(MachineStep):
         self._snapshots: dict[str, IO[bytes]] = {}
         self._mutex = threading.Lock()
 
-    def decide(self, now: Facts, step: Step[BringParams], past: Past) -> Decision:
-        if now["own"]:
-            complete = (now["set"] or now["placed"]) and (now["snapshot"] or now["member"])
+    def decide(self, facts: Facts, step: Step[BringParams], previous: Past) -> Decision:
+        if facts["own"]:
+            complete = (facts["set"] or facts["placed"]) and (facts["snapshot"] or facts["member"])
             return Done("sent") if complete else Needed("send the recovery set and the snapshot")
-        used = [*now["occupied"], *(f"{name}, which is running" for name in now["processes"])]
+        used = [*facts["occupied"], *(f"{name}, which is running" for name in facts["processes"])]
         if used:
             return Blocked(
                 f"{step.node} is not fresh: it has {', '.join(used)}",
@@ -85,38 +85,38 @@ class BringFiles(MachineStep):
             )
         return Needed("send the recovery set and the snapshot to a fresh machine")
 
-    def apply(self, hands: ClusterWriter, step: Step[BringParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[BringParams], facts: Facts, run: StepContext) -> None:
         p, directory = step.params, f"{STATE}/{step.params.plan}"
-        super().apply(hands, step, now, run)
-        if not (now["set"] or now["placed"]):
+        super().apply(writer, step, facts, run)
+        if not (facts["set"] or facts["placed"]):
             members = [NewMember(*member) for member in p.members]
             own = next(m for m in members if m.name == p.name)
             manifests = f"/etc/kubernetes/orchestrator-{p.plan}"
-            packed = recovery_archive.pack_for_node(self._set(hands, step), own, members, manifests)
+            packed = recovery_archive.pack_for_node(self._set(writer, step), own, members, manifests)
             run.guard()
-            host = hands.host(step.node)
+            host = writer.host(step.node)
             host.write(f"{directory}/set.tar", packed, mode=0o600, owner="root:root", timeout_s=SEND_S)
-        if not (now["snapshot"] or now["member"]):
-            path = self._snapshot(hands, step)
+        if not (facts["snapshot"] or facts["member"]):
+            path = self._snapshot(writer, step)
             run.guard()
-            host = hands.host(step.node)
+            host = writer.host(step.node)
             host.send(path, f"{directory}/snapshot.db", mode=0o600, owner="root:root", timeout_s=SEND_S)
-        hands.host(step.node)
+        writer.host(step.node)
 
-    def _set(self, hands: ClusterWriter, step: Step[BringParams]) -> RecoverySet:
+    def _set(self, writer: ClusterWriter, step: Step[BringParams]) -> RecoverySet:
         """Return the recovery set. A process decrypts it once."""
         name, identities = step.params.set, [Path(path) for path in step.params.identities]
         with self._mutex:
             if name not in self._sets:
                 limit = recovery_archive.LIMIT_BYTES
-                with decrypt_to_memory(_local_file(hands, name), identities, limit) as memory:
+                with decrypt_to_memory(_local_file(writer, name), identities, limit) as memory:
                     self._sets[name] = recovery_archive.read(memory, name)
             return self._sets[name]
 
-    def _snapshot(self, hands: ClusterWriter, step: Step[BringParams]) -> Path:
+    def _snapshot(self, writer: ClusterWriter, step: Step[BringParams]) -> Path:
         """Return the stored file if it is plain, else a decrypted copy in memory that lasts as long as the process."""
         name, identities = step.params.snapshot, [Path(path) for path in step.params.identities]
-        stored = _local_file(hands, name)
+        stored = _local_file(writer, name)
         if is_plain(stored):
             return stored
         with self._mutex:
@@ -131,8 +131,8 @@ def is_plain(stored: Path) -> bool:
     return not {".zst", ".age"} & set(stored.suffixes[-2:])
 
 
-def _local_file(hands: ClusterWriter, name: str) -> Path:
-    path = hands.local_file(name)
+def _local_file(writer: ClusterWriter, name: str) -> Path:
+    path = writer.local_file(name)
     if path is None:
         raise FactUnreadable(f"{name} is missing", remedy="put it back, or start a new rebuild")
     return path
@@ -148,10 +148,10 @@ class PlaceFiles(MachineStep):
     params = PlaceParams
     shell = script(__file__, "install_files.sh")
 
-    def decide(self, now: Facts, step: Step[PlaceParams], past: Past) -> Decision:
-        return Done("installed") if now["placed"] else Needed("install files; new certificates and kubeconfigs")
+    def decide(self, facts: Facts, step: Step[PlaceParams], previous: Past) -> Decision:
+        return Done("installed") if facts["placed"] else Needed("install files; new certificates and kubeconfigs")
 
-    def words(self, step: Step[PlaceParams], now: Facts) -> Sequence[str]:
+    def words(self, step: Step[PlaceParams], facts: Facts) -> Sequence[str]:
         return SIGNED
 
 
@@ -166,11 +166,11 @@ class RestoreMemberData(MachineStep):
     params = MemberDataParams
     shell = script(__file__, "restore_data.sh")
 
-    def decide(self, now: Facts, step: Step[MemberDataParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[MemberDataParams], previous: Past) -> Decision:
         """Done when there are data: the machine had none before."""
-        return Done("restored") if now["own"] and now["member"] else Needed(f"restore into {step.params.data}")
+        return Done("restored") if facts["own"] and facts["member"] else Needed(f"restore into {step.params.data}")
 
-    def words(self, step: Step[MemberDataParams], now: Facts) -> Sequence[str]:
+    def words(self, step: Step[MemberDataParams], facts: Facts) -> Sequence[str]:
         return step.params.words
 
 
@@ -184,9 +184,9 @@ class StartKubelet(MachineStep):
     params = StartKubeletParams
     shell = script(__file__, "start_kubelet.sh")
 
-    def decide(self, now: Facts, step: Step[StartKubeletParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[StartKubeletParams], previous: Past) -> Decision:
         """Done when its service is active: it was stopped before its settings were installed."""
-        return Done("running") if now["placed"] and now["kubelet_runs"] else Needed("start the kubelet")
+        return Done("running") if facts["placed"] and facts["kubelet_runs"] else Needed("start the kubelet")
 
 
 class FinishRebuildParams(MachineParams, frozen=True):
@@ -199,8 +199,8 @@ class FinishRebuild(MachineStep):
     params = FinishRebuildParams
     shell = script(__file__, "finish.sh")
 
-    def decide(self, now: Facts, step: Step[FinishRebuildParams], past: Past) -> Decision:
-        return Done("in use") if now["ended"] else Needed("have the kubelet use the certificate that it renews")
+    def decide(self, facts: Facts, step: Step[FinishRebuildParams], previous: Past) -> Decision:
+        return Done("in use") if facts["ended"] else Needed("have the kubelet use the certificate that it renews")
 
 
 class UndoRebuildParams(MachineParams, frozen=True, kw_only=True):
@@ -215,13 +215,13 @@ class UndoRebuild(MachineStep):
     params = UndoRebuildParams
     shell = script(__file__, "undo.sh")
 
-    def decide(self, now: Facts, step: Step[UndoRebuildParams], past: Past) -> Decision:
-        if not now["own"]:
+    def decide(self, facts: Facts, step: Step[UndoRebuildParams], previous: Past) -> Decision:
+        if not facts["own"]:
             return Done("nothing is left of it")
         kept = f"; etcd's data stay at {step.params.data}.rebuilt-…" if step.params.keep else ""
         return Needed(f"remove what the rebuild installed{kept}")
 
-    def words(self, step: Step[UndoRebuildParams], now: Facts) -> Sequence[str]:
+    def words(self, step: Step[UndoRebuildParams], facts: Facts) -> Sequence[str]:
         return ("yes" if step.params.keep else "no",)
 
 
@@ -242,8 +242,8 @@ class WaitForNodes:
         self._clock = clock
         self._waited: set[str] = set()
 
-    def probe(self, view: ClusterReader, step: Step[WaitForNodesParams]) -> Facts:
-        heartbeats = parse_heartbeats(view.ask(step.node, KUBELETS))
+    def probe(self, reader: ClusterReader, step: Step[WaitForNodesParams]) -> Facts:
+        heartbeats = parse_heartbeats(reader.ask(step.node, KUBELETS))
         if heartbeats is None:
             return {"wrong": ["the API server does not list nodes yet"], "silent": [], "heard": 0}
         planes = step.params.planes
@@ -259,24 +259,24 @@ class WaitForNodes:
         workers = [name for name in silent if name not in planes]
         return {"wrong": wrong, "silent": workers, "heard": len(heartbeats) - len(silent)}
 
-    def decide(self, now: Facts, step: Step[WaitForNodesParams], past: Past) -> Decision:
-        if not past:
+    def decide(self, facts: Facts, step: Step[WaitForNodesParams], previous: Past) -> Decision:
+        if not previous:
             return Needed("waits for kubelets, also those of surviving workers")
-        if now["wrong"]:
-            return Needed("; ".join(now["wrong"]), again=True)
-        if now["silent"] and step.id not in self._waited:
-            return Needed(f"no heartbeat of {', '.join(now['silent'])} yet", again=True)
-        return Done(_without_heartbeat(now["silent"]) or f"{now['heard']} kubelets run")
+        if facts["wrong"]:
+            return Needed("; ".join(facts["wrong"]), again=True)
+        if facts["silent"] and step.id not in self._waited:
+            return Needed(f"no heartbeat of {', '.join(facts['silent'])} yet", again=True)
+        return Done(_without_heartbeat(facts["silent"]) or f"{facts['heard']} kubelets run")
 
-    def apply(self, hands: ClusterWriter, step: Step[WaitForNodesParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[WaitForNodesParams], now: Facts, run: StepContext) -> None:
         start, silent = self._clock.now(), now["silent"]
         if now["wrong"] or not silent:
             return
         while silent and self._clock.now() - start < WORKERS_S:
             run.guard()
             self._clock.sleep(PAUSE_S)
-            hands.host(step.node)
-            silent = self.probe(hands, step)["silent"]
+            writer.host(step.node)
+            silent = self.probe(writer, step)["silent"]
         self._waited.add(step.id)
         if silent:
             run.emit("rebuild.silent", level="warning", why=_without_heartbeat(silent))

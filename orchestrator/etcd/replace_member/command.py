@@ -91,16 +91,16 @@ class ClusterState:
 def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[str], None]) -> PreparedPlan:
     """Check everything that can forbid the replacement, and make the plan."""
     refuse_unknown(accept, ACCEPTABLE, "replace-member")
-    view = app.reader
-    nodes = view.nodes()
+    reader = app.reader
+    nodes = reader.nodes()
     etcds.refuse_embedded(nodes)
     app.machines.add_nodes(nodes)
     planes = [n.name for n in nodes if n.control_plane]
     say(f"asking {', '.join(planes) or 'the hosts of the API servers and of etcd'}")
-    hosts, failed = etcds.add_service_hosts(Topology(app, nodes), *read_hosts(view, planes, all_may_be_off=True))
+    hosts, failed = etcds.add_service_hosts(Topology(app, nodes), *read_hosts(reader, planes, all_may_be_off=True))
     node = _find_host(node, hosts, failed)
-    refuse_unfinished(view, "etcd replace-member", [node])
-    state = _read_state(view, node, hosts, failed)
+    refuse_unfinished(reader, "etcd replace-member", [node])
+    state = _read_state(reader, node, hosts, failed)
     stacked = any(host.stacked for host in hosts.values())
     stops = SERVERS if stacked else _dependent_servers(state.host)
     if stops:
@@ -109,11 +109,11 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         host = known or replace(Node.at(node, ""), addresses=addresses)
         refuse_own_api_server(app, host, "which is stopped during the replacement")
     _check_others(state, accept)
-    _refuse_different_keys(view, state)
+    _refuse_different_keys(reader, state)
     status = _status(state)
     joined = bool(status and status.learner and len(state.own) == 1 and state.own[0].started)  # only to be promoted
     if not joined:
-        _refuse_needless(view, state, accept)
+        _refuse_needless(reader, state, accept)
         _check_host(state)
     name = runs.new_id(planner.KIND, app.clock.wall())
     member = MemberParams(
@@ -126,7 +126,7 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         without_api=bool(state.facts.alarms),
         units=state.host.unit_words,
     )
-    _refuse_missing_files(view, node, member, stops)
+    _refuse_missing_files(reader, node, member, stops)
     if state.facts.alarms:
         with contextlib.suppress(ApiError):  # etcd takes no writes, so no other run can go on either
             app.check_not_locked()
@@ -135,7 +135,7 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     if preflight.ACCEPT not in accept:
         checked = {name: hosts[name] for name in (node, *servers)}
         members = len(state.hosts) + 1
-        preflight.require_prerequisites(view, checked, restarted=[node], members=members, now=app.clock.wall())
+        preflight.require_prerequisites(reader, checked, restarted=[node], members=members, now=app.clock.wall())
     plan = planner.replace(
         node,
         member,
@@ -148,7 +148,7 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     )
     if joined:
         return PreparedPlan(name, plan, (f"the member on {node} is a learner in sync: it is only promoted",))
-    return PreparedPlan(name, plan, _warnings(state, member, cluster_name(view.kubeadm_configuration()), stops))
+    return PreparedPlan(name, plan, _warnings(state, member, cluster_name(reader.kubeadm_configuration()), stops))
 
 
 def _depends(host: EtcdHost) -> bool:
@@ -196,7 +196,7 @@ def refuse_own_api_server(app: Connection, node: Node, why: str) -> None:
 
 
 def _read_state(
-    view: ClusterReader, node: str, found: Mapping[str, EtcdHost], failed: Mapping[str, str]
+    reader: ClusterReader, node: str, found: Mapping[str, EtcdHost], failed: Mapping[str, str]
 ) -> ClusterState:
     services = any(host.service for host in found.values())
     if node in failed:
@@ -220,7 +220,7 @@ def _read_state(
     for other in (host, *hosts.values()):
         if other.service and "etcdctl" not in other.tools:
             raise Refused(f"{other.node} has no etcdctl, which a replacement needs", remedy=other.install("etcdctl"))
-    _, facts = ask_members(view, tuple(hosts))
+    _, facts = ask_members(reader, tuple(hosts))
     gone = {m.name for m in facts.members if m.started and m.id not in facts.answered}
     # A host that does not answer cannot tell the name of its member. So every living member has to have a host.
     urls = {url for other in (host, *hosts.values()) for url in other.peer_urls}
@@ -274,9 +274,9 @@ def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
         )
 
 
-def _refuse_different_keys(view: ClusterReader, state: ClusterState) -> None:
+def _refuse_different_keys(reader: ClusterReader, state: ClusterState) -> None:
     """Refuse unless the others have the same keys: the new member copies them from one of the others."""
-    known = hashes(view, state.living, min(s.revision for s in state.others))
+    known = hashes(reader, state.living, min(s.revision for s in state.others))
     if not _equal(known.values()):
         listed = ", ".join(f"{name} {f'{h.hash:x}' if h else 'unknown'}" for name, h in sorted(known.items()))
         raise Refused(
@@ -297,7 +297,7 @@ def _status(state: ClusterState) -> MemberStatus | None:
     return status if ours else None
 
 
-def _refuse_needless(view: ClusterReader, state: ClusterState, accept: Sequence[str]) -> None:
+def _refuse_needless(reader: ClusterReader, state: ClusterState, accept: Sequence[str]) -> None:
     status = _status(state)
     if HEALTHY in accept or status is None or state.facts.alarms or not serves(state.host.health):
         return
@@ -305,7 +305,7 @@ def _refuse_needless(view: ClusterReader, state: ClusterState, accept: Sequence[
     others = [f"{m.id:x}" for m in facts.members if m not in state.own]
     unhealthy = membership.unhealthy_members(facts, others)
     revision = min(s.revision for s in (*state.others, status))
-    if unhealthy or not _equal(hashes(view, (state.node, *state.living), revision).values()):
+    if unhealthy or not _equal(hashes(reader, (state.node, *state.living), revision).values()):
         return
     raise Refused(
         f"the member on {state.node} is healthy: it answers, votes, and has the same keys as the others",
@@ -361,15 +361,15 @@ def _check_service(host: EtcdHost, service: EtcdService) -> None:
         )
 
 
-def _refuse_missing_files(view: ClusterReader, node: str, member: MemberParams, stops: Sequence[str]) -> None:
-    answer = sections(view.ask(node, MEMBER_HOST, *query_words(member)))
+def _refuse_missing_files(reader: ClusterReader, node: str, member: MemberParams, stops: Sequence[str]) -> None:
+    answer = sections(reader.ask(node, MEMBER_HOST, *query_words(member)))
     if stops and SERVERS[0] not in parse_static_pods(answer)["manifests"]:
         raise Refused(f"{node} has no manifest of {SERVERS[0]}", remedy=_SET_ASIDE.format(node=node))
     missing = [section.words[0] for section in answer.get("lacks", ())]
     if missing:
         raise Refused(
             f"missing on {node}: {', '.join(missing)}",
-            remedy=_CERTIFICATES.format(node=node, pki=view.layout(node).pki),
+            remedy=_CERTIFICATES.format(node=node, pki=reader.layout(node).pki),
         )
 
 

@@ -81,34 +81,34 @@ def replace(
     return build.plan(KIND, f"replace the member of etcd on {node}")
 
 
-def undo(run: str, plan: Plan, past: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Past) -> Plan:
     """Start the old member again. Raise Refused if the journal shows that the list of members has changed.
 
     If the journal cannot tell, the first step asks etcd.
     """
-    stopped = [step for step in plan.steps_of(steps.StopMemberParams) if step.id in past]
+    stopped = [step for step in plan.steps_of(steps.StopMemberParams) if step.id in previous]
     names = tuple(dict.fromkeys(name for step in stopped for name in step.params.names))
     if not names:
         return Plan("release", f"release {run}", ())
     node, member = _member(plan)
-    if _has_changed_members(plan, past):
+    if _has_changed_members(plan, previous):
         raise Refused(
             f"the old files of {node} belong to a member that was removed, so they cannot be used again",
             remedy=f"complete the run: orchestrator resume {run}",
         )
     build = _Build(member, of_run=run)
     build.add(node, steps.ListedMemberParams(), FILE_S)
-    if any(step.id in past for step in plan.steps_of(steps.SetDataAsideParams)):
+    if any(step.id in previous for step in plan.steps_of(steps.SetDataAsideParams)):
         build.add(node, steps.MemberDataBackParams(), SWAP_S)
     build.add(node, steps.ReturnStaticPodsParams(names=names), START_S)
     build.add(next(plan.steps_of(SnapshotParams)).node, TidyParams(), FILE_S)
     return build.plan("release", f"release {run}")
 
 
-def _has_changed_members(plan: Plan, past: Past) -> bool:
+def _has_changed_members(plan: Plan, previous: Past) -> bool:
     """Whether a step has begun that follows the removal of the old member, or the addition of the new one."""
-    was_removed = any(step.id in past and step.params.old for step in plan.steps_of(steps.AddLearnerParams))
-    return was_removed or any(step.id in past for step in plan.steps_of(steps.StartMemberParams))
+    was_removed = any(step.id in previous and step.params.old for step in plan.steps_of(steps.AddLearnerParams))
+    return was_removed or any(step.id in previous for step in plan.steps_of(steps.StartMemberParams))
 
 
 def confirm(run: str, plan: Plan) -> Plan:

@@ -36,8 +36,8 @@ _RETRY_LATER = ("unhealthy cluster", "not enough started members", "in sync with
 class MemberHostStep(static_pods.HostStep):
     release = ""
 
-    def probe(self, view: ClusterReader, step: Step[Any]) -> Facts:
-        answer = sections(view.ask(step.node, MEMBER_HOST, *static_pods.query_words(step.params)))
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
+        answer = sections(reader.ask(step.node, MEMBER_HOST, *static_pods.query_words(step.params)))
         if "whole" not in answer:
             raise FactUnreadable(f"{step.node}: the answer is incomplete", remedy=f"check {step.node}, then resume")
         manifest = answer.get("etcd", [])
@@ -54,8 +54,8 @@ class MemberHostStep(static_pods.HostStep):
 class MemberListStep:
     """A step that changes the list of members. The other members are asked, one after another."""
 
-    def probe(self, view: ClusterReader, step: Step[Any]) -> Facts:
-        speaker, facts = ask_members(view, step.params.others)
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
+        speaker, facts = ask_members(reader, step.params.others)
         p = step.params
         own = members_of_node(facts.members, p.member, p.peers)
         new = next((m for m in own if f"{m.id:x}" not in p.old), None)
@@ -120,11 +120,11 @@ class SetDataAside(MemberHostStep):
     params = SetDataAsideParams
     shell = script(__file__, "set_data_aside.sh")
 
-    def decide(self, now: Facts, step: Step[SetDataAsideParams], past: Past) -> Decision:
-        if now["there"] and not now["member"] and (now["before"] or past):
-            return Done("the old data are beside" if now["before"] else "there are no old data")
+    def decide(self, facts: Facts, step: Step[SetDataAsideParams], previous: Past) -> Decision:
+        if facts["there"] and not facts["member"] and (facts["before"] or previous):
+            return Done("the old data are beside" if facts["before"] else "there are no old data")
         return static_pods.needed_unless_running(
-            now, step, f"set {step.params.data} aside", "etcd", stopped=step.params.stopped
+            facts, step, f"set {step.params.data} aside", "etcd", stopped=step.params.stopped
         )
 
 
@@ -139,33 +139,33 @@ class RemoveMember(MemberListStep):
 
     params = RemoveMemberParams
 
-    def probe(self, view: ClusterReader, step: Step[RemoveMemberParams]) -> Facts:
-        host = MemberHostStep().probe(view, step)
-        return {**super().probe(view, step), "runs": "etcd" in host["processes"] or "etcd" in host["manifests"]}
+    def probe(self, reader: ClusterReader, step: Step[RemoveMemberParams]) -> Facts:
+        host = MemberHostStep().probe(reader, step)
+        return {**super().probe(reader, step), "runs": "etcd" in host["processes"] or "etcd" in host["manifests"]}
 
-    def decide(self, now: Facts, step: Step[RemoveMemberParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RemoveMemberParams], previous: Past) -> Decision:
         """Blocked while another member is unhealthy, or the old one may run: it would go on as a cluster of its own."""
-        if blocked := without_quorum(now):
+        if blocked := without_quorum(facts):
             return blocked
-        if not now["old"]:
+        if not facts["old"]:
             return Done("already removed from the etcd cluster")
-        if now["lacking"]:
-            return Blocked("; ".join(now["lacking"]), "orchestrator etcd status")
-        then = f"remove member {', '.join(now['old'])}"
-        if now["runs"]:
+        if facts["lacking"]:
+            return Blocked("; ".join(facts["lacking"]), "orchestrator etcd status")
+        then = f"remove member {', '.join(facts['old'])}"
+        if facts["runs"]:
             return Blocked(f"{step.node}: etcd is running", "resume", until=step.params.stopped, then=then)
         return Needed(then, again=True)
 
-    def apply(self, hands: ClusterWriter, step: Step[RemoveMemberParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[RemoveMemberParams], facts: Facts, run: StepContext) -> None:
         """Remove them, after a last check: the facts may be a second or two old."""
         for name in (step.node, *step.params.others):
-            hands.host(name)
-        now = self.probe(hands, step)
-        decision = self.decide(now, step, {})
+            writer.host(name)
+        facts = self.probe(writer, step)
+        decision = self.decide(facts, step, {})
         if isinstance(decision, Blocked):
             raise Refused(decision.why, remedy=decision.remedy)
-        for member in now["old"]:
-            change_members(hands, step, now, run, "remove", member)
+        for member in facts["old"]:
+            change_members(writer, step, facts, run, "remove", member)
 
 
 class AddLearnerParams(MemberParams, frozen=True):
@@ -179,20 +179,20 @@ class AddLearner(MemberListStep):
 
     params = AddLearnerParams
 
-    def decide(self, now: Facts, step: Step[AddLearnerParams], past: Past) -> Decision:
-        if blocked := without_quorum(now):
+    def decide(self, facts: Facts, step: Step[AddLearnerParams], previous: Past) -> Decision:
+        if blocked := without_quorum(facts):
             return blocked
-        if now["new"]:
-            return Done(f"member {now['new']} is listed")
+        if facts["new"]:
+            return Done(f"member {facts['new']} is listed")
         then = f"add a learner for {step.node}"
-        if now["old"]:
-            why = f"member {', '.join(now['old'])} is still listed"
+        if facts["old"]:
+            why = f"member {', '.join(facts['old'])} is still listed"
             return Blocked(why, "resume", until=step.params.removed, then=then)
         return Needed(then, again=True)
 
-    def apply(self, hands: ClusterWriter, step: Step[AddLearnerParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[AddLearnerParams], facts: Facts, run: StepContext) -> None:
         urls = ",".join(step.params.peers)
-        change_members(hands, step, now, run, "add", step.params.member, "--learner", f"--peer-urls={urls}")
+        change_members(writer, step, facts, run, "add", step.params.member, "--learner", f"--peer-urls={urls}")
 
 
 class UpdateManifestParams(MemberParams, frozen=True):
@@ -208,32 +208,32 @@ class UpdateManifest(MemberHostStep):
     params = UpdateManifestParams
     shell = script(__file__, "copy_manifest.sh")
 
-    def probe(self, view: ClusterReader, step: Step[UpdateManifestParams]) -> Facts:
-        return {**super().probe(view, step), **MemberListStep().probe(view, step)}
+    def probe(self, reader: ClusterReader, step: Step[UpdateManifestParams]) -> Facts:
+        return {**super().probe(reader, step), **MemberListStep().probe(reader, step)}
 
-    def decide(self, now: Facts, step: Step[UpdateManifestParams], past: Past) -> Decision:
-        if blocked := without_quorum(now):
+    def decide(self, facts: Facts, step: Step[UpdateManifestParams], previous: Past) -> Decision:
+        if blocked := without_quorum(facts):
             return blocked
-        if not now["manifest"]:
+        if not facts["manifest"]:
             return Blocked(f"{step.node} has no etcd.yaml", f"ls /etc/kubernetes/orchestrator-* on {step.node}")
         then = "--initial-cluster with all members, --initial-cluster-state=existing"
-        if not now["new"]:
+        if not facts["new"]:
             why = f"no member of {step.node} is listed"
             return Blocked(why, "resume, which adds it first", until=step.params.added, then=then)
-        if past and joins(now["manifest"], now["cluster"]):
+        if previous and joins(facts["manifest"], facts["cluster"]):
             return Done("etcd.yaml names all members")
-        if "etcd" in now["manifests"]:
+        if "etcd" in facts["manifests"]:
             why = f"{step.node}: etcd.yaml is in the kubelet's directory"
             return Blocked(why, "resume, which stops it first", until=step.params.stopped, then=then)
         return Needed(then)
 
-    def apply(self, hands: ClusterWriter, step: Step[UpdateManifestParams], now: Facts, run: StepContext) -> None:
-        path, mode, owner = now["place"]
-        host = hands.host(step.node)
-        text = manifest_for_join(host.read(path, timeout_s=FILE_S).decode(), now["cluster"])
-        super().apply(hands, step, now, run)
+    def apply(self, writer: ClusterWriter, step: Step[UpdateManifestParams], facts: Facts, run: StepContext) -> None:
+        path, mode, owner = facts["place"]
+        host = writer.host(step.node)
+        text = manifest_for_join(host.read(path, timeout_s=FILE_S).decode(), facts["cluster"])
+        super().apply(writer, step, facts, run)
         host.write(path, text.encode(), mode=int(mode, 8), owner=owner, timeout_s=FILE_S)
-        hands.host(step.node)
+        writer.host(step.node)
 
 
 class JoinByUnitParams(MemberParams, frozen=True):
@@ -248,20 +248,20 @@ class JoinByUnit(MemberHostStep):
     params = JoinByUnitParams
     shell = script(__file__, "join_by_unit.sh")
 
-    def probe(self, view: ClusterReader, step: Step[JoinByUnitParams]) -> Facts:
-        return {**super().probe(view, step), **MemberListStep().probe(view, step)}
+    def probe(self, reader: ClusterReader, step: Step[JoinByUnitParams]) -> Facts:
+        return {**super().probe(reader, step), **MemberListStep().probe(reader, step)}
 
-    def decide(self, now: Facts, step: Step[JoinByUnitParams], past: Past) -> Decision:
-        if blocked := without_quorum(now):
+    def decide(self, facts: Facts, step: Step[JoinByUnitParams], previous: Past) -> Decision:
+        if blocked := without_quorum(facts):
             return blocked
         then = "a drop-in with all members, and the state existing"
-        if not now["new"]:
+        if not facts["new"]:
             why = f"no member of {step.node} is listed"
             return Blocked(why, "resume, which adds it first", until=step.params.added, then=then)
-        return Done("a drop-in names all members") if past and now["joins"] == now["cluster"] else Needed(then)
+        return Done("a drop-in names all members") if previous and facts["joins"] == facts["cluster"] else Needed(then)
 
-    def words(self, step: Step[JoinByUnitParams], now: Facts) -> Sequence[str]:
-        return [now["cluster"]]
+    def words(self, step: Step[JoinByUnitParams], facts: Facts) -> Sequence[str]:
+        return [facts["cluster"]]
 
 
 class RemoveJoinFilesParams(MemberParams, frozen=True):
@@ -274,8 +274,8 @@ class RemoveJoinFiles(MemberHostStep):
     params = RemoveJoinFilesParams
     shell = script(__file__, "remove_join_files.sh")
 
-    def decide(self, now: Facts, step: Step[RemoveJoinFilesParams], past: Past) -> Decision:
-        return Needed("the unit is as before then") if now["joins"] or not past else Done("the unit is as before")
+    def decide(self, facts: Facts, step: Step[RemoveJoinFilesParams], previous: Past) -> Decision:
+        return Needed("the unit is as before then") if facts["joins"] or not previous else Done("the unit is as before")
 
 
 class StartMemberParams(MemberParams, frozen=True):
@@ -288,12 +288,12 @@ class StartMemberParams(MemberParams, frozen=True):
 class StartMember(MemberHostStep, static_pods.StartStaticPods):
     params = StartMemberParams
 
-    def decide(self, now: Facts, step: Step[Any], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[Any], previous: Past) -> Decision:
         """Blocked if the new member would find data."""
-        if past and step.params.aside and now["member"] and "etcd" not in now["manifests"]:
+        if previous and step.params.aside and facts["member"] and "etcd" not in facts["manifests"]:
             why = f"{step.node}: {step.params.data} has data again: somebody started etcd there"
             return Blocked(why, "resume, which sets them aside, too", until=step.params.aside)
-        return super().decide(now, step, past)
+        return super().decide(facts, step, previous)
 
 
 class PromoteLearnerParams(MemberParams, frozen=True):
@@ -308,29 +308,29 @@ class PromoteLearner(MemberListStep):
 
     params = PromoteLearnerParams
 
-    def decide(self, now: Facts, step: Step[PromoteLearnerParams], past: Past) -> Decision:
-        if blocked := without_quorum(now):
+    def decide(self, facts: Facts, step: Step[PromoteLearnerParams], previous: Past) -> Decision:
+        if blocked := without_quorum(facts):
             return blocked
-        if now["votes"]:
-            return Done(f"member {now['new']} votes")
-        if not past:
+        if facts["votes"]:
+            return Done(f"member {facts['new']} votes")
+        if not previous:
             return Needed("waits until the new member is in sync, then promotes it to a voter")
-        if not now["new"]:
+        if not facts["new"]:
             return Blocked(f"no member of {step.node} is listed", "somebody removed it: release, and start again")
         why = "promote it to a voter"
-        if now["behind"] is None:
+        if facts["behind"] is None:
             unit = dict(word.split("=", 1) for word in step.params.units).get("etcd")
             log = f"journalctl -u {unit}" if unit else "crictl logs of etcd"
             why = f"the new member does not answer: {log} on {step.node}"
-        elif now["behind"] > RAFT_LAG:
-            why = f"the new member is {now['behind']} entries behind"
+        elif facts["behind"] > RAFT_LAG:
+            why = f"the new member is {facts['behind']} entries behind"
         return Needed(why, again=True)
 
-    def apply(self, hands: ClusterWriter, step: Step[PromoteLearnerParams], now: Facts, run: StepContext) -> None:
-        if now["new"] and now["behind"] is not None and now["behind"] <= RAFT_LAG:
-            change_members(hands, step, now, run, "promote", now["new"])
-        hands.host(step.node)
-        hands.host(now["speaker"])
+    def apply(self, writer: ClusterWriter, step: Step[PromoteLearnerParams], facts: Facts, run: StepContext) -> None:
+        if facts["new"] and facts["behind"] is not None and facts["behind"] <= RAFT_LAG:
+            change_members(writer, step, facts, run, "promote", facts["new"])
+        writer.host(step.node)
+        writer.host(facts["speaker"])
 
 
 class ListedMemberParams(MemberParams, frozen=True):
@@ -342,19 +342,19 @@ class RequireListedMember(MemberListStep):
 
     params = ListedMemberParams
 
-    def decide(self, now: Facts, step: Step[ListedMemberParams], past: Past) -> Decision:
-        if blocked := without_quorum(now):
+    def decide(self, facts: Facts, step: Step[ListedMemberParams], previous: Past) -> Decision:
+        if blocked := without_quorum(facts):
             return blocked
-        removed = [member for member in step.params.old if member not in now["old"]]
-        if removed or now["new"]:
-            change = f"member {', '.join(removed)} was removed" if removed else f"member {now['new']} was added"
+        removed = [member for member in step.params.old if member not in facts["old"]]
+        if removed or facts["new"]:
+            change = f"member {', '.join(removed)} was removed" if removed else f"member {facts['new']} was added"
             return Blocked(
                 f"{change}: the old data of {step.node} belong to no member any more, so they cannot be used again",
                 f"orchestrator resume {step.params.of_run}: this run can only be completed",
             )
         return Done("the list of members has not changed")
 
-    def apply(self, hands: ClusterWriter, step: Step[ListedMemberParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[ListedMemberParams], facts: Facts, run: StepContext) -> None:
         """Do nothing: this step is Done or Blocked."""
 
 
@@ -366,10 +366,10 @@ class PutMemberDataBack(MemberHostStep):
     params = MemberDataBackParams
     shell = script(__file__, "put_data_back.sh")
 
-    def decide(self, now: Facts, step: Step[MemberDataBackParams], past: Past) -> Decision:
-        if not now["before"]:
+    def decide(self, facts: Facts, step: Step[MemberDataBackParams], previous: Past) -> Decision:
+        if not facts["before"]:
             return Done("the old data are in place")
-        return static_pods.needed_unless_running(now, step, "put the old data back", "etcd")
+        return static_pods.needed_unless_running(facts, step, "put the old data back", "etcd")
 
 
 class ReturnStaticPodsParams(MemberParams, frozen=True):
@@ -384,14 +384,14 @@ class ReturnStaticPods(MemberHostStep):
     params = ReturnStaticPodsParams
     shell = script(__file__, "return_static_pods.sh")
 
-    def decide(self, now: Facts, step: Step[ReturnStaticPodsParams], past: Past) -> Decision:
-        waiting = [name for name in step.params.names if name in now["aside"]]
+    def decide(self, facts: Facts, step: Step[ReturnStaticPodsParams], previous: Past) -> Decision:
+        waiting = [name for name in step.params.names if name in facts["aside"]]
         returned = "nothing is held down" if step.params.units else "static pods are in their directory"
-        if not waiting and now["halted"]:
+        if not waiting and facts["halted"]:
             return Needed("start the kubelet")
         return Needed(f"start {', '.join(waiting)}") if waiting else Done(returned)
 
-    def words(self, step: Step[ReturnStaticPodsParams], now: Facts) -> Sequence[str]:
+    def words(self, step: Step[ReturnStaticPodsParams], facts: Facts) -> Sequence[str]:
         return step.params.names
 
 
@@ -406,17 +406,17 @@ class ForgetMemberData(MemberHostStep):
     params = ForgetMemberDataParams
     shell = script(__file__, "delete_old_data.sh")
 
-    def decide(self, now: Facts, step: Step[ForgetMemberDataParams], past: Past) -> Decision:
-        if not now["before"]:
+    def decide(self, facts: Facts, step: Step[ForgetMemberDataParams], previous: Past) -> Decision:
+        if not facts["before"]:
             return Done("there are no old data")
-        if "etcd" not in now["processes"]:
+        if "etcd" not in facts["processes"]:
             return Blocked(f"{step.node}: etcd is not running", "orchestrator etcd status")
-        return Needed(f"delete the old data ({size(now['before_bytes'])})")
+        return Needed(f"delete the old data ({size(facts['before_bytes'])})")
 
 
-def without_quorum(now: Facts) -> Blocked | None:
+def without_quorum(facts: Facts) -> Blocked | None:
     """Return why members cannot change: none of the others lists them."""
-    if now["speaker"]:
+    if facts["speaker"]:
         return None
     return Blocked(
         "cannot list the members of etcd: quorum is lost",
@@ -424,10 +424,10 @@ def without_quorum(now: Facts) -> Blocked | None:
     )
 
 
-def change_members(hands: ClusterWriter, step: Step[Any], now: Facts, run: StepContext, *words: str) -> None:
+def change_members(writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext, *words: str) -> None:
     """Run `etcdctl member` on another member's host. A change that etcd accepts only later is tried again."""
     run.guard()
-    host = hands.host(now["speaker"])
+    host = writer.host(facts["speaker"])
     done = host.run(["sh", "-c", ETCDCTL, "sh", "20s", "member", *words], timeout_s=60.0)
     error = done.stderr.decode(errors="replace")
     if done.rc and any(text in error for text in _RETRY_LATER):
@@ -435,4 +435,4 @@ def change_members(hands: ClusterWriter, step: Step[Any], now: Facts, run: StepC
     else:
         check_result(host, done, remedy=f"orchestrator etcd status; see etcd's log on {host.name}; then resume")
     for name in (step.node, *step.params.others):
-        hands.host(name)
+        writer.host(name)

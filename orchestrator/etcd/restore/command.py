@@ -106,23 +106,23 @@ def prepare(
         hosts = {name: host for name, host in everyone.items() if not host.external}
 
         # All that forbids the restore comes before the rehearsal, which takes longest.
-        view, names = app.reader, list(hosts)
+        reader, names = app.reader, list(hosts)
         moved = {node: manifests_to_put_back(host) for node, host in everyone.items()}
         _check_servers(everyone)
         _check_hosts(hosts, snapshot)  # the other checks need the names and directories that this one requires
         if preflight.ACCEPT not in options.accept:
             preflight.require_prerequisites(
-                view, everyone, restarted=everyone, members=len(hosts), now=app.clock.wall()
+                reader, everyone, restarted=everyone, members=len(hosts), now=app.clock.wall()
             )
-        run_all(names, lambda node: restore_tool.require_for_member(view, hosts[node]))
-        gone = _gone_members(view, everyone, options)
+        run_all(names, lambda node: restore_tool.require_for_member(reader, hosts[node]))
+        gone = _gone_members(reader, everyone, options)
         if OTHER_CLUSTER not in options.accept:
             refuse_other_cluster(everyone, verified, options.dead)
             if not api_answers:
                 refuse_hosts_of_other_cluster(app, everyone)
         _refuse_needless(hosts, gone, options)
         if options.target:
-            _refuse_path(view, name, hosts, options.target)
+            _refuse_path(reader, name, hosts, options.target)
         warnings = origin_warnings(everyone, verified, options.accept)
         if decryption.ACCEPT not in options.accept:
             warnings += require_decryption(app, verified, everyone, say, rehearse=rehearse)
@@ -132,20 +132,20 @@ def prepare(
 
         # Asked after the rehearsal: where an API server does not serve, the plan stops static pods in another way.
         static = [name for name, host in everyone.items() if host.servers and SERVERS[0] not in host.units]
-        serving = run_all(static, lambda node: parse_api(view.ask(node, queries.API, "0"))[1] is not None)
+        serving = run_all(static, lambda node: parse_api(reader.ask(node, queries.API, "0"))[1] is not None)
         places, apart = app.machines.places(), not any(host.stacked for host in hosts.values())
         planes = [
             control_plane(host, places[name], api_serves=serving.get(name, False), apart=apart)
             for name, host in everyone.items()
         ]
         configuration = kubeadm_configuration(verified.path, trailer=verified.trailer)
-        version, about_version = plan_version(view, everyone, configuration)
+        version, about_version = plan_version(reader, everyone, configuration)
         warnings += about_version
         bump = _revision_bump(hosts, snapshot, _highest_restored_revision(app))
         source = _healthiest(hosts)
         restored = StageParams(
             plan=name,
-            cluster_name=_cluster_name(view, record, configuration, api_answers=api_answers),
+            cluster_name=_cluster_name(reader, record, configuration, api_answers=api_answers),
             file=file,
             cluster=planner.initial_cluster(planes),
             token=f"restored-{secrets.token_hex(8)}",
@@ -250,14 +250,14 @@ def _diff_arguments(verified: VerifiedSnapshot, library: Repository) -> tuple[st
     return tuple(arguments)
 
 
-def _cluster_name(view: ClusterReader, record: Record | None, in_snapshot: str, *, api_answers: bool) -> str:
+def _cluster_name(reader: ClusterReader, record: Record | None, in_snapshot: str, *, api_answers: bool) -> str:
     """Return the name that the operator types to confirm: the cluster's own, or else the snapshot's.
 
     `in_snapshot` is the snapshot's ClusterConfiguration.
     """
     if api_answers:
         with contextlib.suppress(ApiError):
-            if configuration := view.kubeadm_configuration():
+            if configuration := reader.kubeadm_configuration():
                 return cluster_name(configuration)
     if record:
         return record.cluster
@@ -283,11 +283,11 @@ def _check_servers(hosts: Mapping[str, EtcdHost]) -> None:
         )
 
 
-def _gone_members(view: ClusterReader, hosts: Mapping[str, EtcdHost], options: RestoreOptions) -> Sequence[str]:
+def _gone_members(reader: ClusterReader, hosts: Mapping[str, EtcdHost], options: RestoreOptions) -> Sequence[str]:
     """Return the members that are gone for good. Refuse any other without a host: it would keep its old data."""
     if any(host.stacked for host in hosts.values()):
         return options.dead
-    gone = members_without_host(view, hosts)
+    gone = members_without_host(reader, hosts)
     # --dead may have the name of the member's host, which a host that is gone cannot tell.
     unnamed = [name for name in gone if name not in options.dead]
     if len(gone) > len(options.dead):
@@ -320,7 +320,7 @@ def _check_hosts(hosts: Mapping[str, EtcdHost], snapshot: Snapshot) -> None:
             )
 
 
-def _refuse_path(view: ClusterReader, plan: str, hosts: Mapping[str, EtcdHost], target: str) -> None:
+def _refuse_path(reader: ClusterReader, plan: str, hosts: Mapping[str, EtcdHost], target: str) -> None:
     """Refuse if a host cannot have the new data directory."""
     for name, host in hosts.items():
         if host.service:
@@ -335,11 +335,11 @@ def _refuse_path(view: ClusterReader, plan: str, hosts: Mapping[str, EtcdHost], 
                 remedy="leave --data-dir-mode out: the data are swapped then, and the manifest stays as it is",
             )
         nested = f"{target}/".startswith(f"{data}/") or f"{data}/".startswith(f"{target}/")
-        if nested or "occupied" in sections(view.ask(name, RESTORE, plan, data, target)):
+        if nested or "occupied" in sections(reader.ask(name, RESTORE, plan, data, target)):
             why = f"its data are at {data}" if nested else "it exists already"
             raise Refused(f"{name}: {target} cannot be the new directory: {why}", remedy=f"--data-dir {target}-2")
     first = next(iter(hosts))
-    if not view.layout(first).kubectl:
+    if not reader.layout(first).kubectl:
         raise Refused(
             f"{first} has no kubectl, which the restore needs to write the new directory to kubeadm-config",
             remedy=f"install kubectl on {first}, or leave --data-dir-mode out",
@@ -409,7 +409,7 @@ def _version_warnings(record: Record | None, hosts: Mapping[str, EtcdHost]) -> l
 def failed_early(run: str) -> bool:
     """Whether a restore failed before etcd was started on the restored data, so that it can be undone at once."""
     contents = journal.read(runs.directory(run))
-    return contents.plan.kind == planner.KIND and not planner.begun(contents.plan, contents.past)
+    return contents.plan.kind == planner.KIND and not planner.begun(contents.plan, contents.previous)
 
 
 def cleanup_plan(app: Connection, name: str, kind: str, confirm: Callable[[str, Plan], Plan]) -> Plan:

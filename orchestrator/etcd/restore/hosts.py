@@ -36,7 +36,7 @@ def read_hosts(
     """Return the hosts of API servers and of etcd that are left, and whether the API answers."""
     record = verified.record
     try:
-        cluster = Topology(app, app.view.nodes())
+        cluster = Topology(app, app.read_only.nodes())
     except ApiError as err:
         cluster = _discover_offline(app, verified, err)
         say(f"the API does not answer ({err}): control planes are those of {cluster.source}")
@@ -96,19 +96,19 @@ def _add_service_hosts(
     return left, (*hosts, *unreached, *members_without_host(cluster.app.reader, left))
 
 
-def members_without_host(view: ClusterReader, hosts: Mapping[str, EtcdHost]) -> dict[str, str]:
+def members_without_host(reader: ClusterReader, hosts: Mapping[str, EtcdHost]) -> dict[str, str]:
     """Return name -> peer URL of the members on none of these hosts. Without a quorum, their settings tell."""
     serving = [name for name, host in hosts.items() if host.status and serves(host.health)]
-    members = {member.label: member.peer_urls for member in read_members(view, serving).members}
+    members = {member.label: member.peer_urls for member in read_members(reader, serving).members}
     members = members or {name: (url,) for host in hosts.values() for name, url in host.listed}
     urls = {url for host in hosts.values() for url in host.peer_urls}
     names = {host.name for host in hosts.values()}
     return {name: peers[0] for name, peers in members.items() if name not in names and not urls & set(peers)}
 
 
-def _read_host(view: ClusterReader, node: str) -> EtcdHost:
+def _read_host(reader: ClusterReader, node: str) -> EtcdHost:
     try:
-        return parse_host(node, view.ask(node, ETCD_HOST, "moved"))
+        return parse_host(node, reader.ask(node, ETCD_HOST, "moved"))
     except OtherMachine:
         raise
     except HostError as err:
@@ -166,7 +166,7 @@ def _refuse_later_members(
 
 
 def _refuse_unknown_members(
-    view: ClusterReader,
+    reader: ClusterReader,
     hosts: Mapping[str, EtcdHost],
     known: Sequence[str],
     snapshot: Snapshot,
@@ -178,7 +178,7 @@ def _refuse_unknown_members(
     others = [m.name or m.id for m in snapshot.members if m.name not in names and not urls & set(m.peer_urls)]
     if len(others) == len(snapshot.members):  # a snapshot of a different cluster has its own check
         others = []
-    others += members_without_host(view, hosts)
+    others += members_without_host(reader, hosts)
     _refuse_unknown_dead(dead, [*known, *others])
     for name in others:
         if name not in dead:

@@ -18,22 +18,22 @@ class _KubeadmConfigMap(msgspec.Struct):
     data: dict[str, str]
 
 
-def read_configuration(view: ClusterReader, node: str) -> str | None:
+def read_configuration(reader: ClusterReader, node: str) -> str | None:
     """Return the ClusterConfiguration; "" if there is none, None if neither the operator nor the node can read it."""
     # The operator's kubeconfig may have expired, and the restored data may not know its user or its RBAC rules.
     try:
-        return view.kubeadm_configuration()
+        return reader.kubeadm_configuration()
     except ApiError:
-        answer = view.ask(node, KUBEADM_CONFIG)
+        answer = reader.ask(node, KUBEADM_CONFIG)
     try:
         return decoder(_KubeadmConfigMap).decode(answer).data.get("ClusterConfiguration", "")
     except msgspec.DecodeError:
         return None
 
 
-def require_configuration(view: ClusterReader, node: str) -> str:
+def require_configuration(reader: ClusterReader, node: str) -> str:
     """Return the same. Raise ApiUnreachable if it cannot be read."""
-    configuration = read_configuration(view, node)
+    configuration = read_configuration(reader, node)
     if configuration is None:
         raise ApiUnreachable(
             f"cannot read the ConfigMap kubeadm-config, neither from here nor on {node}",

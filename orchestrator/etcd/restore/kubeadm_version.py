@@ -42,7 +42,7 @@ class KubeadmVersionParams(HostParams, frozen=True, kw_only=True):
 
 
 def plan_version(
-    view: ClusterReader, hosts: Mapping[str, EtcdHost], configuration: str
+    reader: ClusterReader, hosts: Mapping[str, EtcdHost], configuration: str
 ) -> tuple[KubeadmVersionParams | None, list[str]]:
     """Return the step that a snapshot with this ClusterConfiguration needs, if any, and warnings."""
     servers = [host for host in hosts.values() if host.servers and "kube-apiserver" not in host.units]
@@ -50,7 +50,7 @@ def plan_version(
     if running is None or not running.differs_from(configuration):
         return None, []
     warning = f"the control plane stays at {running}, but kube-proxy and CoreDNS go back to the snapshot's versions"
-    if view.layout(servers[0].node).kubectl:
+    if reader.layout(servers[0].node).kubectl:
         return running, [warning]
     return None, [f"{warning}; afterwards, set that version with: kubectl -n kube-system edit configmap kubeadm-config"]
 
@@ -72,20 +72,20 @@ class KeepKubeadmVersion:
 
     params = KubeadmVersionParams
 
-    def probe(self, view: ClusterReader, step: Step[KubeadmVersionParams]) -> Facts:
-        configuration = read_configuration(view, step.node)
+    def probe(self, reader: ClusterReader, step: Step[KubeadmVersionParams]) -> Facts:
+        configuration = read_configuration(reader, step.node)
         return {"stale": configuration is None or step.params.differs_from(configuration)}
 
-    def decide(self, now: Facts, step: Step[KubeadmVersionParams], past: Past) -> Decision:
-        is_preview = not past  # it has read the present data, not the restored
-        if now["stale"] or is_preview:
+    def decide(self, facts: Facts, step: Step[KubeadmVersionParams], previous: Past) -> Decision:
+        is_preview = not previous  # it has read the present data, not the restored
+        if facts["stale"] or is_preview:
             return Needed(f"set the version in kubeadm-config to {step.params}")
         return Done(f"kubeadm-config has {step.params}")
 
-    def apply(self, hands: ClusterWriter, step: Step[KubeadmVersionParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[KubeadmVersionParams], facts: Facts, run: StepContext) -> None:
         run.guard()
         wanted = step.params
-        configuration = with_version(require_configuration(hands, step.node), wanted.version)
+        configuration = with_version(require_configuration(writer, step.node), wanted.version)
         if wanted.differs_from(configuration):
             configuration = with_emulation(configuration, wanted.emulated, wanted.since)
-        write_cluster_configuration(hands, step.node, configuration)
+        write_cluster_configuration(writer, step.node, configuration)

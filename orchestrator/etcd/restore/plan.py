@@ -172,19 +172,19 @@ def initial_cluster(planes: Iterable[ControlPlane]) -> str:
     return ",".join(f"{plane.member}={plane.peer}" for plane in planes if "etcd" in plane.components)
 
 
-def begun(plan: Plan, past: Past) -> bool:
+def begun(plan: Plan, previous: Past) -> bool:
     """Whether etcd was started on restored data. Until then a failed restore is undone at once."""
-    return any(step.id in past for step in plan.steps_of(StartParams) if "etcd" in step.params.names)
+    return any(step.id in previous for step in plan.steps_of(StartParams) if "etcd" in step.params.names)
 
 
-def undo(run: str, plan: Plan, past: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Past) -> Plan:
     """Put the old data back, and start everything on them."""
-    if not any(s.id in past for s in plan.steps() if s.action.startswith("restore.")):
+    if not any(s.id in previous for s in plan.steps() if s.action.startswith("restore.")):
         return Plan("release", f"release {run}", ())
     planes, first = _restored(plan)
     build = ControlPlaneBuilder(first.plan, planes, target=first.target, of_run=run)
     source = next((s.node for s in plan.steps_of(SnapshotParams)), "")
-    served = begun(plan, past)
+    served = begun(plan, previous)
     # If no member answered before the restore, the old data may be damaged: they get no copy with a higher revision.
     raised = served and source in {plane.name for plane in planes}
 

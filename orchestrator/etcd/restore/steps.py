@@ -42,12 +42,12 @@ class CollectManifests(HostStep):
     params = CollectManifestsParams
     shell = script(__file__, "collect_manifests.sh")
 
-    def decide(self, now: Facts, step: Step[CollectManifestsParams], past: Past) -> Decision:
-        known = (*now["manifests"], *now["aside"])
+    def decide(self, facts: Facts, step: Step[CollectManifestsParams], previous: Past) -> Decision:
+        known = (*facts["manifests"], *facts["aside"])
         paths = [path for component, _, path in step.params.manifests if component not in known]
         return Needed(f"take {', '.join(paths)}") if paths else Done("no manifest is missing")
 
-    def words(self, step: Step[CollectManifestsParams], now: Facts) -> Sequence[str]:
+    def words(self, step: Step[CollectManifestsParams], facts: Facts) -> Sequence[str]:
         return [word for manifest in step.params.manifests for word in manifest]
 
 
@@ -78,13 +78,13 @@ class StageData(HostStep):
 
     params = StageParams
 
-    def decide(self, now: Facts, step: Step[StageParams], past: Past) -> Decision:
-        if now["staged"] or (now["before"] and now["member"]):
+    def decide(self, facts: Facts, step: Step[StageParams], previous: Past) -> Decision:
+        if facts["staged"] or (facts["before"] and facts["member"]):
             return Done("restored beside the live data")
         return Needed(f"restore the snapshot beside {step.params.data}")
 
-    def apply(self, hands: ClusterWriter, step: Step[StageParams], now: Facts, run: StepContext) -> None:
-        _restore_data(self, hands, step, run, "restore")
+    def apply(self, writer: ClusterWriter, step: Step[StageParams], facts: Facts, run: StepContext) -> None:
+        _restore_data(self, writer, step, run, "restore")
 
 
 class RaiseParams(StageParams, frozen=True):
@@ -102,28 +102,28 @@ class RaiseRevision(HostStep):
 
     params = RaiseParams
 
-    def decide(self, now: Facts, step: Step[RaiseParams], past: Past) -> Decision:
-        if now["raised"] or not now["before"]:
-            return Done("the copy is there" if now["raised"] else "there are no old data")
+    def decide(self, facts: Facts, step: Step[RaiseParams], previous: Past) -> Decision:
+        if facts["raised"] or not facts["before"]:
+            return Done("the copy is there" if facts["raised"] else "there are no old data")
         return Needed(f"copy the old data with a higher revision, beside {step.params.data}")
 
-    def apply(self, hands: ClusterWriter, step: Step[RaiseParams], now: Facts, run: StepContext) -> None:
-        _restore_data(self, hands, step, run, "raise")
+    def apply(self, writer: ClusterWriter, step: Step[RaiseParams], facts: Facts, run: StepContext) -> None:
+        _restore_data(self, writer, step, run, "raise")
 
 
-def _restore_data(action: HostStep, hands: ClusterWriter, step: Step[Any], run: StepContext, purpose: str) -> None:
+def _restore_data(action: HostStep, writer: ClusterWriter, step: Step[Any], run: StepContext, purpose: str) -> None:
     """Send the snapshot to the host, and restore it beside the live data. `purpose` is an argument of the script."""
     run.guard()
     p: StageParams = step.params
-    path = hands.local_file(p.file)
+    path = writer.local_file(p.file)
     if path is None:
         raise FactUnreadable(f"{p.file} is missing", remedy="start a new restore")
-    host, directory = hands.host(step.node), f"{STATE}/{p.plan}"
+    host, directory = writer.host(step.node), f"{STATE}/{p.plan}"
     check_result(host, host.run(["mkdir", "-p", "-m", "700", "--", directory], timeout_s=30.0, repeatable=True))
     host.send(path, f"{directory}/snapshot.db", mode=0o600, owner="root:root", timeout_s=SEND_S)
     run.guard()
     words = (purpose, f"{directory}/snapshot.db", *p.words)
-    action.run_script(hands, step, script(__file__, "restore_data.sh"), words)
+    action.run_script(writer, step, script(__file__, "restore_data.sh"), words)
 
 
 class SwapParams(HostParams, frozen=True):
@@ -138,11 +138,11 @@ class SwapData(HostStep):
     params = SwapParams
     shell = script(__file__, "swap_data.sh")
 
-    def decide(self, now: Facts, step: Step[SwapParams], past: Past) -> Decision:
-        if now["before"] and not now["staged"] and now["member"] and now["pointed"]:
-            return Done(f"in place; the old data ({size(now['before_bytes'])}) are beside")
+    def decide(self, facts: Facts, step: Step[SwapParams], previous: Past) -> Decision:
+        if facts["before"] and not facts["staged"] and facts["member"] and facts["pointed"]:
+            return Done(f"in place; the old data ({size(facts['before_bytes'])}) are beside")
         why = "put the restored data in place of the old ones"
-        return needed_unless_running(now, step, why, "etcd", "kube-apiserver", stopped=step.params.stopped)
+        return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stopped=step.params.stopped)
 
 
 class ForgetParams(HostParams, frozen=True):
@@ -156,12 +156,12 @@ class ForgetOldData(HostStep):
     params = ForgetParams
     shell = script(__file__, "delete_old_data.sh")
 
-    def decide(self, now: Facts, step: Step[ForgetParams], past: Past) -> Decision:
-        if not now["before"] and not now["forgotten"]:
+    def decide(self, facts: Facts, step: Step[ForgetParams], previous: Past) -> Decision:
+        if not facts["before"] and not facts["forgotten"]:
             return Done("there are no old data")
-        if "etcd" not in now["processes"] or not now["pointed"]:
+        if "etcd" not in facts["processes"] or not facts["pointed"]:
             return Blocked(f"{step.node}: etcd does not run on the restored data", "orchestrator etcd status")
-        return Needed(f"delete the old data ({size(now['before_bytes'])})")
+        return Needed(f"delete the old data ({size(facts['before_bytes'])})")
 
 
 class QuorumParams(Params, frozen=True):
@@ -180,21 +180,21 @@ class WaitForQuorum:
 
     only_waits = True
 
-    def probe(self, view: ClusterReader, step: Step[QuorumParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[QuorumParams]) -> Facts:
         nodes = step.params.members
         try:
-            facts = read_members(view, nodes).without({int(member, 16) for member in step.params.lost})
+            facts = read_members(reader, nodes).without({int(member, 16) for member in step.params.lost})
             # Alarms are in the snapshot, so the restored members have them.
             wrong = [t for t in find_problems(facts) if not serves(t)]
             if len(facts.statuses) < len(nodes):
                 wrong.append(f"{len(facts.statuses)} of {len(nodes)} members answer")
             if wrong:
-                wrong = [*_crashes_of_etcd(view, nodes), *wrong]
+                wrong = [*_crashes_of_etcd(reader, nodes), *wrong]
             revisions = [s.revision for s in facts.statuses]
             if not wrong and min(revisions) < step.params.revision:
                 wrong.append(f"revision {min(revisions)}, wanted {step.params.revision}")
             if not wrong:
-                known = {node: parse_hash(view.ask(node, ETCD_HASH, str(min(revisions)))) for node in nodes}
+                known = {node: parse_hash(reader.ask(node, ETCD_HASH, str(min(revisions)))) for node in nodes}
                 if silent := [node for node in nodes if known[node] is None]:
                     wrong.append(f"{', '.join(silent)} did not return the hash of its keys")
                 elif keys_differ(filter(None, known.values())):
@@ -204,34 +204,38 @@ class WaitForQuorum:
         share = max((s.full for s in facts.statuses), default=0.0)
         return {"wrong": wrong, "alarms": list(facts.alarms), "share": share}
 
-    def decide(self, now: Facts, step: Step[QuorumParams], past: Past) -> Decision:
-        if not past:
+    def decide(self, facts: Facts, step: Step[QuorumParams], previous: Past) -> Decision:
+        if not previous:
             return Needed("waits until every member answers, with the same keys")
-        if now["wrong"]:
-            return Needed("; ".join(now["wrong"][:3]))
-        return Needed(f"alarms to clear: {', '.join(now['alarms'])}") if now["alarms"] else Done("all members agree")
+        if facts["wrong"]:
+            return Needed("; ".join(facts["wrong"][:3]))
+        return (
+            Needed(f"alarms to clear: {', '.join(facts['alarms'])}") if facts["alarms"] else Done("all members agree")
+        )
 
-    def apply(self, hands: ClusterWriter, step: Step[QuorumParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[QuorumParams], facts: Facts, run: StepContext) -> None:
         # Alarms came with the snapshot. Everything else passes by itself.
-        returns_at_once = now["share"] >= FULL and all(alarm.startswith(NOSPACE) for alarm in now["alarms"])
-        if not now["wrong"] and now["alarms"] and not returns_at_once:
+        returns_at_once = facts["share"] >= FULL and all(alarm.startswith(NOSPACE) for alarm in facts["alarms"])
+        if not facts["wrong"] and facts["alarms"] and not returns_at_once:
             run.guard()
-            host = hands.host(step.node)
+            host = writer.host(step.node)
             done = host.run(["sh", "-c", ETCDCTL, "sh", "5s", "alarm", "disarm"], timeout_s=30.0)
             check_result(host, done, remedy=f"see etcd's log on {step.node}")
         for node in step.params.members:
-            hands.host(node)
+            writer.host(node)
 
 
-def _crashes_of_etcd(view: ClusterReader, nodes: Sequence[str]) -> list[str]:
+def _crashes_of_etcd(reader: ClusterReader, nodes: Sequence[str]) -> list[str]:
     """Quote the last log line of each etcd that has exited."""
-    crashes = ((node, text) for node in nodes for text in pod_logs.crashes(sections(view.ask(node, pod_logs.CRASHES))))
+    crashes = (
+        (node, text) for node in nodes for text in pod_logs.crashes(sections(reader.ask(node, pod_logs.CRASHES)))
+    )
     return [f"{node}: {text}" for node, text in crashes if text.startswith("etcd ")]
 
 
-def comparison_path(view: ClusterReader, plan: str) -> Path:
+def comparison_path(reader: ClusterReader, plan: str) -> Path:
     """Return where the comparison that belongs to a plan is stored, beside this user's snapshots."""
-    return view.local_path(f"restores/{plan}.json")
+    return reader.local_path(f"restores/{plan}.json")
 
 
 class CompareParams(HostParams, frozen=True):
@@ -250,26 +254,26 @@ class CompareStates:
 
     params = CompareParams
 
-    def probe(self, view: ClusterReader, step: Step[CompareParams]) -> Facts:
-        return {"compared": comparison_path(view, step.params.plan).is_file()}
+    def probe(self, reader: ClusterReader, step: Step[CompareParams]) -> Facts:
+        return {"compared": comparison_path(reader, step.params.plan).is_file()}
 
-    def decide(self, now: Facts, step: Step[CompareParams], past: Past) -> Decision:
-        return Done("compared") if now["compared"] else Needed("compare the old state with the restored one")
+    def decide(self, facts: Facts, step: Step[CompareParams], previous: Past) -> Decision:
+        return Done("compared") if facts["compared"] else Needed("compare the old state with the restored one")
 
-    def apply(self, hands: ClusterWriter, step: Step[CompareParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[CompareParams], facts: Facts, run: StepContext) -> None:
         """Compare them and store the result. If that is impossible, the result says why: the restore still succeeds."""
         run.guard()
-        target = comparison_path(hands, step.params.plan)
+        target = comparison_path(writer, step.params.plan)
         target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         part = target.with_suffix(".part")
-        part.write_bytes(diff.encode(_compare(hands, step)))
+        part.write_bytes(diff.encode(_compare(writer, step)))
         part.replace(target)
 
 
-def _compare(view: ClusterReader, step: Step[CompareParams]) -> RestoreDiff:
+def _compare(reader: ClusterReader, step: Step[CompareParams]) -> RestoreDiff:
     if not step.params.before:
         return RestoreDiff(unknown="no member answered before the restore")
-    before, after = (view.local_file(name) for name in (step.params.before, step.params.file))
+    before, after = (reader.local_file(name) for name in (step.params.before, step.params.file))
     try:
         record = read_record(before)
     except BackupError as err:
@@ -296,21 +300,21 @@ class UpdateKubeadmDataDir:
 
     params = DataDirParams
 
-    def probe(self, view: ClusterReader, step: Step[DataDirParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[DataDirParams]) -> Facts:
         """Read the path in the settings: "" if kubeadm left none, None while no API server answers."""
-        configuration = read_configuration(view, step.node)
+        configuration = read_configuration(reader, step.node)
         return {"path": None if configuration is None else kubeadm.data_dir(configuration)}
 
-    def decide(self, now: Facts, step: Step[DataDirParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DataDirParams], previous: Past) -> Decision:
         path = step.params.path
-        if now["path"] in ("", path):
-            return Done(f"kubeadm has {path}" if now["path"] else "kubeadm left no settings")
+        if facts["path"] in ("", path):
+            return Done(f"kubeadm has {path}" if facts["path"] else "kubeadm left no settings")
         return Needed(f"kubeadm's settings to {path}")
 
-    def apply(self, hands: ClusterWriter, step: Step[DataDirParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[DataDirParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        changed = kubeadm.with_data_dir(require_configuration(hands, step.node), step.params.path)
-        write_cluster_configuration(hands, step.node, changed)
+        changed = kubeadm.with_data_dir(require_configuration(writer, step.node), step.params.path)
+        write_cluster_configuration(writer, step.node, changed)
 
 
 # ---- undo -------------------------------------------------------------------------------------------------------
@@ -327,10 +331,10 @@ class RequireKeptData(HostStep):
 
     params = KeptParams
 
-    def decide(self, now: Facts, step: Step[KeptParams], past: Past) -> Decision:
-        if now["before"] and not now["forgotten"]:
+    def decide(self, facts: Facts, step: Step[KeptParams], previous: Past) -> Decision:
+        if facts["before"] and not facts["forgotten"]:
             return Done("the old data are there")
-        if now["released"] and not now["forgotten"]:
+        if facts["released"] and not facts["forgotten"]:
             return Done("the old data are in place again")
         snapshot = (
             "the state before it is a snapshot, pre-restore in" if step.params.snapshot else "take another one of"
@@ -341,7 +345,7 @@ class RequireKeptData(HostStep):
             f"{snapshot} `orchestrator etcd list`: orchestrator etcd restore NAME",
         )
 
-    def apply(self, hands: ClusterWriter, step: Step[KeptParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[KeptParams], facts: Facts, run: StepContext) -> None:
         """Do nothing: this step is Done or Blocked."""
 
 
@@ -359,16 +363,16 @@ class FetchOldData(HostStep):
 
     params = FetchOldDataParams
 
-    def probe(self, view: ClusterReader, step: Step[FetchOldDataParams]) -> Facts:
-        return {**super().probe(view, step), "here": view.local_file(step.params.file) is not None}
+    def probe(self, reader: ClusterReader, step: Step[FetchOldDataParams]) -> Facts:
+        return {**super().probe(reader, step), "here": reader.local_file(step.params.file) is not None}
 
-    def decide(self, now: Facts, step: Step[FetchOldDataParams], past: Past) -> Decision:
-        done = now["here"] or not now["before"]
+    def decide(self, facts: Facts, step: Step[FetchOldDataParams], previous: Past) -> Decision:
+        done = facts["here"] or not facts["before"]
         return Done("the old database is here") if done else Needed("fetch the old database, to raise its revision")
 
-    def apply(self, hands: ClusterWriter, step: Step[FetchOldDataParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[FetchOldDataParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        hands.download(step.node, f"{now['old']}/member/snap/db", step.params.file, timeout_s=SEND_S)
+        writer.download(step.node, f"{facts['old']}/member/snap/db", step.params.file, timeout_s=SEND_S)
 
 
 class PutOldDataBackParams(HostParams, frozen=True):
@@ -385,13 +389,13 @@ class PutOldDataBack(HostStep):
     params = PutOldDataBackParams
     shell = script(__file__, "put_old_data_back.sh")
 
-    def decide(self, now: Facts, step: Step[PutOldDataBackParams], past: Past) -> Decision:
-        if not now["before"] and not now["beside"]:
+    def decide(self, facts: Facts, step: Step[PutOldDataBackParams], previous: Past) -> Decision:
+        if not facts["before"] and not facts["beside"]:
             return Done("the old data are in place")
-        if not now["before"]:
+        if not facts["before"]:
             return Needed("remove the restored copy")
         why, stopped = "put the old data back", step.params.stopped
-        return needed_unless_running(now, step, why, "etcd", "kube-apiserver", stopped=stopped)
+        return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stopped=stopped)
 
-    def words(self, step: Step[PutOldDataBackParams], now: Facts) -> Sequence[str]:
+    def words(self, step: Step[PutOldDataBackParams], facts: Facts) -> Sequence[str]:
         return ["yes" if flag else "no" for flag in (step.params.raised, step.params.served)]

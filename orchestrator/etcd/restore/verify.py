@@ -28,7 +28,7 @@ def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], 
     """Report the state after a completed restore. First wait for what passes by itself."""
     step = next(plan.steps_of(CompareParams), None)
     changes = diff.RestoreDiff(unknown="there is no comparison, or the restore was confirmed since")
-    if step and (path := comparison_path(app.view, step.params.plan)).is_file():
+    if step and (path := comparison_path(app.read_only, step.params.plan)).is_file():
         changes = diff.decode(path.read_bytes(), str(path))
     shown = step.params.shown if step else ()
     command = ["orchestrator", "etcd", "diff", changes.before, *shown] if changes.before and shown else []
@@ -40,14 +40,14 @@ def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], 
 
 def forget(app: Connection, plan: Plan) -> None:
     for name in {s.params.plan for s in plan.steps_of(ForgetParams)}:
-        comparison_path(app.view, name).unlink(missing_ok=True)
+        comparison_path(app.read_only, name).unlink(missing_ok=True)
 
 
 def _wait_for_findings(
     app: Connection, changes: diff.RestoreDiff, dead: tuple[str, ...], say: Callable[[str], None]
 ) -> tuple[RestoreFinding, ...]:
     """Return what is wrong after `SETTLE_S`, or earlier if nothing is left that passes by itself."""
-    probe = _ClusterProbe(app.view, changes, dead)
+    probe = _ClusterProbe(app.read_only, changes, dead)
     clock = app.clock
     end, stable_since, last = clock.now() + SETTLE_S, clock.now(), ""
     while True:
@@ -71,27 +71,27 @@ def _wait_for_findings(
 class _ClusterProbe:
     """Reads the cluster again and again. Kubelets and leaders that renewed their lease are not asked again."""
 
-    def __init__(self, view: ClusterReader, changes: diff.RestoreDiff, dead: tuple[str, ...]) -> None:
-        self._view = view
+    def __init__(self, reader: ClusterReader, changes: diff.RestoreDiff, dead: tuple[str, ...]) -> None:
+        self._view = reader
         self._changes = changes
         self._dead = dead
         self._first: dict[str, float | None] = {}
         self._renewed: frozenset[str] = frozenset()
 
     def __call__(self) -> RestoredCluster:
-        view, nodes, volumes = self._view, self._changes.nodes, self._changes.volumes
-        current = view.nodes()
+        reader, nodes, volumes = self._view, self._changes.nodes, self._changes.volumes
+        current = reader.nodes()
         names = [n.name for n in current if n.name not in self._dead]
         # No node has a slash in its name.
-        leases = {name: view.kubelet_lease(name) for name in names if name not in self._renewed}
-        leases |= {f"/{name}": view.leader_lease(name) for name in LEADERS if f"/{name}" not in self._renewed}
+        leases = {name: reader.kubelet_lease(name) for name in names if name not in self._renewed}
+        leases |= {f"/{name}": reader.leader_lease(name) for name in LEADERS if f"/{name}" not in self._renewed}
         renewals = {name: lease.at if lease else None for name, lease in leases.items()}
         self._first = renewals | self._first
         self._renewed |= renewed_leases(self._first, renewals)
         return RestoredCluster(
             nodes=current,
-            pods=view.pods(),
-            workloads=view.workloads(),
+            pods=reader.pods(),
+            workloads=reader.workloads(),
             silent=frozenset(names) - self._renewed,
             still=tuple(n for n in LEADERS if f"/{n}" not in self._renewed and self._first[f"/{n}"] is not None),
             dead=self._dead,
@@ -107,7 +107,7 @@ def _old_data(app: Connection, plan: Plan) -> Iterable[OldDataShape]:
 
     def read(node: str) -> OldDataShape:
         try:
-            facts = ForgetOldData().probe(app.view, steps[node])
+            facts = ForgetOldData().probe(app.read_only, steps[node])
         except HostError as err:
             return OldDataShape(node, None, None, str(err))
         return OldDataShape(node, facts["old"] or None, facts["before_bytes"] if facts["old"] else None, "")

@@ -84,21 +84,21 @@ class PreparedAddition:
 def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) -> PreparedAddition:
     """Check everything that can forbid the addition, and make the plan."""
     _check(options)
-    view, name = app.reader, runs.plan_name(planner.KIND, app.clock.wall())
-    nodes = view.nodes()
+    reader, name = app.reader, runs.plan_name(planner.KIND, app.clock.wall())
+    nodes = reader.nodes()
     planes = [node for node in nodes if node.control_plane and node.ready]
-    source = find_source_node(view, nodes)
+    source = find_source_node(reader, nodes)
     say(f"asking {count(len(planes), 'control plane')} and {count(len(options.hosts), 'host')}")
-    version = read_version(view, [node.name for node in planes])
-    cluster = _cluster(view, source.name, options.role)
+    version = read_version(reader, [node.name for node in planes])
+    cluster = _cluster(reader, source.name, options.role)
     edited: tuple[str, ...] = ()
     if options.role == planner.CONTROL_PLANE:
-        hosts = {node.name: host_facts(view, node.name) for node in planes}
-        misplaced = find_misplaced_data(view, hosts, view.kubeadm_configuration())
+        hosts = {node.name: host_facts(reader, node.name) for node in planes}
+        misplaced = find_misplaced_data(reader, hosts, reader.kubeadm_configuration())
         told = (
             f"{name}: {text}. Before other members have theirs there:\n{out}" for name, (text, out) in misplaced.items()
         )
-        edited = (*_edited(view, source.name, version), *told)
+        edited = (*_edited(reader, source.name, version), *told)
     files = ReleaseFiles(options.files, say)
     machines, of_hosts = _machines(app, options, name, nodes, cluster, _parsed(version))
     machines = [with_files(machine, files, version) for machine in machines]
@@ -160,12 +160,12 @@ def _check_form(flag: str, values: Sequence[str], form: re.Pattern[str], example
             raise BadUsage(f'invalid {flag} "{value}"', remedy=f"for example {flag} {example}")
 
 
-def read_version(view: ClusterReader, planes: Sequence[str]) -> str:
+def read_version(reader: ClusterReader, planes: Sequence[str]) -> str:
     """Return the version of all API servers."""
-    nodes = view.nodes()
+    nodes = reader.nodes()
     refuse_rancher(nodes)
-    refuse_unfinished(view, "node add", planes, nodes)
-    hosts = run_all(planes, lambda name: host_facts(view, name))
+    refuse_unfinished(reader, "node add", planes, nodes)
+    hosts = run_all(planes, lambda name: host_facts(reader, name))
     versions = {name: host.server for name, host in hosts.items()}
     known = {str(version) for version in versions.values()}
     if len(known) > 1 or None in versions.values():
@@ -180,15 +180,15 @@ def _parsed(version: str) -> Version:
     raise FactUnreadable(f'invalid version of Kubernetes "{version}"', remedy="orchestrator status")
 
 
-def _cluster(view: ClusterReader, plane: str, role: str) -> ClusterToJoin:
-    cluster = parse_cluster(plane, view.ask(plane, CLUSTER, "000000", plane))
+def _cluster(reader: ClusterReader, plane: str, role: str) -> ClusterToJoin:
+    cluster = parse_cluster(plane, reader.ask(plane, CLUSTER, "000000", plane))
     if not cluster.endpoint:
         raise Refused(
             "the cluster does not tell new nodes where it is: there is no ConfigMap kube-public/cluster-info",
             remedy=f"on {plane}: kubeadm init phase bootstrap-token",
         )
     # Source: kubeadm 1.36, `checkIfReadyForAdditionalControlPlane`.
-    if role == planner.CONTROL_PLANE and not _configuration(view).get("controlPlaneEndpoint"):
+    if role == planner.CONTROL_PLANE and not _configuration(reader).get("controlPlaneEndpoint"):
         raise Refused(
             "the cluster has no address that all control planes share: kubeadm's configuration has no "
             "controlPlaneEndpoint",
@@ -197,9 +197,9 @@ def _cluster(view: ClusterReader, plane: str, role: str) -> ClusterToJoin:
     return cluster
 
 
-def _edited(view: ClusterReader, plane: str, version: str) -> tuple[str, ...]:
+def _edited(reader: ClusterReader, plane: str, version: str) -> tuple[str, ...]:
     """Warn of flags that stand only in a control plane's manifests: kubeadm does not give them to others."""
-    diff, _ = parse_edited(view.ask(plane, EDITED, version))
+    diff, _ = parse_edited(reader.ask(plane, EDITED, version))
     old, new = (set(re.findall(rf"^[{sign}] +- --([a-z0-9-]+)", diff, re.MULTILINE)) for sign in "-+")
     flags = sorted(old - new)
     if _ENCRYPTION in flags:
@@ -211,8 +211,8 @@ def _edited(view: ClusterReader, plane: str, version: str) -> tuple[str, ...]:
     return (f"only the manifests on {plane} have {shown}: the new control planes do not get that",) if flags else ()
 
 
-def _configuration(view: ClusterReader) -> dict[str, object]:
-    found = yaml.safe_load(view.kubeadm_configuration())
+def _configuration(reader: ClusterReader) -> dict[str, object]:
+    found = yaml.safe_load(reader.kubeadm_configuration())
     return found if isinstance(found, dict) else {}
 
 
@@ -220,13 +220,13 @@ def _machines(
     app: Connection, options: AddOptions, plan: str, nodes: Sequence[Node], cluster: ClusterToJoin, version: Version
 ) -> tuple[list[planner.NewMachine], tuple[str, ...]]:
     """Ask the hosts. Return them, and what the user has to know of them."""
-    view, hosts = app.reader, tuple(dict.fromkeys(options.hosts))
+    reader, hosts = app.reader, tuple(dict.fromkeys(options.hosts))
     names_taken = [node.name for node in nodes]
     if known := [host for host in hosts if host in names_taken]:
         raise Refused(f"{', '.join(known)}: already a node of the cluster", remedy="kubectl get nodes")
     app.machines.add_nodes([node_at_destination(host, host) for host in hosts])
-    states = run_all(hosts, lambda host: read_machine(view, host, plan))
-    reached = run_all(hosts, lambda host: _reach(view, host, cluster.endpoint))
+    states = run_all(hosts, lambda host: read_machine(reader, host, plan))
+    reached = run_all(hosts, lambda host: _reach(reader, host, cluster.endpoint))
     plane = next(node.name for node in nodes if node.control_plane and node.ready)
     clocks = run_all((plane, *hosts), lambda host: _read_clock(app, host))
     needs = RoleNeeds(version, options.role == planner.CONTROL_PLANE, options.accept, bool(options.files))
@@ -239,7 +239,7 @@ def _machines(
         if not found and not reached[host][0]:
             found = f"it does not reach the API server at {cluster.endpoint}", "check its DNS, routes and firewalls"
         if not found and not needs.plane:
-            found = _local_proxy_problem(view, host, cluster)
+            found = _local_proxy_problem(reader, host, cluster)
         late_s = clocks[plane] - clocks[host]
         if not found and abs(late_s) > CLOCK_ERROR_S:
             how = "behind" if late_s > 0 else "ahead of"
@@ -254,22 +254,22 @@ def _machines(
         for host, state in states.items()
     ]
     app.machines.add_nodes([node_at_destination(m.name, m.host, m.address) for m in machines])
-    warnings = () if options.files else _source_of_packages(view, plane, version, states, app.clock.wall())
+    warnings = () if options.files else _source_of_packages(reader, plane, version, states, app.clock.wall())
     if not cluster.enforcing and (enforcing := [host for host, state in states.items() if state.enforcing]):
         warnings += (f"SELinux becomes permissive on {', '.join(enforcing)}: {plane} does not enforce it",)
-    return machines, (*warnings, *_single_stack_warnings(view, hosts, plane, cluster))
+    return machines, (*warnings, *_single_stack_warnings(reader, hosts, plane, cluster))
 
 
-def _reach(view: ClusterReader, host: str, endpoint: str) -> tuple[bool, str]:
+def _reach(reader: ClusterReader, host: str, endpoint: str) -> tuple[bool, str]:
     """Return whether a host can connect to `HOST[:PORT]`, and its own address on that route."""
     place = urlsplit(f"//{endpoint}")
-    return parse_endpoint(view.ask(host, ENDPOINT, place.hostname or "", str(place.port or 443)))
+    return parse_endpoint(reader.ask(host, ENDPOINT, place.hostname or "", str(place.port or 443)))
 
 
-def _local_proxy_problem(view: ClusterReader, host: str, cluster: ClusterToJoin) -> tuple[str, str] | None:
+def _local_proxy_problem(reader: ClusterReader, host: str, cluster: ClusterToJoin) -> tuple[str, str] | None:
     """Return the problem and its remedy if kube-proxy needs a load balancer on each worker, and the host has none."""
     # Source: Kubespray, `kubeadm/tasks/main.yml`: kube-proxy connects to the static pod `nginx-proxy` of its node.
-    if not cluster.local_proxy or _reach(view, host, cluster.local_proxy)[0]:
+    if not cluster.local_proxy or _reach(reader, host, cluster.local_proxy)[0]:
         return None
     return (
         f"kube-proxy connects to the API server at {cluster.local_proxy}, and nothing listens there",
@@ -278,13 +278,13 @@ def _local_proxy_problem(view: ClusterReader, host: str, cluster: ClusterToJoin)
 
 
 def _single_stack_warnings(
-    view: ClusterReader, hosts: Sequence[str], plane: str, cluster: ClusterToJoin
+    reader: ClusterReader, hosts: Sequence[str], plane: str, cluster: ClusterToJoin
 ) -> tuple[str, ...]:
     """Warn of the hosts that would get one IP family in a dual-stack cluster."""
-    addresses = dual_stack_addresses(view.node(plane))
+    addresses = dual_stack_addresses(reader.node(plane))
     if not addresses:
         return ()
-    flags = run_all(hosts, lambda host: read_kubelet_flags(view, host, plane, cluster))
+    flags = run_all(hosts, lambda host: read_kubelet_flags(reader, host, plane, cluster))
     return tuple(
         f"{host} gets one IP address in a dual-stack cluster: it has no route to one of {', '.join(addresses)}"
         for host, own in flags.items()
@@ -298,7 +298,7 @@ def _read_clock(app: Connection, host: str) -> float:
 
 
 def _source_of_packages(
-    view: ClusterReader, plane: str, version: Version, states: Mapping[str, HostState], now: float
+    reader: ClusterReader, plane: str, version: Version, states: Mapping[str, HostState], now: float
 ) -> tuple[str, ...]:
     """Warn of a key that ends soon in the package repository that new hosts take over from a control plane.
 
@@ -308,20 +308,20 @@ def _source_of_packages(
 
     def has_own(name: str) -> bool:
         if states[name].family == DNF.name:  # a new machine has no lists yet
-            return version in parse_available(view.ask(name, DNF.offers, line)).versions
+            return version in parse_available(reader.ask(name, DNF.offers, line)).versions
         return bool(fnmatch.filter(states[name].kubeadm, pattern(version)))
 
     borrowing = [name for name, own in run_all(list(states), has_own).items() if not own]
     if not borrowing:
         return ()
-    host = host_facts(view, plane)
+    host = host_facts(reader, plane)
     if others := [name for name in borrowing if states[name].family != host.source]:
         has = "no packages of Kubernetes" if host.source == FILES.name else f"its packages by {host.source}"
         raise Refused(
             f"no repository of {', '.join(others)} has Kubernetes {version}, and {plane} has {has}",
             remedy=f"add such a repository there: {INSTALLING}\nor name the programs with --files: {FORMS}",
         )
-    available = parse_available(view.ask(plane, SOURCES[host.source].offers, line))
+    available = parse_available(reader.ask(plane, SOURCES[host.source].offers, line))
     if available.error:
         found = unusable_repository(host, line, available, Severity.ERROR)
         raise Refused(f"{', '.join(borrowing)} would get the packages of {plane}: {found.text}", remedy=found.remedy)

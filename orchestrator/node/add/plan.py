@@ -118,14 +118,14 @@ def _common(machine: NewMachine, request: AddRequest) -> dict[str, Any]:
     }
 
 
-def undo(run: str, plan: Plan, past: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Past) -> Plan:
     """Put the hosts back that do not serve yet, the last one first, and delete their tokens.
 
     Refuse if all of them serve.
     """
     build = PlanBuilder(of_run=run)
-    begun = [step for step in plan.steps_of(PrepareParams) if step.id in past]
-    serving = {step.node for step in plan.steps_of(TidyParams) if step.id in past}
+    begun = [step for step in plan.steps_of(PrepareParams) if step.id in previous]
+    serving = {step.node for step in plan.steps_of(TidyParams) if step.id in previous}
     if begun and serving >= {step.node for step in begun}:
         names = " ".join(step.node for step in begun)
         raise Refused(f"{run} has ended: {names} joined, and serve", remedy=f"orchestrator node remove {names}")

@@ -84,59 +84,59 @@ class PrepareMachine:
 
     params = PrepareParams
 
-    def probe(self, view: ClusterReader, step: Step[PrepareParams]) -> Facts:
-        state = parse_machine(step.node, view.ask(step.node, MACHINE, step.params.plan))
-        return {**_plain(asdict(state)), "trace": job_status(view, step).state}
+    def probe(self, reader: ClusterReader, step: Step[PrepareParams]) -> Facts:
+        state = parse_machine(step.node, reader.ask(step.node, MACHINE, step.params.plan))
+        return {**_plain(asdict(state)), "trace": job_status(reader, step).state}
 
-    def decide(self, now: Facts, step: Step[PrepareParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[PrepareParams], previous: Past) -> Decision:
         """Blocked on a host that is in use."""
-        if now["prepared"]:
+        if facts["prepared"]:
             return Done("installed")
-        if not now["own"] and now["occupied"]:
-            return Blocked(f"{step.node} is not bare: it has {', '.join(now['occupied'])}", _OTHER_HOST)
+        if not facts["own"] and facts["occupied"]:
+            return Blocked(f"{step.node} is not bare: it has {', '.join(facts['occupied'])}", _OTHER_HOST)
         more = "the unit of the kubelet" if step.params.files else f"Kubernetes {step.params.version}"
-        selinux = "; SELinux gets the mode of the control plane" if now["enforcing"] else ""
+        selinux = "; SELinux gets the mode of the control plane" if facts["enforcing"] else ""
         return Needed(f"install containerd and {more}{selinux}", again=True)
 
-    def apply(self, hands: ClusterWriter, step: Step[PrepareParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[PrepareParams], facts: Facts, run: StepContext) -> None:
         p, version = step.params, target_version(step)
-        if now["trace"] != "running":
-            if not now["own"]:
-                _check_machine(hands, step)
+        if facts["trace"] != "running":
+            if not facts["own"]:
+                _check_machine(writer, step)
             run.guard()
-            _run(hands, step, CLAIM, p.plan)
-            source = hands.host(p.control_planes[0])
+            _run(writer, step, CLAIM, p.plan)
+            source = writer.host(p.control_planes[0])
             # The repositories may have credentials.
             argv = ["sh", "-c", SETTINGS, "sh", minor(version), *(["files"] if p.files else [])]
             done = check_result(source, source.run(argv, timeout_s=SHORT_S, repeatable=True, private=True))
-            _write(hands, step, f"/var/lib/orchestrator/{p.plan}/added/cluster.tar", done.stdout)
+            _write(writer, step, f"/var/lib/orchestrator/{p.plan}/added/cluster.tar", done.stdout)
         argv = ["sh", "-c", PREPARE, "sh", p.plan, *(("", str(version)) if p.files else (pattern(version),))]
-        done = _run_to_end(hands, step, argv, run)
+        done = _run_to_end(writer, step, argv, run)
         _check_passwords(step, done)
-        remedy = f"see {SOURCES.get(now['family'], FILES).checks} on {step.node}, then resume; or release"
+        remedy = f"see {SOURCES.get(facts['family'], FILES).checks} on {step.node}, then resume; or release"
         # Source: docker/docker-install#230: Docker's package has a runc of its own, and podman needs the system's.
         if re.search(rb"containerd\.io\S* .*(conflicts with|obsoletes) runc", done.stdout + done.stderr):
             remedy = f"on {step.node}: dnf remove runc    # takes podman and buildah with it; then resume"
-        check_result(hands.host(step.node), done, remedy=remedy)
+        check_result(writer.host(step.node), done, remedy=remedy)
 
 
-def read_machine(view: ClusterReader, host: str, plan: str) -> HostState:
+def read_machine(reader: ClusterReader, host: str, plan: str) -> HostState:
     """Ask a host for its state, and wait for the end of its boot."""
     for _ in range(BOOT_QUESTIONS):
-        state = parse_machine(host, view.ask(host, MACHINE, plan))
+        state = parse_machine(host, reader.ask(host, MACHINE, plan))
         if not state.booting:
             break
     return state
 
 
-def _check_machine(view: ClusterReader, step: Step[PrepareParams]) -> None:
+def _check_machine(reader: ClusterReader, step: Step[PrepareParams]) -> None:
     """Refuse a machine that could not become a node. One that the run created is seen here for the first time."""
     p, plane = step.params, step.params.control_planes[0]
-    cluster = parse_cluster(plane, view.ask(plane, CLUSTER, token_id(step), step.node))
+    cluster = parse_cluster(plane, reader.ask(plane, CLUSTER, token_id(step), step.node))
     # What may fail is a matter of the next step, which has the names.
     needs = RoleNeeds(target_version(step), p.control_plane, accept=("SystemVerification",), files=p.files)
-    nodes = [node.name for node in view.nodes()]
-    if problem := machine_problem(read_machine(view, step.node, p.plan), nodes, cluster, needs):
+    nodes = [node.name for node in reader.nodes()]
+    if problem := machine_problem(read_machine(reader, step.node, p.plan), nodes, cluster, needs):
         raise Refused(f"{step.node}: {problem[0]}", remedy=problem[1])
 
 
@@ -175,81 +175,81 @@ class JoinCluster:
 
     params = JoinParams
 
-    def probe(self, view: ClusterReader, step: Step[JoinParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[JoinParams]) -> Facts:
         p = step.params
-        machine = parse_machine(step.node, view.ask(step.node, MACHINE, p.plan))
+        machine = parse_machine(step.node, reader.ask(step.node, MACHINE, p.plan))
         plane = p.control_planes[0]
-        cluster = parse_cluster(plane, view.ask(plane, CLUSTER, token_id(step), step.node))
-        _, lacking = _members(view, step) if p.control_plane else ((), ())
+        cluster = parse_cluster(plane, reader.ask(plane, CLUSTER, token_id(step), step.node))
+        _, lacking = _members(reader, step) if p.control_plane else ((), ())
         return {
             "joining": machine.joining,
             "joined": machine.joined,
             "token": cluster.token,
             "node": cluster.node,
             "lacking": list(lacking),
-            "trace": job_status(view, step).state,
+            "trace": job_status(reader, step).state,
         }
 
-    def decide(self, now: Facts, step: Step[JoinParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[JoinParams], previous: Past) -> Decision:
         """Blocked while etcd would take no new member. Done when the node is known, and the token gone."""
-        if now["joined"] and now["node"]:
-            return Needed("delete its token", again=True) if now["token"] else Done("joined")
-        if now["joined"]:
+        if facts["joined"] and facts["node"]:
+            return Needed("delete its token", again=True) if facts["token"] else Done("joined")
+        if facts["joined"]:
             return Needed("its kubelet has yet to register")
-        if now["node"] and not now["joining"]:
+        if facts["node"] and not facts["joining"]:
             return Blocked(f"there is a node {step.node} already", _OTHER_HOST)
-        if now["lacking"] and now["trace"] != "running":
-            why = f"etcd takes no new member: {'; '.join(now['lacking'])}"
+        if facts["lacking"] and facts["trace"] != "running":
+            why = f"etcd takes no new member: {'; '.join(facts['lacking'])}"
             return Blocked(why, "orchestrator etcd status; repair that first, then resume")
         return Needed(f"as a {'control plane' if step.params.control_plane else 'worker'}", again=True)
 
-    def apply(self, hands: ClusterWriter, step: Step[JoinParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[JoinParams], facts: Facts, run: StepContext) -> None:
         run.guard()
         try:
-            if not now["joined"]:
-                if now["trace"] != "running":
-                    self._open(hands, step, now)
-                done = _run_to_end(hands, step, ["sh", "-c", JOIN, "sh", step.params.plan], run)
-                _check_kubeadm(hands, step, done)
+            if not facts["joined"]:
+                if facts["trace"] != "running":
+                    self._open(writer, step, facts)
+                done = _run_to_end(writer, step, ["sh", "-c", JOIN, "sh", step.params.plan], run)
+                _check_kubeadm(writer, step, done)
         except BaseException:
             with suppress(OrchestratorError):  # it lives for minutes only; a resume or a release deletes it, too
-                _close(hands, step)
+                _close(writer, step)
             raise
-        _close(hands, step)
+        _close(writer, step)
 
-    def _open(self, hands: ClusterWriter, step: Step[JoinParams], now: Facts) -> None:
+    def _open(self, writer: ClusterWriter, step: Step[JoinParams], facts: Facts) -> None:
         """Create the token, and write the settings of kubeadm into the host's memory."""
         p, identity = step.params, token_id(step)
-        _run(hands, step, CLAIM, p.plan)
-        if now["joining"]:  # kubeadm starts anew, and the data of the member are gone
-            _remove_members(hands, step)
-        plane = hands.host(p.control_planes[0])
-        cluster = parse_cluster(plane.name, hands.ask(plane.name, CLUSTER, identity, step.node))
+        _run(writer, step, CLAIM, p.plan)
+        if facts["joining"]:  # kubeadm starts anew, and the data of the member are gone
+            _remove_members(writer, step)
+        plane = writer.host(p.control_planes[0])
+        cluster = parse_cluster(plane.name, writer.ask(plane.name, CLUSTER, identity, step.node))
         secret = "".join(secrets.choice(string.ascii_lowercase + string.digits) for _ in range(16))
-        argv = ["sh", "-c", OPEN, "sh", identity, step.node if now["joining"] else ""]
+        argv = ["sh", "-c", OPEN, "sh", identity, step.node if facts["joining"] else ""]
         check_result(plane, plane.run(argv, stdin=f"{secret}\n".encode(), timeout_s=SHORT_S, repeatable=True))
-        flags = read_kubelet_flags(hands, step.node, plane.name, cluster)
+        flags = read_kubelet_flags(writer, step.node, plane.name, cluster)
         pins = _pins(cluster.authority)
         settings = join_configuration(step, f"{identity}.{secret}", cluster.endpoint, pins, flags)
-        _write(hands, step, f"/run/orchestrator-{p.plan}/join.yaml", json.dumps(settings).encode())
+        _write(writer, step, f"/run/orchestrator-{p.plan}/join.yaml", json.dumps(settings).encode())
         if p.control_plane:  # last: the keys of the cluster do not stay on a host because something else has failed
             argv = ["sh", "-c", CERTIFICATES]
             shared = check_result(plane, plane.run(argv, timeout_s=SHORT_S, repeatable=True, private=True))
-            _write(hands, step, f"/run/orchestrator-{p.plan}/certificates.tar", shared.stdout)
+            _write(writer, step, f"/run/orchestrator-{p.plan}/certificates.tar", shared.stdout)
 
 
-def read_kubelet_flags(view: ClusterReader, host: str, plane: str, cluster: ClusterToJoin) -> dict[str, str]:
+def read_kubelet_flags(reader: ClusterReader, host: str, plane: str, cluster: ClusterToJoin) -> dict[str, str]:
     """Return the flags, without dashes, that the kubelet of a new host needs to be like that of the node `plane`."""
     server = urlsplit(f"//{cluster.endpoint}").hostname or ""
-    addresses = dual_stack_addresses(view.node(plane))
-    flags = parse_flags(view.ask(host, KUBELET_FLAGS, server, cluster.resolver, *addresses))
+    addresses = dual_stack_addresses(reader.node(plane))
+    flags = parse_flags(reader.ask(host, KUBELET_FLAGS, server, cluster.resolver, *addresses))
     # Source: "Cloud Controller Manager Administration": each kubelet needs it, and the provider gives addresses.
-    if "--cloud-provider=external" in host_facts(view, plane).arguments:
+    if "--cloud-provider=external" in host_facts(reader, plane).arguments:
         return {name: value for name, value in flags.items() if name != "node-ip"} | {"cloud-provider": "external"}
     return flags
 
 
-def _check_kubeadm(hands: ClusterWriter, step: Step[JoinParams], done: Completed) -> None:
+def _check_kubeadm(writer: ClusterWriter, step: Step[JoinParams], done: Completed) -> None:
     """Raise an error with the checks of kubeadm that failed, or with its last words."""
     output = b"\n".join((done.stdout, done.stderr)).decode(errors="replace")
     failed = [complaint for complaint in parse_complaints(output) if complaint.fatal] if done.rc else []
@@ -261,7 +261,7 @@ def _check_kubeadm(hands: ClusterWriter, step: Step[JoinParams], done: Completed
             rc=done.rc,
         )
     remedy = f"see `journalctl -u kubelet` on {step.node}, then resume; or release, which puts it back"
-    check_result(hands.host(step.node), done, remedy=remedy)
+    check_result(writer.host(step.node), done, remedy=remedy)
 
 
 def join_configuration(
@@ -314,17 +314,17 @@ class LabelNode:
 
     params = LabelParams
 
-    def probe(self, view: ClusterReader, step: Step[LabelParams]) -> Facts:
-        node = find_node(view, step.node)
+    def probe(self, reader: ClusterReader, step: Step[LabelParams]) -> Facts:
+        node = find_node(reader, step.node)
         return {"labels": [f"{key}={value}" for key, value in node.labels.items()] if node else []}
 
-    def decide(self, now: Facts, step: Step[LabelParams], past: Past) -> Decision:
-        missing = [label for label in step.params.labels if label not in now["labels"]]
+    def decide(self, facts: Facts, step: Step[LabelParams], previous: Past) -> Decision:
+        missing = [label for label in step.params.labels if label not in facts["labels"]]
         return Needed(f"set {', '.join(missing)}") if missing else Done("set")
 
-    def apply(self, hands: ClusterWriter, step: Step[LabelParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[LabelParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        plane = hands.host(step.params.control_planes[0])
+        plane = writer.host(step.params.control_planes[0])
         words = ["label", "--overwrite", "node", step.node, *step.params.labels]
         argv = ["sh", "-c", script(__file__, "run_kubectl.sh"), "sh", *words]
         check_result(plane, plane.run(argv, timeout_s=SHORT_S, repeatable=True))
@@ -341,11 +341,11 @@ class UndoMachine:
 
     params = UndoParams
 
-    def probe(self, view: ClusterReader, step: Step[UndoParams]) -> Facts:
-        p, node = step.params, find_node(view, step.node)
-        machine = parse_machine(step.node, view.ask(step.node, MACHINE, p.plan))
+    def probe(self, reader: ClusterReader, step: Step[UndoParams]) -> Facts:
+        p, node = step.params, find_node(reader, step.node)
+        machine = parse_machine(step.node, reader.ask(step.node, MACHINE, p.plan))
         plane = p.control_planes[0]
-        pods = view.pods_on(step.node).pods if node else ()
+        pods = reader.pods_on(step.node).pods if node else ()
         return {
             "own": machine.own,
             "joining": machine.joining,
@@ -355,27 +355,27 @@ class UndoMachine:
                 for pod in pods
                 if not (pod.finished or pod.mirror or (pod.controller and pod.controller.kind in _OWN_PODS))
             ],
-            "token": parse_cluster(plane, view.ask(plane, CLUSTER, token_id(step), step.node)).token,
+            "token": parse_cluster(plane, reader.ask(plane, CLUSTER, token_id(step), step.node)).token,
         }
 
-    def decide(self, now: Facts, step: Step[UndoParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[UndoParams], previous: Past) -> Decision:
         """Blocked while the node serves applications."""
-        if not now["own"] and not now["token"]:
+        if not facts["own"] and not facts["token"]:
             return Done("as it was found")
-        if now["joining"] and now["pods"]:
+        if facts["joining"] and facts["pods"]:
             return Blocked(
-                f"{step.node} runs {count(len(now['pods']), 'pod')}, such as {now['pods'][0]}",
+                f"{step.node} runs {count(len(facts['pods']), 'pod')}, such as {facts['pods'][0]}",
                 f"orchestrator drain {step.node} --ignore-daemonsets, then release again",
             )
-        return Needed("remove what was installed, and the node" if now["joining"] else "remove what was installed")
+        return Needed("remove what was installed, and the node" if facts["joining"] else "remove what was installed")
 
-    def apply(self, hands: ClusterWriter, step: Step[UndoParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[UndoParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        _close(hands, step)
-        _remove_members(hands, step)
-        _run(hands, step, UNDO, step.params.plan, timeout_s=step.timeout_s or 0.0)
-        if now["joining"]:
-            _close(hands, step, node=step.node)
+        _close(writer, step)
+        _remove_members(writer, step)
+        _run(writer, step, UNDO, step.params.plan, timeout_s=step.timeout_s or 0.0)
+        if facts["joining"]:
+            _close(writer, step, node=step.node)
 
 
 _OTHER_HOST = "name a bare host; `kubeadm reset` and removing /etc/kubernetes make a former node bare"
@@ -387,9 +387,9 @@ def _plain(facts: dict[str, Any]) -> dict[str, Any]:
     return {name: list(value) if isinstance(value, tuple) else value for name, value in facts.items()}
 
 
-def _members(view: ClusterReader, step: Step[Any]) -> tuple[tuple[int, ...], tuple[str, ...]]:
+def _members(reader: ClusterReader, step: Step[Any]) -> tuple[tuple[int, ...], tuple[str, ...]]:
     """Return the ids of the node's own members of etcd, and why etcd would take no new one."""
-    facts = read_members(view, step.params.control_planes)
+    facts = read_members(reader, step.params.control_planes)
     if not facts.members:
         return (), (("no member answers",) if facts.stacked else ())
     peer = f"https://{f'[{a}]' if ':' in (a := step.params.address) else a}:2380"
@@ -397,39 +397,39 @@ def _members(view: ClusterReader, step: Step[Any]) -> tuple[tuple[int, ...], tup
     return own, unhealthy_members(facts, [f"{m:x}" for m in own])
 
 
-def _remove_members(hands: ClusterWriter, step: Step[Any]) -> None:
+def _remove_members(writer: ClusterWriter, step: Step[Any]) -> None:
     """Remove what an attempt to join left in the list of etcd's members."""
     if not step.params.control_plane:
         return
-    for member in _members(hands, step)[0]:
-        plane = hands.host(step.params.control_planes[0])
+    for member in _members(writer, step)[0]:
+        plane = writer.host(step.params.control_planes[0])
         done = plane.run(["sh", "-c", ETCDCTL, "sh", "20s", "member", "remove", f"{member:x}"], timeout_s=SHORT_S)
         check_result(plane, done, remedy="orchestrator etcd status; then repeat")
 
 
-def _run(hands: ClusterWriter, step: Step[Any], shell: str, *words: str, timeout_s: float = SHORT_S) -> Completed:
+def _run(writer: ClusterWriter, step: Step[Any], shell: str, *words: str, timeout_s: float = SHORT_S) -> Completed:
     """Run a script on the new machine that may run twice."""
-    host = hands.host(step.node)
+    host = writer.host(step.node)
     done = host.run(["sh", "-c", shell, "sh", *words], timeout_s=timeout_s, repeatable=True)
     return check_result(host, done, remedy=f"correct that on {step.node}, then repeat")
 
 
-def _run_to_end(hands: ClusterWriter, step: Step[Any], argv: Sequence[str], run: StepContext) -> Completed:
+def _run_to_end(writer: ClusterWriter, step: Step[Any], argv: Sequence[str], run: StepContext) -> Completed:
     """Run the step's command, which continues when the connection breaks. One that ended before is started again."""
     try:
-        return run_job(hands, step, argv, run, restart=True)
+        return run_job(writer, step, argv, run, restart=True)
     except (CommandTimedOut, CommandVanished) as err:
         err.remedy = f"see that {step.node} is up, then `orchestrator resume {run.run}`"
         raise
 
 
-def _write(hands: ClusterWriter, step: Step[Any], path: str, content: bytes) -> None:
-    hands.host(step.node).write(path, content, mode=0o600, owner="root:root", timeout_s=SHORT_S)
+def _write(writer: ClusterWriter, step: Step[Any], path: str, content: bytes) -> None:
+    writer.host(step.node).write(path, content, mode=0o600, owner="root:root", timeout_s=SHORT_S)
 
 
-def _close(hands: ClusterWriter, step: Step[Any], node: str = "") -> None:
+def _close(writer: ClusterWriter, step: Step[Any], node: str = "") -> None:
     """Delete the token, and the Node object if it is named."""
-    plane = hands.host(step.params.control_planes[0])
+    plane = writer.host(step.params.control_planes[0])
     argv = ["sh", "-c", CLOSE, "sh", token_id(step), node]
     check_result(plane, plane.run(argv, timeout_s=SHORT_S, repeatable=True))
-    hands.host(plane.name)  # drops cached facts
+    writer.host(plane.name)  # drops cached facts

@@ -27,10 +27,10 @@ def take_back(node: str) -> Plan:
     return build.plan("node-found", f"take back {node}")
 
 
-def undo(run: str, plan: Plan, past: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Past) -> Plan:
     """Take back the node that `run` took out of service."""
     build = PlanBuilder(of_run=run)
     for step in plan.steps_of(TakeOutParams):
-        if step.id in past and not past[step.id]["out"]:
+        if step.id in previous and not previous[step.id]["out"]:
             build.add(step.node, TakeBackParams(), RETURN_S)
     return build.plan("release", f"release {run}")

@@ -33,35 +33,35 @@ class TakeOut:
 
     params = TakeOutParams
 
-    def probe(self, view: ClusterReader, step: Step[TakeOutParams]) -> Facts:
-        node = view.node(step.node)
+    def probe(self, reader: ClusterReader, step: Step[TakeOutParams]) -> Facts:
+        node = reader.node(step.node)
         if out_of_service(node):
             return {"out": True, "signs": [], "silent": []}
-        answers = run_all((view.ask_whether_up, view.ask_kubelet), lambda ask: ask(step.node)).values()
-        signs = signs_of_life(node, view.kubelet_lease(step.node), answers)
+        answers = run_all((reader.ask_whether_up, reader.ask_kubelet), lambda ask: ask(step.node)).values()
+        signs = signs_of_life(node, reader.kubelet_lease(step.node), answers)
         return {"out": False, "signs": list(signs), "silent": [a.text for a in answers if not a.alive]}
 
-    def decide(self, now: Facts, step: Step[TakeOutParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[TakeOutParams], previous: Past) -> Decision:
         """Blocked while anything answers, or nobody has said that the power is off."""
         node = step.node
-        if now["out"]:
+        if facts["out"]:
             return Done("is out of service")
-        if now["signs"]:
+        if facts["signs"]:
             return Blocked(
                 f"{node} may still run, and could write to volumes that another machine mounts: "
-                + "; ".join(now["signs"]),
+                + "; ".join(facts["signs"]),
                 f"turn its power off and wait a minute, then repeat; if it works: `orchestrator drain {node}`",
             )
         if not step.params.fenced:
             return Blocked(
-                f"nothing answers on {node} ({'; '.join(now['silent'])}), but if only its network is cut, it runs on",
+                f"nothing answers on {node} ({'; '.join(facts['silent'])}), but if only its network is cut, it runs on",
                 f"turn its power off, then say so: `orchestrator node lost {node} --fenced`",
             )
         return Needed("nothing answers, and its power is off: its pods and volumes may move", again=True)
 
-    def apply(self, hands: ClusterWriter, step: Step[TakeOutParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[TakeOutParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        hands.add_taint(hands.node(step.node), OUT_OF_SERVICE)
+        writer.add_taint(writer.node(step.node), OUT_OF_SERVICE)
 
 
 class FollowParams(Params, frozen=True):
@@ -77,28 +77,28 @@ class Follow:
 
     params = FollowParams
 
-    def probe(self, view: ClusterReader, step: Step[FollowParams]) -> Facts:
-        workloads = view.workloads() if step.params.applications else ()
+    def probe(self, reader: ClusterReader, step: Step[FollowParams]) -> Facts:
+        workloads = reader.workloads() if step.params.applications else ()
         short = any(w.wanted and w.ready < w.wanted for w in workloads)
         return {
-            "pods": [p.key for p in leaving(view.pods_on(step.node).pods)],
-            "volumes": list(view.node(step.node).attached_volumes),
-            "unready": list(unready(step.params.applications, workloads, view.pods())) if short else [],
+            "pods": [p.key for p in leaving(reader.pods_on(step.node).pods)],
+            "volumes": list(reader.node(step.node).attached_volumes),
+            "unready": list(unready(step.params.applications, workloads, reader.pods())) if short else [],
         }
 
-    def decide(self, now: Facts, step: Step[FollowParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[FollowParams], previous: Past) -> Decision:
         """Done when nothing is left to move."""
-        left = _left(now)
+        left = _left(facts)
         return Needed(left) if left else Done("its pods are gone, its volumes are free, its applications are ready")
 
-    def apply(self, hands: ClusterWriter, step: Step[FollowParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[FollowParams], facts: Facts, run: StepContext) -> None:
         """Change nothing: the control plane moves everything."""
-        poll_until_clear(run, lambda: _left(self.probe(hands, step)), step.timeout_s or float("inf"))
+        poll_until_clear(run, lambda: _left(self.probe(writer, step)), step.timeout_s or float("inf"))
 
 
-def _left(now: Facts) -> str:
+def _left(facts: Facts) -> str:
     """Describe what has not moved yet; "" if everything has."""
-    parts = [*_some(now["pods"], "pod"), *_some(now["volumes"], "attached volume"), *now["unready"][:MOST]]
+    parts = [*_some(facts["pods"], "pod"), *_some(facts["volumes"], "attached volume"), *facts["unready"][:MOST]]
     return "; ".join(parts)
 
 
@@ -118,52 +118,52 @@ class TakeBack:
 
     params = TakeBackParams
 
-    def probe(self, view: ClusterReader, step: Step[TakeBackParams]) -> Facts:
-        node = view.node(step.node)
-        out, absent = out_of_service(node), _absences(view, node)
+    def probe(self, reader: ClusterReader, step: Step[TakeBackParams]) -> Facts:
+        node = reader.node(step.node)
+        out, absent = out_of_service(node), _absences(reader, node)
         return {
             "out": out,
             "absent": list(absent),
-            "starting": bool(absent) and (not node.lost or view.ask_whether_up(step.node).alive),
-            "old": _old_pods(view, step.node) if out and not absent else [],
+            "starting": bool(absent) and (not node.lost or reader.ask_whether_up(step.node).alive),
+            "old": _old_pods(reader, step.node) if out and not absent else [],
         }
 
-    def decide(self, now: Facts, step: Step[TakeBackParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[TakeBackParams], previous: Past) -> Decision:
         """Blocked while the machine is silent. A release has nothing to do if somebody has removed the taint."""
-        if not now["out"] and (step.params.of_run or not now["absent"]):
+        if not facts["out"] and (step.params.of_run or not facts["absent"]):
             return Done("is not out of service")
-        if now["starting"]:
-            return Needed(f"waits until it is Ready: {'; '.join(now['absent'])}", again=True)
-        if now["absent"]:
+        if facts["starting"]:
+            return Needed(f"waits until it is Ready: {'; '.join(facts['absent'])}", again=True)
+        if facts["absent"]:
             return Blocked(
-                f"{step.node} has not returned: {'; '.join(now['absent'])}",
+                f"{step.node} has not returned: {'; '.join(facts['absent'])}",
                 f"start the machine and wait until it is Ready (`orchestrator status`), then repeat; or remove it:"
                 f" `orchestrator node remove {step.node} --unreachable`",
             )
-        if now["old"]:
-            return Needed(f"has returned; ends old pods first: {', '.join(now['old'][:MOST])}", again=True)
+        if facts["old"]:
+            return Needed(f"has returned; ends old pods first: {', '.join(facts['old'][:MOST])}", again=True)
         return Needed("has returned, and runs no old pods", again=True)
 
-    def apply(self, hands: ClusterWriter, step: Step[TakeBackParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[TakeBackParams], facts: Facts, run: StepContext) -> None:
         def left() -> str:
-            absent = _absences(hands, hands.node(step.node))
-            return "; ".join(absent) or ", ".join(_old_pods(hands, step.node))
+            absent = _absences(writer, writer.node(step.node))
+            return "; ".join(absent) or ", ".join(_old_pods(writer, step.node))
 
         if not poll_until_clear(run, left, step.timeout_s or float("inf")):
             run.guard()
-            hands.remove_taint(hands.node(step.node), OUT_OF_SERVICE)
+            writer.remove_taint(writer.node(step.node), OUT_OF_SERVICE)
 
 
-def _absences(view: ClusterReader, node: Node) -> tuple[str, ...]:
+def _absences(reader: ClusterReader, node: Node) -> tuple[str, ...]:
     """Return what shows that the node has not returned, or that a firewall keeps the API server from its kubelet."""
-    found = absences(node, view.kubelet_lease(node.name))
+    found = absences(node, reader.kubelet_lease(node.name))
     if found or not out_of_service(node):
         return found
-    return tuple(kubelet_problems(node.name, read_kubelet(view, node.name), None))
+    return tuple(kubelet_problems(node.name, read_kubelet(reader, node.name), None))
 
 
-def _old_pods(view: ClusterReader, node: str) -> list[str]:
+def _old_pods(reader: ClusterReader, node: str) -> list[str]:
     """Return the pods that run on the machine, but are deleted or belong to another node by now."""
-    running = view.running_pods(node)  # before the API's list, or a new pod would seem to be old
-    expected = {pod.key for pod in view.pods_on(node).pods if pod.mirror or pod.deleting_since is None}
+    running = reader.running_pods(node)  # before the API's list, or a new pod would seem to be old
+    expected = {pod.key for pod in reader.pods_on(node).pods if pod.mirror or pod.deleting_since is None}
     return sorted(set(running) - expected)

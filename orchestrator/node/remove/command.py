@@ -46,8 +46,8 @@ def prepare(
 
     `unreachable` removes nodes whose hosts do not answer: only their members of etcd, and their Node objects.
     """
-    view = app.reader
-    nodes = view.nodes()
+    reader = app.reader
+    nodes = reader.nodes()
     refuse_rancher(nodes)
     app.machines.add_nodes(nodes)
     removed = [node for node in nodes if node.name in names]
@@ -55,11 +55,11 @@ def prepare(
     targets, warnings = _control_planes(app, removed, staying, say)
     say(f"asking {', '.join(names)}")
     for node in removed:
-        _check_host(view, node, unreachable=unreachable)
+        _check_host(reader, node, unreachable=unreachable)
         if unreachable:
-            _refuse_second_start(view, node)
+            _refuse_second_start(reader, node)
         else:
-            _refuse_homeless(view, node, staying, request, app.clock.wall())
+            _refuse_homeless(reader, node, staying, request, app.clock.wall())
     ordered = [replace(targets.get(name, RemoveTarget(name)), answers=not unreachable) for name in names]
     if unreachable:
         warnings += [f"{name}: its pods are deleted with it, and its host is not reset" for name in names]
@@ -105,9 +105,9 @@ def _control_planes(
     return targets, _tolerance(facts, gone) if gone else []
 
 
-def _refuse_kubelets_servers(view: ClusterReader, planes: Sequence[Node], staying: Sequence[str]) -> None:
+def _refuse_kubelets_servers(reader: ClusterReader, planes: Sequence[Node], staying: Sequence[str]) -> None:
     """Refuse if kubelets that stay use one of the API servers: they keep the address with which they joined."""
-    answers = attempt_all(staying, lambda name: sections(view.ask(name, SERVER)).text("server").strip())
+    answers = attempt_all(staying, lambda name: sections(reader.ask(name, SERVER)).text("server").strip())
     servers = {answer.item: urlsplit(answer.value).hostname for answer in answers if answer.value}
     for plane in planes:
         own = {plane.name, *(address.address for address in plane.addresses)}
@@ -119,12 +119,12 @@ def _refuse_kubelets_servers(view: ClusterReader, planes: Sequence[Node], stayin
             )
 
 
-def _read_others(view: ClusterReader, names: Sequence[str]) -> EtcdFacts:
+def _read_others(reader: ClusterReader, names: Sequence[str]) -> EtcdFacts:
     """Read etcd's members from control planes that stay. One of these needs an API server that works."""
-    why, answering = ask_api_servers(view, names)
+    why, answering = ask_api_servers(reader, names)
     if why:
         raise Refused(why, remedy=REPAIR_API)
-    facts = read_members(view, answering)
+    facts = read_members(reader, answering)
     if facts.stacked and not facts.members:
         raise Refused(
             "cannot list the members of etcd: none answers on the control planes that stay, or quorum is lost",
@@ -151,11 +151,11 @@ def _tolerance(facts: EtcdFacts, gone: Sequence[str]) -> list[str]:
 # ---- hosts and pods -------------------------------------------------------------------------------------------------
 
 
-def _check_host(view: ClusterReader, node: Node, *, unreachable: bool) -> None:
+def _check_host(reader: ClusterReader, node: Node, *, unreachable: bool) -> None:
     """Refuse a host that does not answer, or, with `unreachable`, one that does."""
     name = node.name
     try:
-        answer = sections(view.ask(name, LEFT))
+        answer = sections(reader.ask(name, LEFT))
     except HostUnreachable as err:
         if not unreachable:
             raise Refused(
@@ -175,11 +175,11 @@ def _check_host(view: ClusterReader, node: Node, *, unreachable: bool) -> None:
         raise Refused(f"{name} has no kubeadm", remedy="remove the node with the tool that made it")
 
 
-def _refuse_second_start(view: ClusterReader, node: Node) -> None:
+def _refuse_second_start(reader: ClusterReader, node: Node) -> None:
     """Refuse a silent host that nobody has declared dead: without its Node object, its pods start elsewhere."""
     if out_of_service(node):
         return
-    left = [pod for pod in leaving(view.pods_on(node.name).pods) if not pod.finished]
+    left = [pod for pod in leaving(reader.pods_on(node.name).pods) if not pod.finished]
     if pods := [pod for pod in left if pod.controller and pod.controller.kind != "DaemonSet"]:
         raise Refused(
             f"{node.name} may still run, and its {count(len(pods), 'pod')} would start a second time elsewhere",
@@ -188,7 +188,7 @@ def _refuse_second_start(view: ClusterReader, node: Node) -> None:
 
 
 def _refuse_homeless(
-    view: ClusterReader, node: Node, staying: Sequence[Node], request: RemoveRequest, now: float
+    reader: ClusterReader, node: Node, staying: Sequence[Node], request: RemoveRequest, now: float
 ) -> None:
     """Refuse if evicted pods fit on no node that stays, unless `--despite` accepts that.
 
@@ -196,8 +196,8 @@ def _refuse_homeless(
     """
     others = [each.name for each in staying]
     stages = drained([[node.name]], removed=True)
-    gone = tuple(each.name for each in read_nodes(view) if each.name not in (*others, node.name))
-    forecast = survey(view, (NodeStage(cordoned=gone), *stages), request.flags, now).forecast
+    gone = tuple(each.name for each in read_nodes(reader) if each.name not in (*others, node.name))
+    forecast = survey(reader, (NodeStage(cordoned=gone), *stages), request.flags, now).forecast
     despite = {*request.flags.despite}
     kept = (each for each in forecast.applications if despite.isdisjoint((Verdict.NEVER, each.name)))
     if left := [fate.name for each in kept for fate in each.fates if fate.shut_out]:

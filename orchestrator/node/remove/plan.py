@@ -92,13 +92,15 @@ def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -
     return build.plan(KIND, f"remove {names[0]}" if len(names) == 1 else f"remove {len(names)} nodes")
 
 
-def undo(run: str, plan: Plan, past: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Past) -> Plan:
     """Uncordon the nodes that `run` cordoned, except those that it has begun to remove for good."""
     build = PlanBuilder(of_run=run, plan=next((step.params.plan for step in plan.steps_of(DeleteNodeParams)), ""))
-    end_moves(build, plan, past)
-    leaving = {step.node: step.params for step in plan.steps_of(LeaveEtcdParams) if step.id in past}
-    resets = {step.node: step.id for step in plan.steps_of(ResetHostParams) if step.id in past}
-    found = {step.node: past[step.id]["unschedulable"] for step in plan.steps_of(CordonParams) if step.id in past}
+    end_moves(build, plan, previous)
+    leaving = {step.node: step.params for step in plan.steps_of(LeaveEtcdParams) if step.id in previous}
+    resets = {step.node: step.id for step in plan.steps_of(ResetHostParams) if step.id in previous}
+    found = {
+        step.node: previous[step.id]["unschedulable"] for step in plan.steps_of(CordonParams) if step.id in previous
+    }
     steps = (
         build.step(
             node,
@@ -111,7 +113,7 @@ def undo(run: str, plan: Plan, past: Past) -> Plan:
             PATCH_TIMEOUT_S,
         )
         for node in plan.nodes()
-        if any(step.id in past for step in plan.steps() if step.node == node)
+        if any(step.id in previous for step in plan.steps() if step.node == node)
     )
     if lanes := [[step] for step in steps]:
         build.wave(*lanes)

@@ -42,9 +42,9 @@ RESET = script(__file__, "reset_host.sh")
 REPAIR_API = "orchestrator doctor; repair one first"
 
 
-def ask_api_servers(view: ClusterReader, names: Sequence[str]) -> tuple[str, list[str]]:
+def ask_api_servers(reader: ClusterReader, names: Sequence[str]) -> tuple[str, list[str]]:
     """Return why none of these control planes has an API server that works, or "", and which hosts answer."""
-    answers = attempt_all(names, lambda name: parse_api(view.ask(name, queries.API, "0"))[0])
+    answers = attempt_all(names, lambda name: parse_api(reader.ask(name, queries.API, "0"))[0])
     problems = [f"{answer.item}: {answer.error or answer.value}" for answer in answers if answer.error or answer.value]
     listed = "; ".join(problems) or "there is no other control plane"
     why = f"no API server that works would be left: {listed}" if len(problems) == len(names) else ""
@@ -66,21 +66,21 @@ class WaitForVolumes:
     def __init__(self) -> None:
         self._waited: set[str] = set()  # ids of the steps that waited long enough in this process
 
-    def probe(self, view: ClusterReader, step: Step[DetachParams]) -> Facts:
-        return {"attached": list(view.node(step.node).attached_volumes)}
+    def probe(self, reader: ClusterReader, step: Step[DetachParams]) -> Facts:
+        return {"attached": list(reader.node(step.node).attached_volumes)}
 
-    def decide(self, now: Facts, step: Step[DetachParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DetachParams], previous: Past) -> Decision:
         """Done without volumes, or after the wait."""
-        if not now:
+        if not facts:
             return Needed("wait until volumes are detached")
-        if not now["attached"]:
+        if not facts["attached"]:
             return Done("no volume is attached")
-        why = f"attached: {', '.join(now['attached'][:5])}"
+        why = f"attached: {', '.join(facts['attached'][:5])}"
         return Done(f"{why}; the reset unmounts them") if step.id in self._waited else Needed(why)
 
-    def apply(self, hands: ClusterWriter, step: Step[DetachParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[DetachParams], facts: Facts, run: StepContext) -> None:
         def attached() -> str:
-            return ", ".join(hands.node(step.node).attached_volumes)
+            return ", ".join(writer.node(step.node).attached_volumes)
 
         poll_until_clear(run, attached, DETACH_S)
         self._waited.add(step.id)
@@ -99,63 +99,63 @@ class LeaveEtcd(MemberListStep):
 
     params = LeaveEtcdParams
 
-    def probe(self, view: ClusterReader, step: Step[LeaveEtcdParams]) -> Facts:
-        asked = _asking_others(view, step)
-        _, facts = ask_members(view, asked.params.others)
+    def probe(self, reader: ClusterReader, step: Step[LeaveEtcdParams]) -> Facts:
+        asked = _asking_others(reader, step)
+        _, facts = ask_members(reader, asked.params.others)
         leaders = {f"{status.leader:x}" for status in facts.statuses}
         voters = {m.id for m in facts.members if not m.learner and f"{m.id:x}" not in step.params.old}
         heirs = sorted((s for s in facts.statuses if s.id in voters), key=lambda s: -s.raft_applied)
         return {
-            **super().probe(view, asked),
+            **super().probe(reader, asked),
             "risk": lacks_quorum_after(facts, step.params.old) if facts.members else "",
-            "last_api": ask_api_servers(view, asked.params.others)[0],
+            "last_api": ask_api_servers(reader, asked.params.others)[0],
             "leads": bool(leaders & set(step.params.old)),
             "heir": f"{heirs[0].id:x}" if heirs else "",
         }
 
-    def decide(self, now: Facts, step: Step[LeaveEtcdParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[LeaveEtcdParams], previous: Past) -> Decision:
         """Blocked if the members that are left would have no healthy majority, or no API server that works."""
-        if blocked := without_quorum(now):
+        if blocked := without_quorum(facts):
             return blocked
-        if not now["old"]:
+        if not facts["old"]:
             return Done("no member of etcd")
-        if now["risk"]:
+        if facts["risk"]:
             return Blocked(
-                f"{step.node} cannot leave etcd: {now['risk']}", "orchestrator etcd status; repair that first"
+                f"{step.node} cannot leave etcd: {facts['risk']}", "orchestrator etcd status; repair that first"
             )
-        if now["last_api"]:
-            return Blocked(now["last_api"], REPAIR_API)
-        lead = "move the leader away, " if now["leads"] else ""
-        return Needed(f"{lead}remove member {', '.join(now['old'])}", again=True)
+        if facts["last_api"]:
+            return Blocked(facts["last_api"], REPAIR_API)
+        lead = "move the leader away, " if facts["leads"] else ""
+        return Needed(f"{lead}remove member {', '.join(facts['old'])}", again=True)
 
-    def apply(self, hands: ClusterWriter, step: Step[LeaveEtcdParams], now: Facts, run: StepContext) -> None:
-        asked = _asking_others(hands, step)
-        if now["leads"]:
+    def apply(self, writer: ClusterWriter, step: Step[LeaveEtcdParams], facts: Facts, run: StepContext) -> None:
+        asked = _asking_others(writer, step)
+        if facts["leads"]:
             run.guard()
-            host = hands.host(step.node)  # only the leader can give its place away
-            argv = ["sh", "-c", ETCDCTL, "sh", "20s", "move-leader", now["heir"]]
+            host = writer.host(step.node)  # only the leader can give its place away
+            argv = ["sh", "-c", ETCDCTL, "sh", "20s", "move-leader", facts["heir"]]
             check_result(
                 host, host.run(argv, timeout_s=60.0), remedy=f"orchestrator etcd status; then resume {run.run}"
             )
         for name in asked.params.others:
-            hands.host(name)  # drops cached facts
-        now = self.probe(hands, step)
-        if isinstance(self.decide(now, step, {}), Needed) and not now["leads"]:
+            writer.host(name)  # drops cached facts
+        facts = self.probe(writer, step)
+        if isinstance(self.decide(facts, step, {}), Needed) and not facts["leads"]:
             if not step.params.unreachable:
                 run.guard()
-                hands.host(step.node).run(["sh", "-c", STOP_API_SERVER], timeout_s=60.0, repeatable=True)
-            for member in now["old"]:
-                change_members(hands, asked, now, run, "remove", member)
+                writer.host(step.node).run(["sh", "-c", STOP_API_SERVER], timeout_s=60.0, repeatable=True)
+            for member in facts["old"]:
+                change_members(writer, asked, facts, run, "remove", member)
 
 
-def _asking_others(view: ClusterReader, step: Step[LeaveEtcdParams]) -> Step[LeaveEtcdParams]:
+def _asking_others(reader: ClusterReader, step: Step[LeaveEtcdParams]) -> Step[LeaveEtcdParams]:
     """Return the step with the control planes that the cluster has now: some may have joined or left since."""
-    others = _other_control_planes(view, step.node)
+    others = _other_control_planes(reader, step.node)
     return replace(step, params=msgspec.structs.replace(step.params, others=others))
 
 
-def _other_control_planes(view: ClusterReader, node: str) -> tuple[str, ...]:
-    return tuple(n.name for n in view.nodes() if n.control_plane and n.name != node)
+def _other_control_planes(reader: ClusterReader, node: str) -> tuple[str, ...]:
+    return tuple(n.name for n in reader.nodes() if n.control_plane and n.name != node)
 
 
 class ResetHostParams(Params, frozen=True):
@@ -171,40 +171,40 @@ class ResetHost:
 
     params = ResetHostParams
 
-    def probe(self, view: ClusterReader, step: Step[ResetHostParams]) -> Facts:
-        answer, job = sections(view.ask(step.node, LEFT)), job_status(view, step)
+    def probe(self, reader: ClusterReader, step: Step[ResetHostParams]) -> Facts:
+        answer, job = sections(reader.ask(step.node, LEFT)), job_status(reader, step)
         if "end" not in answer:
             raise FactUnreadable(f"{step.node}: the answer is incomplete", remedy=f"check {step.node}, then resume")
         left = [section.words[0] for section in answer.get("left", ())]
         serves = "kube-apiserver" in left  # with etcd on other machines, no earlier step has stopped it
         return {
             "left": left,
-            "last_api": ask_api_servers(view, _other_control_planes(view, step.node))[0] if serves else "",
+            "last_api": ask_api_servers(reader, _other_control_planes(reader, step.node))[0] if serves else "",
             "trace": job.state,
             "rc": job.rc,
-            "unschedulable": view.node(step.node).unschedulable,
+            "unschedulable": reader.node(step.node).unschedulable,
         }
 
-    def decide(self, now: Facts, step: Step[ResetHostParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ResetHostParams], previous: Past) -> Decision:
         """Blocked while the node takes new pods, or has the last API server that works."""
-        finished = now["trace"] == "absent" or (now["trace"] == "ended" and now["rc"] == 0)
-        if finished and not now["left"]:
+        finished = facts["trace"] == "absent" or (facts["trace"] == "ended" and facts["rc"] == 0)
+        if finished and not facts["left"]:
             return Done("nothing of Kubernetes is left on the host")
         why = "kubeadm reset; network rules and configuration, kubeconfig files"
-        if not now["unschedulable"]:
+        if not facts["unschedulable"]:
             return Blocked(
                 f"{step.node} takes new pods", "resume, which drains it", until=step.params.drained, then=why
             )
-        if now["last_api"]:
-            return Blocked(now["last_api"], REPAIR_API)
-        return Needed(f"{why}; left: {', '.join(now['left'][:5])}" if past and now["left"] else why)
+        if facts["last_api"]:
+            return Blocked(facts["last_api"], REPAIR_API)
+        return Needed(f"{why}; left: {', '.join(facts['left'][:5])}" if previous and facts["left"] else why)
 
-    def apply(self, hands: ClusterWriter, step: Step[ResetHostParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[ResetHostParams], facts: Facts, run: StepContext) -> None:
         run.guard()
         # A reset that succeeded before is repeated: something of Kubernetes came back.
-        done = run_job(hands, step, ["sh", "-c", RESET], run, restart=now["trace"] == "ended")
+        done = run_job(writer, step, ["sh", "-c", RESET], run, restart=facts["trace"] == "ended")
         remedy = f"see `kubeadm reset` on {step.node}, then `orchestrator resume {run.run}`"
-        check_result(hands.host(step.node), done, remedy=remedy)
+        check_result(writer.host(step.node), done, remedy=remedy)
 
 
 class DeleteNodeParams(Params, frozen=True):
@@ -220,20 +220,20 @@ class DeleteNode:
 
     params = DeleteNodeParams
 
-    def probe(self, view: ClusterReader, step: Step[DeleteNodeParams]) -> Facts:
-        node = find_node(view, step.node)
+    def probe(self, reader: ClusterReader, step: Step[DeleteNodeParams]) -> Facts:
+        node = find_node(reader, step.node)
         return {"uid": node.uid if node else ""}
 
-    def decide(self, now: Facts, step: Step[DeleteNodeParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DeleteNodeParams], previous: Past) -> Decision:
         """Done when it is gone, also if another node has joined under its name since."""
-        before = past.get(step.id, now)
-        if not now["uid"] or now["uid"] != before["uid"]:
+        before = previous.get(step.id, facts)
+        if not facts["uid"] or facts["uid"] != before["uid"]:
             return Done("deleted")
         return Needed("delete the Node object", again=True)
 
-    def apply(self, hands: ClusterWriter, step: Step[DeleteNodeParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[DeleteNodeParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        hands.delete_node(hands.node(step.node))
+        writer.delete_node(writer.node(step.node))
 
 
 class ReturnNodeParams(RestoreSchedulingParams, frozen=True):
@@ -255,43 +255,43 @@ class ReturnNode:
     def __init__(self) -> None:
         self._cordon = RestoreScheduling()
 
-    def probe(self, view: ClusterReader, step: Step[ReturnNodeParams]) -> Facts:
-        if lost := _lost_part(view, step):
+    def probe(self, reader: ClusterReader, step: Step[ReturnNodeParams]) -> Facts:
+        if lost := _lost_part(reader, step):
             return {"lost": lost}
-        halted = step.params.halted and "halted" in sections(view.ask(step.node, LEFT))
-        return {"lost": "", "halted": halted, **self._cordon.probe(view, step)}
+        halted = step.params.halted and "halted" in sections(reader.ask(step.node, LEFT))
+        return {"lost": "", "halted": halted, **self._cordon.probe(reader, step)}
 
-    def decide(self, now: Facts, step: Step[ReturnNodeParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ReturnNodeParams], previous: Past) -> Decision:
         """Leave a node that can only be removed completely."""
-        if now["lost"]:
-            return Done(f"cannot be undone: {now['lost']}")
-        if now["halted"]:
+        if facts["lost"]:
+            return Done(f"cannot be undone: {facts['lost']}")
+        if facts["halted"]:
             return Needed("start the kubelet, which that run stopped")
-        return self._cordon.decide(now, step.read(RestoreSchedulingParams), past)
+        return self._cordon.decide(facts, step.read(RestoreSchedulingParams), previous)
 
-    def apply(self, hands: ClusterWriter, step: Step[ReturnNodeParams], now: Facts, run: StepContext) -> None:
-        if now["halted"]:
+    def apply(self, writer: ClusterWriter, step: Step[ReturnNodeParams], facts: Facts, run: StepContext) -> None:
+        if facts["halted"]:
             run.guard()
-            host = hands.host(step.node)
+            host = writer.host(step.node)
             check_result(host, host.run(START_KUBELET, timeout_s=60.0), remedy=f"journalctl -u kubelet on {step.node}")
-            now = self.probe(hands, step)
-        if isinstance(self.decide(now, step, {}), Needed):
-            self._cordon.apply(hands, step, now, run)
+            facts = self.probe(writer, step)
+        if isinstance(self.decide(facts, step, {}), Needed):
+            self._cordon.apply(writer, step, facts, run)
 
 
-def _lost_part(view: ClusterReader, step: Step[ReturnNodeParams]) -> str:
+def _lost_part(reader: ClusterReader, step: Step[ReturnNodeParams]) -> str:
     """Return what is removed of the node, and how to go on; "" if it is whole."""
     node, p = step.node, step.params
-    if not find_node(view, node):
+    if not find_node(reader, node):
         return "it has left the cluster; `orchestrator node add` joins a host"
     remedy = f"; `orchestrator node remove {node}` completes that"
     if p.reset:
-        left = sections(view.ask(node, LEFT)).get("left", ())
-        started = view.job_status(node, JobId(p.plan, p.reset)).state != "absent"
+        left = sections(reader.ask(node, LEFT)).get("left", ())
+        started = reader.job_status(node, JobId(p.plan, p.reset)).state != "absent"
         if started or KUBELET not in {section.words[0] for section in left}:
             return f"its host was reset{remedy}"
     if p.old:
-        _, facts = ask_members(view, _other_control_planes(view, node))
+        _, facts = ask_members(reader, _other_control_planes(reader, node))
         if not set(p.old) <= {f"{m.id:x}" for m in facts.members}:
             return f"its member of etcd was removed{remedy}"
     return ""

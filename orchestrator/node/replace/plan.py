@@ -96,15 +96,15 @@ def _leave(
         yield steps.build.step(one.old, destroy, machines.timeout_s + COMMAND_EXTRA_S)
 
 
-def undo(run: str, plan: Plan, past: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Past) -> Plan:
     """Uncordon what `run` cordoned and did not remove, and put back new machines that do not serve yet."""
     old = {step.node for step in plan.steps_of(DeleteNodeParams)}
     new = {step.node for step in plan.steps_of(PrepareParams)}
-    serving = {step.node for step in plan.steps_of(TidyParams) if step.id in past}  # the last step of a lane
+    serving = {step.node for step in plan.steps_of(TidyParams) if step.id in previous}  # the last step of a lane
     parts = (
-        cordons.undo(run, _lanes_of(plan, set(plan.nodes()) - old - new), past),
-        remove.undo(run, _lanes_of(plan, old), past),
-        add.undo(run, _lanes_of(plan, new - serving), past),
+        cordons.undo(run, _lanes_of(plan, set(plan.nodes()) - old - new), previous),
+        remove.undo(run, _lanes_of(plan, old), previous),
+        add.undo(run, _lanes_of(plan, new - serving), previous),
     )
     return Plan("release", f"release {run}", tuple(wave for part in parts for wave in part.waves))
 

@@ -41,20 +41,20 @@ class CreateMachine:
 
     creates_host = True
 
-    def probe(self, view: ClusterReader, step: Step[CreateParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[CreateParams]) -> Facts:
         """Read what the command answered in this run."""
-        machine = created.read(view.local_file(created.file_name(step.node)))
+        machine = created.read(reader.local_file(created.file_name(step.node)))
         return {"address": machine.address if machine and machine.plan == step.params.plan else None}
 
-    def decide(self, now: Facts, step: Step[CreateParams], past: Past) -> Decision:
-        if now["address"] is None:
+    def decide(self, facts: Facts, step: Step[CreateParams], previous: Past) -> Decision:
+        if facts["address"] is None:
             return Needed(f"a machine for {step.node}, in place of {step.params.replaces}")
-        return Done(f"it is at {now['address']}")
+        return Done(f"it is at {facts['address']}")
 
-    def apply(self, hands: ClusterWriter, step: Step[CreateParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[CreateParams], facts: Facts, run: StepContext) -> None:
         params = step.params
         request = {"name": step.node, "replaces": params.replaces, "version": params.version}
-        done = _call(hands, params, request, run)
+        done = _call(writer, params, request, run)
         try:
             answer = decoder(MachineAnswer).decode(done.stdout.strip() or b"{}")
         except msgspec.MsgspecError as err:
@@ -65,7 +65,7 @@ class CreateMachine:
                 remedy=f"print other text to standard error, then `orchestrator resume {run.run}`",
             ) from err
         machine = created.CreatedMachine(params.plan, answer.address or step.node)
-        created.save(hands.local_path(created.file_name(step.node)), machine)
+        created.save(writer.local_path(created.file_name(step.node)), machine)
 
 
 class DestroyParams(Params, frozen=True):
@@ -86,31 +86,31 @@ class DestroyMachine:
     def __init__(self) -> None:
         self._finished: set[str] = set()
 
-    def probe(self, view: ClusterReader, step: Step[DestroyParams]) -> Facts:
-        return {"node": find_node(view, step.node) is not None}
+    def probe(self, reader: ClusterReader, step: Step[DestroyParams]) -> Facts:
+        return {"node": find_node(reader, step.node) is not None}
 
-    def decide(self, now: Facts, step: Step[DestroyParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DestroyParams], previous: Past) -> Decision:
         """Blocked while the node is in the cluster."""
         if step.id in self._finished:
             return Done("destroyed")
         work = " ".join(step.params.argv)[:120]
-        if now["node"]:
+        if facts["node"]:
             text = f"{step.node} is still a node: its machine is not destroyed"
             return Blocked(text, f"orchestrator node remove {step.node}", until=step.params.removed, then=work)
         return Needed(work)
 
-    def apply(self, hands: ClusterWriter, step: Step[DestroyParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[DestroyParams], facts: Facts, run: StepContext) -> None:
         params = step.params
-        _call(hands, params, {"name": step.node, "address": params.address, "providerId": params.provider}, run)
+        _call(writer, params, {"name": step.node, "address": params.address, "providerId": params.provider}, run)
         self._finished.add(step.id)
 
 
 def _call(
-    hands: ClusterWriter, params: CreateParams | DestroyParams, request: dict[str, Any], run: StepContext
+    writer: ClusterWriter, params: CreateParams | DestroyParams, request: dict[str, Any], run: StepContext
 ) -> Completed:
     """Run a command of the user on this machine, with `request` on standard input."""
     run.guard()
-    host = hands.this_machine()
+    host = writer.this_machine()
     content = json.dumps(request).encode() + b"\n"
     done = host.run(params.argv, timeout_s=params.run_timeout_s, sudo=False, stdin=content)
     return check_result(host, done, remedy=f"fix the command, then `orchestrator resume {run.run}`")

@@ -25,10 +25,10 @@ def restore(counts: Mapping[str, int], *, existing: str, name: str, title: str, 
     return build.plan(KIND, title)
 
 
-def undo(run: str, plan: Plan, past: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Past) -> Plan:
     """Delete the copies of the objects on this machine. The objects in the cluster stay."""
     build = PlanBuilder(of_run=run)
     finish = next(plan.steps_of(FinishParams)).params
-    begun = any(step.node == NAMESPACES and step.id in past for step in plan.steps())
+    begun = any(step.node == NAMESPACES and step.id in previous for step in plan.steps())
     build.add(LAST, DiscardParams(plan=finish.plan, created=finish.created if begun else ()), None)
     return build.plan("release", f"release {run}")

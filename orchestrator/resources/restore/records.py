@@ -55,8 +55,8 @@ _ENTRY, _RESULT = decoder(Entry), decoder(Result)
 class Records:
     """The directory of one restore. Only this user can read it: the copies have the values of Secrets."""
 
-    def __init__(self, view: ClusterReader, plan: str) -> None:
-        self.directory: Path = view.local_path(f"resources/{plan}")
+    def __init__(self, reader: ClusterReader, plan: str) -> None:
+        self.directory: Path = reader.local_path(f"resources/{plan}")
 
     def create(self) -> None:
         """Create the directory."""

@@ -47,22 +47,22 @@ class ApplyObjects:
 
     params = ApplyParams
 
-    def probe(self, view: ClusterReader, step: Step[ApplyParams]) -> Facts:
-        records = Records(view, step.params.plan)
+    def probe(self, reader: ClusterReader, step: Step[ApplyParams]) -> Facts:
+        records = Records(reader, step.params.plan)
         done = sum(result.wave == step.node for result in records.results())
         return {"done": done, "copies": records.has_copies()}
 
-    def decide(self, now: Facts, step: Step[ApplyParams], past: Past) -> Decision:
-        left = step.params.objects - now["done"]
+    def decide(self, facts: Facts, step: Step[ApplyParams], previous: Past) -> Decision:
+        left = step.params.objects - facts["done"]
         if left <= 0:
             return Done(f"{count(step.params.objects, 'object')} applied")
-        if not now["copies"]:
+        if not facts["copies"]:
             return Blocked("the copies of the objects are gone from this machine", "start a new restore")
-        return Needed(f"{left} of {count(step.params.objects, 'object')}" if now["done"] else count(left, "object"))
+        return Needed(f"{left} of {count(step.params.objects, 'object')}" if facts["done"] else count(left, "object"))
 
-    def apply(self, hands: ClusterWriter, step: Step[ApplyParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[ApplyParams], now: Facts, run: StepContext) -> None:
         """Apply what has no result yet. Refused objects are tried again when the others are done."""
-        records, api = Records(hands, step.params.plan), hands.objects()
+        records, api = Records(writer, step.params.plan), writer.objects()
         finished = {result.title for result in records.results() if result.wave == step.node}
         applied = len(finished)
 
@@ -147,12 +147,12 @@ def _not_yet(entry: Entry, why: str) -> ApiConflict:
 class _CopiesStep:
     """Base of the steps that delete the copies of the objects."""
 
-    def probe(self, view: ClusterReader, step: Step[Any]) -> Facts:
-        return {"copies": Records(view, step.params.plan).has_copies()}
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
+        return {"copies": Records(reader, step.params.plan).has_copies()}
 
-    def decide(self, now: Facts, step: Step[Any], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[Any], previous: Past) -> Decision:
         """Done when there are no copies."""
-        if now["copies"]:
+        if facts["copies"]:
             return Needed("delete the copies on this machine")
         return Done("no copies of objects are left on this machine")
 
@@ -171,9 +171,9 @@ class FinishRestore(_CopiesStep):
 
     params = FinishParams
 
-    def apply(self, hands: ClusterWriter, step: Step[FinishParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[FinishParams], facts: Facts, run: StepContext) -> None:
         """An object without its owner stays: with a reference to nothing, it would be deleted."""
-        records, api = Records(hands, step.params.plan), hands.objects()
+        records, api = Records(writer, step.params.plan), writer.objects()
         results = records.results()
         made = {result.title for result in results if result.outcome in ("created", "recreated")}
         finished = {result.title for result in results if result.wave == step.node}
@@ -239,5 +239,5 @@ class DiscardCopies(_CopiesStep):
 
     params = DiscardParams
 
-    def apply(self, hands: ClusterWriter, step: Step[DiscardParams], now: Facts, run: StepContext) -> None:
-        Records(hands, step.params.plan).delete_copies()
+    def apply(self, writer: ClusterWriter, step: Step[DiscardParams], facts: Facts, run: StepContext) -> None:
+        Records(writer, step.params.plan).delete_copies()

@@ -17,20 +17,20 @@ from orchestrator.kube.versions import Version, parse
 MISSING_KUBECTL = "missing-kubectl"
 
 
-def read_control_plane(view: ClusterReader, node: str, query: Query) -> tuple[HostFacts, tuple[KubeadmBackup, ...]]:
+def read_control_plane(reader: ClusterReader, node: str, query: Query) -> tuple[HostFacts, tuple[KubeadmBackup, ...]]:
     """Return a host by `LOOK` or `EXAMINE`, and what kubeadm kept there. Raise if it cannot go back now."""
-    answer = view.ask(node, queries.KEPT)
+    answer = reader.ask(node, queries.KEPT)
     if running := parse_at_work(answer):
         raise Refused(
             f"{node}: commands still run there: {', '.join(running)}",
             remedy="wait; or find their run with `orchestrator runs`, and continue it: `orchestrator resume RUN`",
         )
-    return parse_look(node, view.ask(node, query)), parse_kept(answer)
+    return parse_look(node, reader.ask(node, query)), parse_kept(answer)
 
 
-def check_kubectl(view: ClusterReader, node: str, to: Version, accept: Collection[str]) -> None:
+def check_kubectl(reader: ClusterReader, node: str, to: Version, accept: Collection[str]) -> None:
     """Raise if the node that sets the version in kubeadm's configuration has no kubectl to do that with."""
-    if not view.layout(node).kubectl and MISSING_KUBECTL not in accept:
+    if not reader.layout(node).kubectl and MISSING_KUBECTL not in accept:
         raise Refused(
             f"{node} has no kubectl, which a rollback needs to change kubeadm's configuration; nothing was changed",
             remedy=f"install kubectl {to} on {node}: https://kubernetes.io/docs/tasks/tools/\n"
@@ -38,10 +38,10 @@ def check_kubectl(view: ClusterReader, node: str, to: Version, accept: Collectio
         )
 
 
-def warn_about_gate(view: ClusterReader, node: str, others: Iterable[str], say: Callable[[str], None]) -> None:
+def warn_about_gate(reader: ClusterReader, node: str, others: Iterable[str], say: Callable[[str], None]) -> None:
     """Warn if the last health check cannot pass. That is no reason to refuse: this node may be the first to recover."""
     for other in others:
-        if problem := parse_api(view.ask(other, queries.API, "0"))[0]:
+        if problem := parse_api(reader.ask(other, queries.API, "0"))[0]:
             say(f"warning: after {node} is rolled back, the run waits for the API server of {other}: {problem}")
 
 

@@ -68,12 +68,12 @@ def prepare(
 ) -> PreparedRollback:
     """Check that a control plane can go back, and make the plan. Without a `node`, a trial goes back as a whole."""
     # If its API server is the only one and is down, the addresses of hosts come from an earlier run on this machine.
-    view = app.reader
+    reader = app.reader
     say("reading the cluster")
     try:
         if app.settings.dry_run is DryRun.NONE:
             app.check_not_locked()
-        nodes, down = view.nodes(), None
+        nodes, down = reader.nodes(), None
     except ApiUnreachable as err:
         if not node:
             err.remedy = "if the only API server is down, name its node: orchestrator upgrade rollback NODE"
@@ -81,10 +81,10 @@ def prepare(
         nodes, down = (), err
     app.machines.add_nodes(nodes)
     if not down:
-        refuse_unfinished(view, _COMMAND, _concerned(nodes, node), nodes)
+        refuse_unfinished(reader, _COMMAND, _concerned(nodes, node), nodes)
     options = MaintenanceOptions(runs.plan_name("rollback", app.clock.wall()), app.owner, flags, drain_timeout_s)
     is_control_plane = any(n.name == node and n.control_plane for n in nodes)
-    if not node or (is_control_plane and configured_trial(view.kubeadm_configuration())):
+    if not node or (is_control_plane and configured_trial(reader.kubeadm_configuration())):
         return PreparedRollback(
             *trials.prepare(app, nodes, node, options.name, detour=detour, choice=choice, say=say), ()
         )
@@ -104,15 +104,15 @@ def _prepare_node(
     say: Callable[[str], None],
 ) -> PreparedRollback:
     """Prepare the rollback of one of kubeadm's control plane nodes. With `cached`, the only API server is down."""
-    view = app.reader
+    reader = app.reader
     planes = (node,) if cached else tuple(n.name for n in nodes if n.control_plane)
     by_name = {n.name: n for n in nodes}
     if node not in by_name:
         raise BadUsage(f"there is no node {node!r}", remedy=f"known nodes: {', '.join(by_name)}")
     if cached:
-        refuse_unfinished(view, _COMMAND, [node])
-    host, kept, to = _target(view, node, nodes, cached=cached is not None)
-    etcd = read_members(view, planes)
+        refuse_unfinished(reader, _COMMAND, [node])
+    host, kept, to = _target(reader, node, nodes, cached=cached is not None)
+    etcd = read_members(reader, planes)
     if cached:
         _check_only_member(node, etcd, cached)
         if cached.unseen:
@@ -120,17 +120,17 @@ def _prepare_node(
     if kept and kept.only_etcd and _needs_old_data(host, kept, etcd):
         say(f"etcd of {node} stays at its version: the older one would need older data, without later changes")
         kept = kept.without_etcd()
-    _check_data_directory(view, host, kept)
+    _check_data_directory(reader, host, kept)
     check_spare_programs(host, to)
-    data, losses = _old_data(view, host, kept, etcd)
-    manifests = read_manifests(view, node, to, sorted(kept.files.values()) if kept else ())
+    data, losses = _old_data(reader, host, kept, etcd)
+    manifests = read_manifests(reader, node, to, sorted(kept.files.values()) if kept else ())
     check_decryption(app, manifests, choice, say, data=data)
-    check_settings(view, manifests, choice, say)
+    check_settings(reader, manifests, choice, say)
     missing_images = manifests.missing_images()
     if missing_images and cached:
         say(f"warning: the kubelet of {node} will have to pull {', '.join(missing_images)}")
     others = [n for n in planes if n != node]
-    warn_about_gate(view, node, others, say)
+    warn_about_gate(reader, node, others, say)
     request = RollbackRequest(
         name=options.name,
         owner=app.owner,
@@ -140,7 +140,7 @@ def _prepare_node(
         data=data,
         snapshot=bool(etcd.statuses),
         etcd=str(kept.etcd or "") if kept else "",
-        settings=all(parse_api(view.ask(n, queries.API, "0"))[1] == to for n in others),
+        settings=all(parse_api(reader.ask(n, queries.API, "0"))[1] == to for n in others),
         packages=host.source != "files",
         away=bool(cached),
         address=network_address(by_name[node]),
@@ -149,7 +149,7 @@ def _prepare_node(
         lacks_images=bool(missing_images) and not cached,  # kubeadm needs the API to list them
     )
     if request.settings and not cached:
-        check_kubectl(view, node, to, choice.accept)
+        check_kubectl(reader, node, to, choice.accept)
     return PreparedRollback(to, rollback(node, to, kept, request), losses)
 
 
@@ -174,10 +174,10 @@ def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> Non
 
 
 def _target(
-    view: ClusterReader, node: str, nodes: tuple[Node, ...], *, cached: bool
+    reader: ClusterReader, node: str, nodes: tuple[Node, ...], *, cached: bool
 ) -> tuple[HostFacts, RollbackTarget | None, Version]:
     """Return the control plane as it is, the files to restore, and their version."""
-    host, backups = read_control_plane(view, node, queries.LOOK)
+    host, backups = read_control_plane(reader, node, queries.LOOK)
     # An interrupted rollback may have left the host without a manifest of the API server.
     if not host.control_plane and not cached:
         raise BadUsage(
@@ -204,10 +204,10 @@ def _kept(host: HostFacts, kept: tuple[KubeadmBackup, ...]) -> RollbackTarget | 
     )
 
 
-def _check_data_directory(view: ClusterReader, host: HostFacts, kept: RollbackTarget | None) -> None:
+def _check_data_directory(reader: ClusterReader, host: HostFacts, kept: RollbackTarget | None) -> None:
     """Raise if etcd's older manifest has another data directory: etcd was restored by hand since, or lost its data."""
     path = kept.files.get("etcd", "") if kept else ""
-    if other := find_other_data(view, host, path):
+    if other := find_other_data(reader, host, path):
         raise Refused(
             f"{host.node}: etcd's data are in {other.now}; the manifest from before the upgrade would start it on "
             f"{other.then}, {other.state}",
@@ -227,7 +227,7 @@ def _needs_old_data(host: HostFacts, kept: RollbackTarget, etcd: EtcdFacts) -> b
 
 
 def _old_data(
-    view: ClusterReader, host: HostFacts, kept: RollbackTarget | None, etcd: EtcdFacts
+    reader: ClusterReader, host: HostFacts, kept: RollbackTarget | None, etcd: EtcdFacts
 ) -> tuple[str, tuple[str, ...]]:
     """Return the copy of etcd's data that the older etcd needs, and what is lost with it."""
     node = host.node
@@ -241,7 +241,7 @@ def _old_data(
     if not kept.data:
         text = f"{node}: kubeadm kept no data of etcd {kept.etcd}"
         raise Refused(text, remedy="restore a snapshot from before the upgrade")
-    restore_tool.require_for_image(view, node, kept.files["etcd"])
+    restore_tool.require_for_image(reader, node, kept.files["etcd"])
     time = kept.data.rpartition("kubeadm-backup-etcd-")[2].partition("/")[0]
     return kept.data, (
         f"all changes to the cluster since {time}: etcd's data go back to the copy of that time",

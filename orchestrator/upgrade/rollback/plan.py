@@ -50,10 +50,10 @@ class RollbackRequest:
     away: bool = False  # the only API server is down: pods cannot be drained, and the run's lock is on the node's disk
 
 
-def way_back(plan: Plan, past: Past, err: Exception) -> str:
+def way_back(plan: Plan, previous: Past, err: Exception) -> str:
     """Return the command for a rollback if an upgrade ended because the only API server is down; else ""."""
     steps: list[Step[Any]] = [*plan.steps_of(KubeadmParams), *plan.steps_of(SwitchParams)]
-    only = [s.node for s in steps if s.id in past and s.params.control_planes == (s.node,)]
+    only = [s.node for s in steps if s.id in previous and s.params.control_planes == (s.node,)]
     away = isinstance(err, ApiUnreachable) or (isinstance(err, LeaseLost) and err.unanswered)
     if not only or not away:
         return ""

@@ -80,10 +80,10 @@ class NodeManifests:
 
 
 def read_manifests(
-    view: ClusterReader, node: str, version: Version, copies: Sequence[str], uncopied: Sequence[str] = ()
+    reader: ClusterReader, node: str, version: Version, copies: Sequence[str], uncopied: Sequence[str] = ()
 ) -> NodeManifests:
     """Read today's manifests, and kubeadm's `copies` by their paths. The components `uncopied` go back without one."""
-    parts = sections(view.ask(node, READ_MANIFESTS, *copies))
+    parts = sections(reader.ask(node, READ_MANIFESTS, *copies))
     current, old = ({s.words[0]: f"{s.text}\n" for s in parts.get(kind, ())} for kind in ("current", "copy"))
     names = [basename(path).removesuffix(".yaml") for path in copies]
     returning = (*(name for name in names if name in old), *uncopied)
@@ -91,7 +91,7 @@ def read_manifests(
 
 
 def check_settings(
-    view: ClusterReader, host: NodeManifests, choice: SettingsChoice, say: Callable[[str], None]
+    reader: ClusterReader, host: NodeManifests, choice: SettingsChoice, say: Callable[[str], None]
 ) -> None:
     """Show the settings that differ from before the upgrade. Raise Refused if the rollback should not start."""
     if not choice.keeps:
@@ -99,7 +99,7 @@ def check_settings(
         return
     kept = host.with_todays_settings()
     changes = _list_changes(kept)
-    if changes and choice.keep is None and parse_api(view.ask(host.node, queries.API, "0"))[0]:
+    if changes and choice.keep is None and parse_api(reader.ask(host.node, queries.API, "0"))[0]:
         raise Refused(
             f"{host.node}: the API server is down, and these settings differ from before the upgrade. They may be "
             f"the cause, or your data may need them; nothing was changed\n{changes}",
@@ -110,7 +110,9 @@ def check_settings(
         say(f"{host.node} keeps these settings, which differ from before the upgrade:\n{changes}")
     if UNKNOWN_FLAGS in choice.accept:
         return
-    if unknown := [f"  {name}: {word}" for name in kept for word in _unknown_words(view, host, name, kept[name], say)]:
+    if unknown := [
+        f"  {name}: {word}" for name in kept for word in _unknown_words(reader, host, name, kept[name], say)
+    ]:
         raise Refused(
             "\n".join([f"{host.node}: the older version does not know these settings; nothing was changed", *unknown]),
             remedy=f"remove them from /etc/kubernetes/manifests on {host.node}, or drop all changes:\n"
@@ -141,7 +143,7 @@ def _list_changes(kept: Mapping[str, OlderManifest]) -> str:
 
 
 def _unknown_words(
-    view: ClusterReader, host: NodeManifests, name: str, manifest: OlderManifest, say: Callable[[str], None]
+    reader: ClusterReader, host: NodeManifests, name: str, manifest: OlderManifest, say: Callable[[str], None]
 ) -> Iterator[str]:
     """Ask the older binary about the flags, feature gates and admission plugins that it did not run with."""
     before = set(re.findall(r"[\w-]+", host.copies.get(name, "")))
@@ -152,7 +154,7 @@ def _unknown_words(
     listed = [word for item in items if (word := item.partition("=")[0].rpartition(":")[2].strip()) not in before]
     if not flags and not listed:
         return
-    parts = sections(view.ask(host.node, ASK_ABOUT_FLAGS, manifest.image, name, *flags))
+    parts = sections(reader.ask(host.node, ASK_ABOUT_FLAGS, manifest.image, name, *flags))
     if "--" not in parts.text("help"):
         say(f"warning: {host.node}: cannot check that {manifest.image} knows its flags: the image cannot be run there")
         return

@@ -61,51 +61,51 @@ class RollBackStaticPods:
 
     params = StaticPodsParams
 
-    def probe(self, view: ClusterReader, step: Step[StaticPodsParams]) -> Facts:
-        job = packages.job_status(view, step)
-        return {**static_pod_versions(packages.host_facts(view, step.node)), "trace": job.state, "rc": job.rc}
+    def probe(self, reader: ClusterReader, step: Step[StaticPodsParams]) -> Facts:
+        job = packages.job_status(reader, step)
+        return {**static_pod_versions(packages.host_facts(reader, step.node)), "trace": job.state, "rc": job.rc}
 
-    def decide(self, now: Facts, step: Step[StaticPodsParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[StaticPodsParams], previous: Past) -> Decision:
         """Done when the old versions run, and this plan restored the data if it has to."""
         version = packages.target_version(step)
-        succeeded = now["trace"] == "ended" and now["rc"] == 0
+        succeeded = facts["trace"] == "ended" and facts["rc"] == 0
         wanted = dict.fromkeys(CONTROL_PLANE, str(version))
         if step.params.etcd:
             wanted["etcd"] = step.params.etcd
-        if succeeded and (others := other_versions(now["manifests"], wanted)):
+        if succeeded and (others := other_versions(facts["manifests"], wanted)):
             return Blocked(
                 f"{step.node}: kubeadm's copies of manifests are restored, and {', '.join(others)} is not of {version}",
                 f"find these manifests in {BACKUPS} on {step.node}, copy them to /etc/kubernetes/manifests, and resume",
             )
-        outdated = outdated_components(now, wanted)
+        outdated = outdated_components(facts, wanted)
         if not outdated and (succeeded or not step.params.data):
             return Done(f"static pods run {version}")
         work = f"{', '.join(outdated) or 'etcd'} to {version}"
         return Needed(f"{work}, with the data of {step.params.data}" if step.params.data else work)
 
-    def apply(self, hands: ClusterWriter, step: Step[StaticPodsParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[StaticPodsParams], facts: Facts, run: StepContext) -> None:
         # After a success, the command does not run again: only its result is read.
-        if step.params.etcd and not (now["trace"] == "ended" and now["rc"] == 0):
-            wait_for_quorum_without(hands, step, now, run)
+        if step.params.etcd and not (facts["trace"] == "ended" and facts["rc"] == 0):
+            wait_for_quorum_without(writer, step, facts, run)
         run.guard()
-        if step.params.keep_settings and now["trace"] != "running" and (now["trace"], now["rc"]) != ("ended", 0):
-            _write_kept_manifests(hands, step)
+        if step.params.keep_settings and facts["trace"] != "running" and (facts["trace"], facts["rc"]) != ("ended", 0):
+            _write_kept_manifests(writer, step)
         uncopied = (kept_manifest(step.params.plan, name) for name in step.params.uncopied)
         manifests = (*step.params.manifests, *uncopied) or (step.params.backup,)
         argv = ["sh", "-c", RESTORE_STATIC_PODS, "sh", step.params.data, step.params.plan, *manifests]
-        done = packages.run_job(hands, step, [*(WITH_DETOUR if step.params.detour else ()), *argv], run)
+        done = packages.run_job(writer, step, [*(WITH_DETOUR if step.params.detour else ()), *argv], run)
         try:
-            check_result(hands.host(step.node), done, remedy=recovery_commands(step, run.run, control_plane=True))
+            check_result(writer.host(step.node), done, remedy=recovery_commands(step, run.run, control_plane=True))
         except CommandFailed as err:
-            err.add_note(describe_static_pods(hands, step.node))
+            err.add_note(describe_static_pods(writer, step.node))
             raise
 
 
-def _write_kept_manifests(hands: ClusterWriter, step: Step[StaticPodsParams]) -> None:
+def _write_kept_manifests(writer: ClusterWriter, step: Step[StaticPodsParams]) -> None:
     """Prepare the older manifests with today's settings. They are not in the plan: they may contain passwords."""
     params = step.params
-    found = read_manifests(hands, step.node, packages.target_version(step), params.manifests, params.uncopied)
-    host = hands.host(step.node)
+    found = read_manifests(writer, step.node, packages.target_version(step), params.manifests, params.uncopied)
+    host = writer.host(step.node)
     for name, manifest in found.with_todays_settings().items():
         path = kept_manifest(params.plan, name)
         check_result(host, host.run(["mkdir", "-p", "-m", "700", dirname(path)], timeout_s=_FILE_S, repeatable=True))
@@ -128,35 +128,35 @@ class ReinstateStaticPods:
 
     params = ReinstateParams
 
-    def probe(self, view: ClusterReader, step: Step[ReinstateParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[ReinstateParams]) -> Facts:
         return {
-            "manifests": static_pod_versions(packages.host_facts(view, step.node))["manifests"],
-            "rollback": view.job_status(step.node, JobId(step.params.rollback, step.params.step)).state,
-            "trace": packages.job_status(view, step).state,
+            "manifests": static_pod_versions(packages.host_facts(reader, step.node))["manifests"],
+            "rollback": reader.job_status(step.node, JobId(step.params.rollback, step.params.step)).state,
+            "trace": packages.job_status(reader, step).state,
         }
 
-    def decide(self, now: Facts, step: Step[ReinstateParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ReinstateParams], previous: Past) -> Decision:
         """Done when the manifests have their versions again. They need not run: they may not have before."""
         before, run = step.params.before, step.params.of_run
-        if now["rollback"] == "running":
+        if facts["rollback"] == "running":
             return Blocked(f"{step.node}: the rollback is still replacing manifests", f"orchestrator release {run}")
-        others = [name for name, version in before.items() if now["manifests"].get(name) != version]
-        if not others and now["trace"] != "running":
+        others = [name for name, version in before.items() if facts["manifests"].get(name) != version]
+        if not others and facts["trace"] != "running":
             return Done("the manifests are as before the rollback")
         for name in CONTROL_PLANE:
-            if (version := now["manifests"].get(name)) not in (None, before.get(name), step.params.version):
+            if (version := facts["manifests"].get(name)) not in (None, before.get(name), step.params.version):
                 return Blocked(f"{step.node}: {name} was changed to {version} since", "orchestrator upgrade plan")
         return Needed(", ".join(f"{name} to {before[name]}" for name in others) or "the manifests are being replaced")
 
-    def apply(self, hands: ClusterWriter, step: Step[ReinstateParams], now: Facts, run: StepContext) -> None:
-        if now["manifests"].get("etcd") != step.params.before.get("etcd"):
-            wait_for_quorum_without(hands, step, now, run)
+    def apply(self, writer: ClusterWriter, step: Step[ReinstateParams], facts: Facts, run: StepContext) -> None:
+        if facts["manifests"].get("etcd") != step.params.before.get("etcd"):
+            wait_for_quorum_without(writer, step, facts, run)
         run.guard()
         replaced = rollback_directory(step.params.rollback)
         argv = ["sh", "-c", RESTORE_STATIC_PODS, "sh", "", step.params.plan, replaced]
-        done = packages.run_job(hands, step, argv, run, restart=now["trace"] == "ended")
+        done = packages.run_job(writer, step, argv, run, restart=facts["trace"] == "ended")
         check_result(
-            hands.host(step.node), done, remedy=f"on {step.node}: cp {replaced}/*.yaml /etc/kubernetes/manifests"
+            writer.host(step.node), done, remedy=f"on {step.node}: cp {replaced}/*.yaml /etc/kubernetes/manifests"
         )
 
 
@@ -173,12 +173,12 @@ class RestoreKubeadmSettings:
 
     params = KubeadmSettingsParams
 
-    def probe(self, view: ClusterReader, step: Step[KubeadmSettingsParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[KubeadmSettingsParams]) -> Facts:
         """Read the version; "" while the API server is down that earlier steps start."""
         try:
             if step.params.without_api:
-                view.ping_api()  # fails at once, without retries
-            configuration = view.kubeadm_configuration()
+                reader.ping_api()  # fails at once, without retries
+            configuration = reader.kubeadm_configuration()
         except ApiError as err:
             if not step.params.without_api or not err.retryable:
                 raise
@@ -187,20 +187,20 @@ class RestoreKubeadmSettings:
         version = lines[0][1] if lines and len(lines[0]) > 1 else ""
         return {"version": version, **({"trial": True} if _ends_trial(configuration, step) else {})}
 
-    def decide(self, now: Facts, step: Step[KubeadmSettingsParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[KubeadmSettingsParams], previous: Past) -> Decision:
         """Done when the version is set."""
         wanted = str(packages.target_version(step))
-        if now["version"] == wanted:
-            return Needed("end the trial") if now.get("trial") else Done(f"{wanted} is set")
-        return Needed(f"{now['version']} to {wanted}" if now["version"] else f"to {wanted}, if another one is set")
+        if facts["version"] == wanted:
+            return Needed("end the trial") if facts.get("trial") else Done(f"{wanted} is set")
+        return Needed(f"{facts['version']} to {wanted}" if facts["version"] else f"to {wanted}, if another one is set")
 
-    def apply(self, hands: ClusterWriter, step: Step[KubeadmSettingsParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[KubeadmSettingsParams], facts: Facts, run: StepContext) -> None:
         """Set the version, to which `kubeadm upgrade node` upgrades."""
         run.guard()
-        changed = with_version(hands.kubeadm_configuration(), str(packages.target_version(step)))
+        changed = with_version(writer.kubeadm_configuration(), str(packages.target_version(step)))
         if _ends_trial(changed, step):
             changed = with_emulation(changed, "", None)
-        write_cluster_configuration(hands, step.node, changed)
+        write_cluster_configuration(writer, step.node, changed)
 
 
 def _ends_trial(configuration: str, step: Step[KubeadmSettingsParams]) -> bool:
@@ -220,19 +220,19 @@ class DowngradePackages:
 
     params = DowngradeParams
 
-    def probe(self, view: ClusterReader, step: Step[DowngradeParams]) -> Facts:
-        return kubelet_state(view, step)
+    def probe(self, reader: ClusterReader, step: Step[DowngradeParams]) -> Facts:
+        return kubelet_state(reader, step)
 
-    def decide(self, now: Facts, step: Step[DowngradeParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DowngradeParams], previous: Past) -> Decision:
         """Done when the packages are installed, and a kubelet among them runs."""
-        version, before = packages.target_version(step), past.get(step.id, now)
-        problem = packages.package_problem(now, tuple(step.params.packages), version, before["held"])
-        runs = now["running"] == str(version) and not now["replaced"]
+        version, before = packages.target_version(step), previous.get(step.id, facts)
+        problem = packages.package_problem(facts, tuple(step.params.packages), version, before["held"])
+        runs = facts["running"] == str(version) and not facts["replaced"]
         if not problem and (runs or "kubelet" not in step.params.packages):
             return Done(f"{version} is installed")
-        return Needed(problem or f"kubelet {now['running'] or 'not running'} to {version}")
+        return Needed(problem or f"kubelet {facts['running'] or 'not running'} to {version}")
 
-    def apply(self, hands: ClusterWriter, step: Step[DowngradeParams], now: Facts, run: StepContext) -> None:
-        source = packages.source_of(now)
+    def apply(self, writer: ClusterWriter, step: Step[DowngradeParams], facts: Facts, run: StepContext) -> None:
+        source = packages.source_of(facts)
         remedy = f"see on {step.node}: {source.versions}; then resume"
-        install_and_restart(hands, step, now, run, command=source.install(older=True), remedy=remedy)
+        install_and_restart(writer, step, facts, run, command=source.install(older=True), remedy=remedy)

@@ -35,43 +35,43 @@ _FINAL = {
 }
 
 
-def undo(run: str, plan: Plan, past: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Past) -> Plan:
     """Undo what a rollback did, last change first. Raise Refused if that would not restore the state before it."""
-    _check_reversible(run, plan, past)
+    _check_reversible(run, plan, previous)
     build, first = PlanBuilder(of_run=run), ""
-    restored = [step for step in plan.steps_of(StaticPodsParams) if step.id in past]
+    restored = [step for step in plan.steps_of(StaticPodsParams) if step.id in previous]
     for step in reversed(restored):
-        lane = list(_static_pods(build, step, past, lock=restored[0].node))
+        lane = list(_static_pods(build, step, previous, lock=restored[0].node))
         build.wave(lane)
         first = first or lane[0].id
     # Only now: a kubelet may not be newer than its API server.
-    build.wave(*(_packages(build, plan, past, node) for node in plan.nodes()))
-    for wave in drains.undo(run, plan, past).waves:
+    build.wave(*(_packages(build, plan, previous, node) for node in plan.nodes()))
+    for wave in drains.undo(run, plan, previous).waves:
         # The API may be down until the manifests are back, and a preview does not probe a step with `only_if`.
         build.wave(*([_after(first, build, step) for step in lane.steps] for lane in wave.lanes))
     return replace(build.plan("release", f"release {run}"), waves=tuple(wave for wave in build.waves if wave.lanes))
 
 
-def _check_reversible(run: str, plan: Plan, past: Past) -> None:
-    reasons = [_FINAL[step.action] for step in plan.steps() if step.id in past and step.action in _FINAL]
-    if any(step.params.data and step.id in past for step in plan.steps_of(StaticPodsParams)):
+def _check_reversible(run: str, plan: Plan, previous: Past) -> None:
+    reasons = [_FINAL[step.action] for step in plan.steps() if step.id in previous and step.action in _FINAL]
+    if any(step.params.data and step.id in previous for step in plan.steps_of(StaticPodsParams)):
         reasons.append("it has begun to replace etcd's data")
     if not reasons:
         return
     remedies = ["orchestrator upgrade plan    # to upgrade again"]
     *_, last = plan.steps()
-    if last.id not in past:
+    if last.id not in previous:
         remedies = [
             f"orchestrator resume {run}    # finish it",
             f"orchestrator release {run} --abandon    # give it up",
         ]
-        cordoned = (step.node for step in plan.steps_of(CordonParams) if step.id in past)
+        cordoned = (step.node for step in plan.steps_of(CordonParams) if step.id in previous)
         remedies += [f"orchestrator uncordon {node}    # only put the node back into service" for node in cordoned]
     raise Refused(f"run {run} cannot be undone: {reasons[0]}", remedy="\n".join(remedies))
 
 
-def _static_pods(build: PlanBuilder, step: Step[StaticPodsParams], past: Past, *, lock: str) -> Iterator[Step[Any]]:
-    before = past[step.id]
+def _static_pods(build: PlanBuilder, step: Step[StaticPodsParams], previous: Past, *, lock: str) -> Iterator[Step[Any]]:
+    before = previous[step.id]
     params = ReinstateParams(
         plan=_name(step),
         lock=lock,
@@ -92,15 +92,17 @@ def _static_pods(build: PlanBuilder, step: Step[StaticPodsParams], past: Past, *
     yield build.step(step.node, TidyParams(plan=_name(step)), FILE_S)
 
 
-def _packages(build: PlanBuilder, plan: Plan, past: Past, node: str) -> Iterator[Step[Any]]:
+def _packages(build: PlanBuilder, plan: Plan, previous: Past, node: str) -> Iterator[Step[Any]]:
     """Return to the repository and the versions that the rollback found."""
-    for moved in (step for step in plan.steps_of(RepositoryParams) if step.node == node and step.id in past):
-        found = [version for names in past[moved.id]["sources"].values() for name in names if (version := parse(name))]
+    for moved in (step for step in plan.steps_of(RepositoryParams) if step.node == node and step.id in previous):
+        found = [
+            version for names in previous[moved.id]["sources"].values() for name in names if (version := parse(name))
+        ]
         yield build.step(node, msgspec.structs.replace(moved.params, minor=minor(max(found))), FILE_S)
-    begun = [step for step in plan.steps_of(DowngradeParams) if step.node == node and step.id in past]
+    begun = [step for step in plan.steps_of(DowngradeParams) if step.node == node and step.id in previous]
     for step in reversed(begun):
         package = step.params.packages[0]
-        version = past[step.id]["installed"].get(package, step.params.version)
+        version = previous[step.id]["installed"].get(package, step.params.version)
         params = msgspec.structs.replace(step.params, version=version, plan=_name(step))
         yield build.step(node, params, PACKAGE_S, f":{package}")
     if begun:

@@ -85,7 +85,7 @@ def check_reached(found: ClusterServices) -> None:
 
 
 def read_layout(
-    view: ClusterReader, found: ClusterServices, selected: Collection[str], components: Collection[str] = COMPONENTS
+    reader: ClusterReader, found: ClusterServices, selected: Collection[str], components: Collection[str] = COMPONENTS
 ) -> tuple[ServiceLayout, EtcdFacts]:
     """Read the programs of the services, and the members of etcd."""
     used = list(facts.in_use(found, components))
@@ -93,11 +93,11 @@ def read_layout(
     def programs(name: str) -> dict[str, HostProgram]:
         own = [service for host, service in used if host == name]
         words = [word for service in own for word in (service.program, *facts.tool_names(found, name, service))]
-        return facts.parse_programs(view.ask(name, facts.PROGRAMS, *words))
+        return facts.parse_programs(reader.ask(name, facts.PROGRAMS, *words))
 
     there = run_all(dict.fromkeys(name for name, _ in used), programs)
     try:
-        speaker, etcd = ask_members(view, found.hosts_of(ETCD))
+        speaker, etcd = ask_members(reader, found.hosts_of(ETCD))
     except (FactUnreadable, HostError):  # a check reports that
         speaker, etcd = "", EtcdFacts()
     placed = []
@@ -120,9 +120,9 @@ def read_layout(
     return layout, etcd
 
 
-def with_leaders(view: ClusterReader, layout: ServiceLayout) -> ServiceLayout:
+def with_leaders(reader: ClusterReader, layout: ServiceLayout) -> ServiceLayout:
     """Add which components have a leader: `--leader-elect=false` is common with a single control plane."""
-    leases = {component: view.leader_lease(component) for component in MANAGERS}
+    leases = {component: reader.leader_lease(component) for component in MANAGERS}
     fresh = (name for name, lease in leases.items() if lease and lease.age_s < 6 * LEADER_LEASE_S)
     return replace(layout, elected=frozenset(fresh))
 
@@ -159,17 +159,17 @@ class EtcdUpgrade:
         plan.tidy()
 
     def with_findings(
-        self, view: ClusterReader, plan: Plan, of_kubeadm: Sequence[Finding], say: Callable[[str], None]
+        self, reader: ClusterReader, plan: Plan, of_kubeadm: Sequence[Finding], say: Callable[[str], None]
     ) -> tuple[Finding, ...]:
         """Add the findings of etcd to those of kubeadm's checks, in place of what these say about etcd."""
         if not self.layout.services or not (self.members.members or self.path):
             return tuple(of_kubeadm)
-        situation = self.situation(view, plan, say)
+        situation = self.situation(reader, plan, say)
         others = [f for f in of_kubeadm if f.check not in ("ExternalEtcd", "EtcdHealth", "EtcdAlarm")]
         own = [finding for check in checks.OF_ETCD for finding in check(situation)]
         return all_checks.worst_first([*others, *own, *self.unused()])
 
-    def situation(self, view: ClusterReader, plan: Plan, say: Callable[[str], None]) -> ServiceSituation:
+    def situation(self, reader: ClusterReader, plan: Plan, say: Callable[[str], None]) -> ServiceSituation:
         """Have each new program check the flags on the host that gets it, and read etcd's membership data."""
         situation = ServiceSituation(self.found, self.layout, plan, self.members, self.files.versions(ETCD))
         switches: dict[str, list[tuple[PlacedService, Version]]] = {}
@@ -177,20 +177,20 @@ class EtcdUpgrade:
             switches.setdefault(placed.host, []).append((placed, to))
         if switches:
             say("asking the new programs about the flags")
-        tried = run_all(switches, lambda host: [self._try(view, *switch) for switch in switches[host]])
+        tried = run_all(switches, lambda host: [self._try(reader, *switch) for switch in switches[host]])
         trials = {
             (host, placed.component, to): said
             for host in switches
             for (placed, to), said in zip(switches[host], tried[host], strict=True)
         }
-        membership = survey_membership(view, checks.hosts_to_check_for_stale_members(situation))
+        membership = survey_membership(reader, checks.hosts_to_check_for_stale_members(situation))
         return replace(situation, trials=trials, membership=membership)
 
-    def _try(self, view: ClusterReader, placed: PlacedService, to: Version) -> tuple[RefusedSetting, ...]:
+    def _try(self, reader: ClusterReader, placed: PlacedService, to: Version) -> tuple[RefusedSetting, ...]:
         service, program = placed.service, Path(self.files_for(placed, to)[0].path)
         words = (service.component, service.unit, str(0 if service.direct else service.pid), service.program)
         try:
-            return facts.parse_trial(view.ask(placed.host, facts.TRIAL, *words, stdin=program))
+            return facts.parse_trial(reader.ask(placed.host, facts.TRIAL, *words, stdin=program))
         except OrchestratorError as err:
             return (RefusedSetting("other", "", "", f"it could not be tried: {str(err).rpartition('`')[2].strip()}"),)
 
@@ -203,7 +203,7 @@ class EtcdUpgrade:
 
 
 def read_etcd(
-    view: ClusterReader,
+    reader: ClusterReader,
     found: ClusterServices,
     options: UpgradeOptions,
     files: ReleaseFiles,
@@ -212,7 +212,7 @@ def read_etcd(
     """Read the services of these components, and find the versions that etcd goes through."""
     if not found.of(ETCD) and not found.of(API_SERVER):
         return EtcdUpgrade(found, ServiceLayout((), frozenset()), EtcdFacts(), files, ())
-    layout, members = read_layout(view, found, options.nodes or (*found.hosts, *found.unreached), components)
+    layout, members = read_layout(reader, found, options.nodes or (*found.hosts, *found.unreached), components)
     own = [p.service.version for p in layout.of(ETCD) if p.host in layout.selected and p.service.installed]
     oldest = min(filter(None, own), default=None)
     return EtcdUpgrade(found, layout, members, files, facts.etcd_path(oldest, files.versions(ETCD)) if oldest else ())
@@ -230,12 +230,12 @@ def prepare(
     say: Callable[[str], None],
 ) -> PreparedServices:
     """Run the preflight checks and make the plan. Nothing is changed."""
-    view = app.reader
+    reader = app.reader
     _check_options(options)
     selected = select_hosts(tuple(dict.fromkeys((*found.hosts, *found.unreached))), options.nodes)
     say("reading the files" if options.files else "reading the services")
-    etcd = read_etcd(view, found, options, ReleaseFiles(options.files, say), COMPONENTS)
-    layout = replace(with_leaders(view, etcd.layout), nodes=frozenset(node.name for node in survey.nodes))
+    etcd = read_etcd(reader, found, options, ReleaseFiles(options.files, say), COMPONENTS)
+    layout = replace(with_leaders(reader, etcd.layout), nodes=frozenset(node.name for node in survey.nodes))
     etcd, current = replace(etcd, layout=layout), _current_version(layout)
     path = _upgrade_path(layout, current, options, etcd.files) if options.files else ()
     plan = planner.upgrade(layout, etcd.path, path, options, etcd.files_for)
@@ -251,7 +251,7 @@ def prepare(
         at_once=options.strategy == "all-at-once",
     )
     own = replace(
-        etcd.situation(view, plan, say),
+        etcd.situation(reader, plan, say),
         nodes=survey.nodes,
         api_problems=usual.api_problems,
         authority=app.session.authority,

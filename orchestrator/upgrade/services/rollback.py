@@ -34,19 +34,19 @@ def prepare(
 
     `nodes` is None if no API server answers.
     """
-    view, found = app.reader, _find(app, host, nodes)
+    reader, found = app.reader, _find(app, host, nodes)
     by_kubeadm = not found.of(API_SERVER)
     if by_kubeadm and host not in found.of(ETCD):
         return None
     if host in found.unreached:
         raise Refused(f"{host} cannot be asked: {found.unreached[host][0]}", remedy=found.unreached[host][1])
     select_hosts(tuple(found.hosts), [host])
-    layout, etcd = read_layout(view, found, [host], (ETCD,) if by_kubeadm else COMPONENTS)
+    layout, etcd = read_layout(reader, found, [host], (ETCD,) if by_kubeadm else COMPONENTS)
     # On a control plane of kubeadm, etcd is meant only while its own upgrade is not complete.
     versions = {placed.service.running for placed in layout.of(ETCD)}
     if by_kubeadm and found.hosts[host].node and len(versions) == 1 and None not in versions:
         return None
-    if running := parse_at_work(view.ask(host, queries.KEPT)):
+    if running := parse_at_work(reader.ask(host, queries.KEPT)):
         raise Refused(
             f"{host}: commands still run there: {', '.join(running)}",
             remedy="wait; or find their run with `orchestrator runs`, and continue it: `orchestrator resume RUN`",
@@ -54,12 +54,12 @@ def prepare(
     if nodes is None:
         say("no API server answers: nothing is drained, and cordons stay as they are")
     else:
-        layout = with_leaders(view, layout)
+        layout = with_leaders(reader, layout)
     back = way_back(layout, host, etcd, nodes or ())
     if back.note:
         say(back.note)
     paths = [path for placed in back.services for path in placed.tools.values()]
-    tools = facts.parse_programs(view.ask(host, facts.PROGRAMS, *paths))
+    tools = facts.parse_programs(reader.ask(host, facts.PROGRAMS, *paths))
     kept = [path for path, tool in tools.items() if back.to in tool.kept]
     return back.to, planner.rollback(layout, back.services, back.to, kept, options, away=nodes is None)
 

@@ -67,8 +67,8 @@ class SwitchService:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
 
-    def probe(self, view: ClusterReader, step: Step[SwitchParams]) -> Facts:
-        params, service, job = step.params, _read(view, step), packages.job_status(view, step)
+    def probe(self, reader: ClusterReader, step: Step[SwitchParams]) -> Facts:
+        params, service, job = step.params, _read(reader, step), packages.job_status(reader, step)
         there = str(service.running) == str(service.installed) == params.version and not service.replaced
         now: dict[str, Any] = {
             "installed": str(service.installed or ""),
@@ -77,48 +77,48 @@ class SwitchService:
             "trace": job.state,
         }
         if now["switched"]:
-            return now | {"problem": _why_not_ready(view, step, service)}
-        servers = {name: read_service(view, name, API_SERVER, unit) for name, unit in (params.servers or {}).items()}
+            return now | {"problem": _why_not_ready(reader, step, service)}
+        servers = {name: read_service(reader, name, API_SERVER, unit) for name, unit in (params.servers or {}).items()}
         now["servers"] = {name: str((server and server.version) or "") for name, server in servers.items()}
         if params.drain:
-            pods = judge_pods(view, step.node, params.drain, self._clock.wall()).having(PodAction.EVICT)
-            now["unschedulable"] = view.node(step.node).unschedulable
+            pods = judge_pods(reader, step.node, params.drain, self._clock.wall()).having(PodAction.EVICT)
+            now["unschedulable"] = reader.node(step.node).unschedulable
             now["left"] = [verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)]
         return now
 
-    def decide(self, now: Facts, step: Step[SwitchParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[SwitchParams], previous: Past) -> Decision:
         """Blocked if the version skew policy forbids the version, or the node is not drained."""
         params = step.params
-        if now["switched"]:
-            return Needed(now["problem"]) if now["problem"] else Done(f"{params.component} {params.version} runs")
-        work = f"{params.component} {now['running'] or 'not running'} to {params.version}"
-        if now["trace"] == "running":
+        if facts["switched"]:
+            return Needed(facts["problem"]) if facts["problem"] else Done(f"{params.component} {params.version} runs")
+        work = f"{params.component} {facts['running'] or 'not running'} to {params.version}"
+        if facts["trace"] == "running":
             return Needed(f"{work} (begun already)")
-        return _skew(now, step, work) or _not_drained(now, step, work) or Needed(work)
+        return _skew(facts, step, work) or _not_drained(facts, step, work) or Needed(work)
 
-    def apply(self, hands: ClusterWriter, step: Step[SwitchParams], now: Facts, run: StepContext) -> None:
-        if not now["switched"]:
+    def apply(self, writer: ClusterWriter, step: Step[SwitchParams], facts: Facts, run: StepContext) -> None:
+        if not facts["switched"]:
             if step.params.component != ETCD and step.params.members:  # a new kubelet restarts an etcd in a pod
-                wait_for_quorum_without(hands, step, now, run)
-            elif step.params.component == ETCD and now["trace"] != "running":
-                _wait_for_other_members(hands, step, run)
+                wait_for_quorum_without(writer, step, facts, run)
+            elif step.params.component == ETCD and facts["trace"] != "running":
+                _wait_for_other_members(writer, step, run)
             run.guard()
-            _switch(hands, step, now, run)
-        _wait_until_ready(hands, step, run)
+            _switch(writer, step, facts, run)
+        _wait_until_ready(writer, step, run)
 
 
-def _read(view: ClusterReader, step: Step[SwitchParams]) -> SystemdService:
-    service = read_service(view, step.node, step.params.component, step.params.unit)
+def _read(reader: ClusterReader, step: Step[SwitchParams]) -> SystemdService:
+    service = read_service(reader, step.node, step.params.component, step.params.unit)
     if service is None:
         text = f"{step.node}: the unit {step.params.unit} is gone, or masked"
         raise Refused(text, remedy="put it back and resume; or plan anew: orchestrator upgrade plan")
     return service
 
 
-def _skew(now: Facts, step: Step[SwitchParams], work: str) -> Blocked | None:
+def _skew(facts: Facts, step: Step[SwitchParams], work: str) -> Blocked | None:
     """Source: Kubernetes "Version Skew Policy": API servers are within one minor version, and nothing is newer."""
     params, version = step.params, packages.target_version(step)
-    for name, text in now["servers"].items():
+    for name, text in facts["servers"].items():
         server = parse(text)
         if server is None or server.minor < version.minor - (params.component == API_SERVER):
             return Blocked(
@@ -130,23 +130,23 @@ def _skew(now: Facts, step: Step[SwitchParams], work: str) -> Blocked | None:
     return None
 
 
-def _not_drained(now: Facts, step: Step[SwitchParams], work: str) -> Blocked | None:
-    if not now.get("unschedulable", True):
+def _not_drained(facts: Facts, step: Step[SwitchParams], work: str) -> Blocked | None:
+    if not facts.get("unschedulable", True):
         reason = f"{step.node} takes new pods: it is not cordoned"
-    elif now.get("left"):
-        reason = f"{step.node} is not drained: {len(now['left'])} pods are on it, {', '.join(now['left'][:5])}"
+    elif facts.get("left"):
+        reason = f"{step.node} is not drained: {len(facts['left'])} pods are on it, {', '.join(facts['left'][:5])}"
     else:
         return None
     return Blocked(reason, "resume, which cordons and drains the node", until=step.params.drained, then=work)
 
 
-def _wait_for_other_members(view: ClusterReader, step: Step[SwitchParams], run: StepContext) -> None:
+def _wait_for_other_members(reader: ClusterReader, step: Step[SwitchParams], run: StepContext) -> None:
     """Wait until the other members of etcd are a quorum, and have a version that goes with the new one."""
-    service, to = _read(view, step), packages.target_version(step)
+    service, to = _read(reader, step), packages.target_version(step)
 
     def why_not() -> str:
         try:
-            speaker, etcd = ask_members(view, sorted(step.params.members, key=step.node.__eq__))
+            speaker, etcd = ask_members(reader, sorted(step.params.members, key=step.node.__eq__))
         except (FactUnreadable, HostError) as err:
             return f"no etcd member answers; {err}"
         if not speaker:
@@ -162,14 +162,16 @@ def _wait_for_other_members(view: ClusterReader, step: Step[SwitchParams], run: 
         )
 
 
-def _switch(hands: ClusterWriter, step: Step[SwitchParams], now: Facts, run: StepContext) -> None:
-    params, service = step.params, _read(hands, step)
+def _switch(writer: ClusterWriter, step: Step[SwitchParams], facts: Facts, run: StepContext) -> None:
+    params, service = step.params, _read(writer, step)
     before = run.before.get("installed", "")
     back = "" if params.rollback or before == params.version else before
     port = _client_port(service) if params.close_connections else ""
     words = [params.unit, params.program, params.version, back, str(LASTS_S), port, *params.tools]
     try:
-        done = packages.run_job(hands, step, ["sh", "-c", SWITCH, "sh", *words], run, restart=now["trace"] == "ended")
+        done = packages.run_job(
+            writer, step, ["sh", "-c", SWITCH, "sh", *words], run, restart=facts["trace"] == "ended"
+        )
     except HostError as err:
         err.remedy = f"{err.remedy}\n{_ways(step, run.run, switched=True)}"
         raise
@@ -190,8 +192,8 @@ def _client_port(service: SystemdService) -> str:
     return service.flags.get("secure-port", "6443") if service.component == API_SERVER else ""
 
 
-def _wait_until_ready(view: ClusterReader, step: Step[SwitchParams], run: StepContext) -> None:
-    params, first = step.params, _read(view, step)
+def _wait_until_ready(reader: ClusterReader, step: Step[SwitchParams], run: StepContext) -> None:
+    params, first = step.params, _read(reader, step)
     renewals: set[float] = set()
 
     def fail(why: str) -> GoalNotReached:
@@ -200,13 +202,13 @@ def _wait_until_ready(view: ClusterReader, step: Step[SwitchParams], run: StepCo
 
     def why_not() -> str:
         try:
-            service = _read(view, step)
+            service = _read(reader, step)
             if service.restarts >= first.restarts + CRASHES or service.state.startswith(("failed", "inactive")):
                 raise fail(f"{service.unit} is {service.state}, after {service.restarts} restarts")
             if not params.elected or not service.runs:
-                return _why_not_ready(view, step, service)
+                return _why_not_ready(reader, step, service)
             # The lease of a leader that has ended looks fresh for some seconds: only a renewal shows that one leads.
-            lease = view.leader_lease(params.component)
+            lease = reader.leader_lease(params.component)
         except OrchestratorError as err:
             return waiting_text(err)[0]
         renewals.add(lease.at if lease else 0.0)
@@ -216,20 +218,20 @@ def _wait_until_ready(view: ClusterReader, step: Step[SwitchParams], run: StepCo
         raise fail(why)
 
 
-def _why_not_ready(view: ClusterReader, step: Step[SwitchParams], service: SystemdService) -> str:
+def _why_not_ready(reader: ClusterReader, step: Step[SwitchParams], service: SystemdService) -> str:
     """Return why a service does not serve; "" if it does. Gates ask for kubelets."""
     if not service.runs:
         return f"{service.unit} is {service.state}"
     try:
         if service.component == API_SERVER:
-            return parse_api(view.ask(step.node, queries.API, "0"))[0]
-        return _why_not_member(view, step.node, service, service.running) if service.component == ETCD else ""
+            return parse_api(reader.ask(step.node, queries.API, "0"))[0]
+        return _why_not_member(reader, step.node, service, service.running) if service.component == ETCD else ""
     except FactUnreadable as err:  # a server that starts answers half
         return str(err)
 
 
-def _why_not_member(view: ClusterReader, host: str, service: SystemdService, version: Version | None) -> str:
-    etcd = read_members(view, [host])
+def _why_not_member(reader: ClusterReader, host: str, service: SystemdService, version: Version | None) -> str:
+    etcd = read_members(reader, [host])
     member = member_of(etcd, service)
     status = etcd.answered.get(member.id) if member else None
     if status is None or parse(status.version) != version:

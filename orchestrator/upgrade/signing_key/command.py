@@ -76,14 +76,14 @@ def parse_fingerprint(text: str) -> str:
 
 
 def find_renewals(
-    view: ClusterReader,
+    reader: ClusterReader,
     packages: NodePackages,
     trusted: Collection[str],
     confirm: Callable[[str], bool] | None,
     now: float,
 ) -> KeyRenewals:
     """Find the keys that hosts need. Raise if nothing vouches for one: the preflight runs a kubeadm that it signed."""
-    found = run_all(list(packages), lambda node: _renew(view, node, packages[node], now))
+    found = run_all(list(packages), lambda node: _renew(reader, node, packages[node], now))
     renewals = {node: own for node, (_, own) in found.items()}
     strangers: dict[str, list[tuple[str, KeyRenewal]]] = {}
     for node, each in ((node, each) for node, own in renewals.items() for each in own):
@@ -107,7 +107,7 @@ def find_renewals(
 
 
 def _renew(
-    view: ClusterReader, node: str, offers: Mapping[str, AvailablePackages], now: float
+    reader: ClusterReader, node: str, offers: Mapping[str, AvailablePackages], now: float
 ) -> tuple[dict[str, AvailablePackages], tuple[KeyRenewal, ...]]:
     """Return what a host is offered with the keys that it needs, and these."""
     keyrings = {path: keys for offer in offers.values() for path, keys in offer.keyrings.items()}
@@ -130,7 +130,7 @@ def _renew(
     cured = dict(offers)
     for minor in (minor for minor, offer in offers.items() if offer.error and not offer.absent):
         for each in candidates:
-            again = parse_available(view.ask(node, APT.offers, minor, _encoded(each.key)))
+            again = parse_available(reader.ask(node, APT.offers, minor, _encoded(each.key)))
             if not again.error or again.absent:
                 cured[minor] = replace(again, with_key=_encoded(each.key))
                 renewals += [] if each in renewals else [each]

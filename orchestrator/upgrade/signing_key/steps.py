@@ -35,8 +35,8 @@ class RenewSigningKey:
 
     params = SigningKeyParams
 
-    def probe(self, view: ClusterReader, step: Step[SigningKeyParams]) -> Facts:
-        parts, key = sections(view.ask(step.node, READ_KEYS, step.params.path)), step.params.parsed
+    def probe(self, reader: ClusterReader, step: Step[SigningKeyParams]) -> Facts:
+        parts, key = sections(reader.ask(step.node, READ_KEYS, step.params.path)), step.params.parsed
         content = base64.b64decode(parts.text("key"))
         keys = parse_keys(content)
         return {
@@ -44,20 +44,20 @@ class RenewSigningKey:
             "renewed": any(each.fingerprint == key.fingerprint and each.ends >= key.ends for each in keys),
         }
 
-    def decide(self, now: Facts, step: Step[SigningKeyParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[SigningKeyParams], previous: Past) -> Decision:
         path, fingerprint = step.params.path, step.params.parsed.fingerprint
-        if not now["readable"]:
+        if not facts["readable"]:
             return Blocked(f"{step.node}: {path} is missing, or no keyring", "put it back, or start a new upgrade")
-        return Done(f"{path} has the key") if now["renewed"] else Needed(f"{fingerprint} for {path}")
+        return Done(f"{path} has the key") if facts["renewed"] else Needed(f"{fingerprint} for {path}")
 
-    def apply(self, hands: ClusterWriter, step: Step[SigningKeyParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[SigningKeyParams], facts: Facts, run: StepContext) -> None:
         path, key = step.params.path, step.params.parsed
-        content = base64.b64decode(sections(hands.ask(step.node, READ_KEYS, path)).text("key"))
+        content = base64.b64decode(sections(writer.ask(step.node, READ_KEYS, path)).text("key"))
         others = [each for each in parse_keys(content) if each.fingerprint != key.fingerprint]
         # Source: apt-secure(8): the name of a file with ASCII armor ends with `.asc`.
         renewed = keyring([*others, key], armored=is_armored(content) or path.endswith(".asc"))
         run.guard()
-        host = hands.host(step.node)
+        host = writer.host(step.node)
         done = host.run(["sh", "-c", WRITE_KEYS, "sh", path], timeout_s=60.0, stdin=renewed)
         check_result(host, done, remedy=f"see that {path} can be written on {step.node}, then resume")
-        hands.host(step.node)  # drops cached facts
+        writer.host(step.node)  # drops cached facts

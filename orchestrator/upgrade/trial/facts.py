@@ -70,9 +70,9 @@ def target(phase: TrialPhase, trial: Trial | None, control_planes: Sequence[Host
         )
     if new.line < FIRST:
         raise Refused(f"Kubernetes {minor(new)} cannot emulate {minor(old)}", remedy="upgrade without --trial")
-    if phase is TrialPhase.BEGIN and (past := [host.node for host in control_planes if unemulated(host, old)]):
+    if phase is TrialPhase.BEGIN and (previous := [host.node for host in control_planes if unemulated(host, old)]):
         raise Refused(
-            f"too late for a trial: {minor(new)} runs on {names(past)} without emulation",
+            f"too late for a trial: {minor(new)} runs on {names(previous)} without emulation",
             remedy="orchestrator upgrade finish" if trial else f"orchestrator upgrade apply --to {minor(new)}",
         )
     return to or (str(servers[-1]) if _newer(servers[-1], old) else minor(new))

@@ -33,10 +33,10 @@ def prepare(
     say: Callable[[str], None],
 ) -> tuple[Version, Plan]:
     """Return the old version, and the plan `name` that takes a control plane back to it; without a `node`, all."""
-    view = app.reader
+    reader = app.reader
     planes = tuple(each.name for each in nodes if each.control_plane)
-    configuration = view.kubeadm_configuration()
-    read = run_all(planes if configuration else (), lambda plane: read_control_plane(view, plane, queries.EXAMINE))
+    configuration = reader.kubeadm_configuration()
+    read = run_all(planes if configuration else (), lambda plane: read_control_plane(reader, plane, queries.EXAMINE))
     hosts = {plane: host for plane, (host, _) in read.items()}
     trial = facts.find_trial(configuration, hosts.values())
     if trial is None:
@@ -45,7 +45,7 @@ def prepare(
             remedy=f"orchestrator upgrade rollback {planes[0] if planes else 'NODE'} --dry-run",
         )
     # API servers that do not answer go first, so that those that serve go on serving.
-    serves = run_all([node] if node else planes, lambda plane: not parse_api(view.ask(plane, queries.API, "0"))[0])
+    serves = run_all([node] if node else planes, lambda plane: not parse_api(reader.ask(plane, queries.API, "0"))[0])
     by_name = {each.name: each for each in nodes}
     returning = tuple(
         _with_location(facts.way_back(*read[plane], trial.emulated), by_name[plane])
@@ -57,22 +57,22 @@ def prepare(
         check_spare_programs(hosts[each.name], each.version)
         if each.uncopied:
             say(f"{each.name}: kubeadm's copies of manifests are gone, so today's get the images of {each.version}")
-        manifests = read_manifests(view, each.name, each.version, each.manifests, each.uncopied)
+        manifests = read_manifests(reader, each.name, each.version, each.manifests, each.uncopied)
         check_decryption(app, manifests, choice, say)
-        check_settings(view, manifests, choice, say)
+        check_settings(reader, manifests, choice, say)
     members = [each.name for each in returning if "etcd" in hosts[each.name].components]
     staying = [host for plane, host in hosts.items() if plane not in serves]
     request = TrialRollback(
         name,
         planes,
         returning,
-        member=members[0] if members and read_members(view, members).statuses else "",
+        member=members[0] if members and read_members(reader, members).statuses else "",
         ends=all(_is_back(host, to) for host in staying),
         detour=detour and len(planes) > 1,
         keep_settings=choice.keeps,
     )
     if request.ends:
-        check_kubectl(view, returning[0].name, to, choice.accept)
+        check_kubectl(reader, returning[0].name, to, choice.accept)
     return to, rollback(request)
 
 

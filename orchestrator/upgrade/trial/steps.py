@@ -24,17 +24,17 @@ class SetEmulation:
 
     params = EmulationParams
 
-    def probe(self, view: ClusterReader, step: Step[EmulationParams]) -> Facts:
-        trial = configured_trial(view.kubeadm_configuration())
+    def probe(self, reader: ClusterReader, step: Step[EmulationParams]) -> Facts:
+        trial = configured_trial(reader.kubeadm_configuration())
         return {"emulated": minor(trial.emulated) if trial else ""}
 
-    def decide(self, now: Facts, step: Step[EmulationParams], past: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[EmulationParams], previous: Past) -> Decision:
         wanted = step.params.minor
-        if now["emulated"] == wanted:
+        if facts["emulated"] == wanted:
             return Done(f"{wanted} is emulated" if wanted else "no version is emulated")
-        return Needed(f"emulate {wanted}" if wanted else f"no longer emulate {now['emulated']}: no way back")
+        return Needed(f"emulate {wanted}" if wanted else f"no longer emulate {facts['emulated']}: no way back")
 
-    def apply(self, hands: ClusterWriter, step: Step[EmulationParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[EmulationParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        changed = with_emulation(hands.kubeadm_configuration(), step.params.minor, step.params.since)
-        write_cluster_configuration(hands, step.node, changed)
+        changed = with_emulation(writer.kubeadm_configuration(), step.params.minor, step.params.since)
+        write_cluster_configuration(writer, step.node, changed)

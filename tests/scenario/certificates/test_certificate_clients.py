@@ -124,7 +124,7 @@ def test_after_the_ca_has_expired_the_hosts_are_repaired_and_no_rollout_begins_w
 def test_a_workload_that_the_operator_restarts_during_the_pause_is_not_listed_again(operate):
     cluster = with_network_in_doubt()
     run = operate(cluster)
-    first_remedy = run(*REPLACE, code=20).err.partition("remedy: ")[2].splitlines()[0]
+    first_remedy = run(*REPLACE, code=20).err.partition("hint: ")[2].splitlines()[0]
     paused = run(*last_command(first_remedy), "--yes").out
     run(*REPLACE, code=20)
 

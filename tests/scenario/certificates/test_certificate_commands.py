@@ -48,7 +48,7 @@ def test_a_check_names_the_command_for_an_authority_and_leaves_kubelets_that_rot
     said = operate(PkiCluster())("certificates", "--check", "2y", "-o", "json", code=20)
 
     assert {each["path"] for each in json.loads(said.out)["certificates"] if not each["due"]} == {CLIENT}
-    assert "remedy: orchestrator certificates replace-ca" in said.err
+    assert "hint: orchestrator certificates replace-ca" in said.err
 
 
 def test_hosts_and_files_that_cannot_be_read_are_in_the_exit_code_and_the_metrics(operate, tmp_path):

@@ -50,4 +50,4 @@ def test_minikubes_own_ca_is_refused_and_the_suggested_others_are_replaced(opera
 def test_an_expired_ca_of_minikube_is_left_to_minikube(operate):
     cluster = PkiCluster(1, pki=MINIKUBE, days=(-400, -35), authority_days=(-3685, -35))
 
-    assert "remedy: minikube start" in operate(cluster)(*RENEW, "--node", "cp-1", code=20).err
+    assert "hint: minikube start" in operate(cluster)(*RENEW, "--node", "cp-1", code=20).err

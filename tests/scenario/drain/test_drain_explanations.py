@@ -16,7 +16,7 @@ def budgeted(world, ready_after_s, replicas=8):
 
 
 def looked_up(world):
-    return [of for what, of in world.hands.requests if what == "pods_of"]
+    return [of for what, of in world.writer.requests if what == "pods_of"]
 
 
 def test_a_budget_that_lets_a_pod_go_every_second_is_not_looked_into(world):
@@ -150,7 +150,7 @@ def test_a_drain_that_waits_asks_for_few_events(world):
     with pytest.raises(GoalNotReached):
         world.start(drain("node-1", timeout_s=60.0))
 
-    assert len([1 for what, _ in world.hands.requests if what == "warning"]) <= 6
+    assert len([1 for what, _ in world.writer.requests if what == "warning"]) <= 6
 
 
 def pending(world):

@@ -39,7 +39,7 @@ def settled(cluster):
 
 
 def asked(world, verb="evict"):
-    return [of for what, of in world.hands.requests if what == verb]
+    return [of for what, of in world.writer.requests if what == verb]
 
 
 def progress(world):
@@ -135,7 +135,7 @@ def test_a_preview_of_a_drain_shows_what_is_to_do_after_the_cordon(world, cluste
 
 
 def test_a_view_has_nothing_to_change_a_cluster_with(cluster):
-    assert not {"cordon", "uncordon", "evict", "delete"} & set(dir(cluster.view()))
+    assert not {"cordon", "uncordon", "evict", "delete"} & set(dir(cluster.reader()))
 
 
 def test_a_daemon_set_that_cannot_be_looked_up_is_not_taken_for_a_missing_one(world, cluster):
@@ -343,7 +343,7 @@ def test_a_budget_that_comes_up_during_the_drain_is_kept_too(world, cluster):
     kept = [b for _, b in cluster.log if isinstance(b, Budget)]
     assert on(cluster, "node-1") == []
     assert all(b.healthy >= b.needed for b in kept)
-    assert ("watch_budgets", "") in world.hands.requests
+    assert ("watch_budgets", "") in world.writer.requests
 
 
 def test_a_budget_that_its_controller_has_not_counted_yet_is_waited_for(world, cluster):
@@ -446,7 +446,7 @@ def test_deletions_instead_of_evictions_ask_no_budget(world, cluster):
     world.start(drain("node-1", disable_eviction=True))
 
     assert (asked(world), len(asked(world, "delete"))) == ([], 3)
-    assert ("watch_budgets", "") not in world.hands.requests
+    assert ("watch_budgets", "") not in world.writer.requests
 
 
 # ---- what the server answers ------------------------------------------------------------------------------------
@@ -938,11 +938,11 @@ def test_of_two_runs_at_once_the_second_is_refused_and_changes_nothing(world, cl
 def test_a_drain_reads_its_facts_once_for_each_look(world, cluster):
     step = next(s for s in drain("node-1").steps() if s.action == "node.drain")
     web(cluster, 4)
-    view = cluster.view()
+    reader = cluster.reader()
 
-    facts = Drain(lambda size: None, world.clock).probe(view, step)
+    facts = Drain(lambda size: None, world.clock).probe(reader, step)
 
-    asked = [what for what, _ in view.requests]
+    asked = [what for what, _ in reader.requests]
     assert (asked.count("pods_on"), asked.count("pods"), asked.count("nodes"), asked.count("node")) == (1, 1, 1, 1)
     assert facts["evict"] == [f"default/web-{i}" for i in range(1, 5)]
 

@@ -60,7 +60,7 @@ def test_a_pod_goes_when_its_responder_is_through_and_the_drain_quotes_it(world,
 def test_without_the_flag_or_without_evictions_the_api_is_never_asked(world, lifecycle, db, flags):
     world.start(drain("node-1", **flags))
 
-    assert "eviction_requests" not in {what for what, _ in world.hands.requests}
+    assert "eviction_requests" not in {what for what, _ in world.writer.requests}
 
 
 def test_where_the_api_is_not_served_pods_are_evicted_as_usual(world, cluster):

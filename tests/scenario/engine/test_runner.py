@@ -168,7 +168,7 @@ def test_the_facts_as_found_are_kept_for_every_step_also_a_skipped_one(bench):
 
     bench.start(plan(["a: sweep dust"]))
 
-    assert {step: facts["done"] for step, facts in read(bench.place).past.items()} == {
+    assert {step: facts["done"] for step, facts in read(bench.place).previous.items()} == {
         "a/sweep": True,
         "a/dust": False,
     }
@@ -453,9 +453,9 @@ def test_reason_that_follows_another_at_once_still_reaches_the_console(bench):
     class Gate(Deed):
         only_waits = True
 
-        def decide(self, now, step, past):
-            decision = super().decide(now, step, past)
-            return Needed("refused" if bench.clock.now() < 2 else "informer-sync") if past and late() else decision
+        def decide(self, now, step, previous):
+            decision = super().decide(now, step, previous)
+            return Needed("refused" if bench.clock.now() < 2 else "informer-sync") if previous and late() else decision
 
     def late():
         return bench.clock.now() < 30
@@ -475,11 +475,11 @@ def test_reason_that_follows_another_at_once_still_reaches_the_console(bench):
 
 def test_a_wait_that_ends_on_request_says_what_it_waited_for(bench):
     class Awaited(Deed):
-        def decide(self, now, step, past):
+        def decide(self, now, step, previous):
             if bench.room.changes:
                 bench.stop.request()
                 bench.stop.request()
-            return super().decide(now, step, past)
+            return super().decide(now, step, previous)
 
     bench.deeds = {"deed.do": Awaited()}
     bench.room.shows_after_s = {"a/sweep": 40.0}
@@ -502,7 +502,7 @@ def test_a_step_is_told_that_somebody_asked_to_stop_and_is_named_while_it_runs(b
     told = []
 
     class Patient(Deed):
-        def apply(self, hands, step, now, run):
+        def apply(self, writer, step, now, run):
             told.append((run.stopping(), list(bench.stop.running)))
             bench.stop.request()
             told.append(run.stopping())
@@ -611,7 +611,7 @@ def test_what_was_found_first_stays_on_record_when_a_step_is_done_again(bench):
     bench.resume()
 
     assert bench.room.changes == ["a/sweep", "a/polish"]
-    assert read(bench.place).past["a/sweep"]["done"] is True
+    assert read(bench.place).previous["a/sweep"]["done"] is True
 
 
 # ---- looking only -----------------------------------------------------------------------------------------------
@@ -645,10 +645,10 @@ class Waiting:
 
     only_waits = True
 
-    def probe(self, view, step):
+    def probe(self, reader, step):
         raise AssertionError(f"{step.id} is looked at before a run")
 
-    def decide(self, now, step, past):
+    def decide(self, now, step, previous):
         assert now == {}
         return Needed("waits")
 
@@ -707,7 +707,7 @@ def test_a_cluster_that_another_run_holds_is_left_alone(bench):
 
     assert bench.room.looks == {}
     assert bench.leases.record.holder == "bob@desk"
-    assert read(bench.place).past == {}
+    assert read(bench.place).previous == {}
 
 
 def test_a_run_that_lost_the_lease_starts_no_further_step(bench):

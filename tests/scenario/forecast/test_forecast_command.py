@@ -52,7 +52,7 @@ def test_the_answer_comes_first_then_the_applications_then_the_way_out(forecast)
         f"never    shop/db      1     budget db (minAvailable: 1): {why}",
         "moves    shop/web     1     a pod is missing for about 4 s",
         "",
-        "remedy: shop/db: run one more replica, or let it allow one of its pods to be away",
+        "hint: shop/db: run one more replica, or let it allow one of its pods to be away",
         "",
         "The drain would stop before it changes anything. It would go on with --force --despite shop/db",
     ]
@@ -168,4 +168,4 @@ def test_wrong_input_is_one_line_with_a_remedy(forecast, words, content, message
 
     assert (code, out) == (2, "")
     assert message in err.splitlines()[0]
-    assert err.splitlines()[1].startswith("remedy: ")
+    assert err.splitlines()[1].startswith("hint: ")

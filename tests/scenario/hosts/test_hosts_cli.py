@@ -152,7 +152,7 @@ def app(*nodes, error=None, ssh=False):
         return nodes
 
     made = App(ConnectionSettings(ssh=ssh), Recorder())
-    made.view = SimpleNamespace(nodes=listed)
+    made.reader = SimpleNamespace(nodes=listed)
     return made
 
 

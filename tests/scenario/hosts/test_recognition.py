@@ -130,7 +130,7 @@ def app(*nodes, authority=AUTHORITY):
         return nodes
 
     session = SimpleNamespace(server="https://cluster:6443", authority=authority)
-    return SimpleNamespace(view=SimpleNamespace(nodes=listed), session=session)
+    return SimpleNamespace(reader=SimpleNamespace(nodes=listed), session=session)
 
 
 def host(name, authority=AUTHORITY, place="ssh 198.18.3.13"):
@@ -218,7 +218,7 @@ def test_while_the_api_is_down_a_host_without_a_readable_authority_is_no_other_m
 def test_a_resumed_run_recognizes_the_hosts_that_it_noted(server, cluster):
     cluster("another")
     app = App(ConnectionSettings(), Recorder())
-    app.view.nodes()
+    app.read_only.nodes()
     step = Step("1/node-1/hold", "packages.hold", "node-1", Params(address="198.18.0.11"), 60.0)
     plan = Plan("release", "release run-1", (Wave((Lane("node-1", (step,)),)),))
 

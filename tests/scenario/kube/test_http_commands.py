@@ -80,7 +80,7 @@ def fails(result, code, error, remedy):
     """It ended so, in the form in which every error ends."""
     assert result.code == code
     errors = [line for line in result.err.splitlines() if line.startswith("error: ")]
-    remedies = [line for line in result.err.splitlines() if line.startswith("remedy: ")]
+    remedies = [line for line in result.err.splitlines() if line.startswith("hint: ")]
     assert len(errors) == 1, result.err
     assert error in result.err
     assert remedies, result.err
@@ -713,9 +713,7 @@ def test_the_status_of_etcd_without_an_api_and_without_anything_known_says_how_t
     result = run("etcd", "status")
 
     assert result.code == 12
-    assert (
-        "remedy: or name control planes, which are asked over SSH: orchestrator etcd status --node NAME" in result.err
-    )
+    assert "hint: or name control planes, which are asked over SSH: orchestrator etcd status --node NAME" in result.err
 
 
 def test_status_for_people_names_cluster_nodes_and_etcd(run, cluster):

@@ -17,10 +17,10 @@ DAEMON_SET = "/apis/apps/v1/namespaces/kube-system/daemonsets/agent"
 
 @pytest.fixture
 def reading(server, clock, tmp_path):
-    def view(**settings):
+    def reader(**settings):
         return ApiReader(server.session(tmp_path), clock, Recorder(), **settings)
 
-    return view
+    return reader
 
 
 def names(items):
@@ -98,10 +98,10 @@ def test_a_list_that_is_a_page_of_a_proxy_is_unreadable_and_not_empty(server, re
 def test_selectors_are_left_to_the_server(server, reading):
     server.on("GET", NODES, ok(wire.listed()))
     server.on("GET", PODS, ok(wire.listed(wire.pod(), version="77")))
-    view = reading()
+    reader = reading()
 
-    view.nodes("role=web,zone!=a")
-    found = view.pods_on("n1", "app in (a,b)")
+    reader.nodes("role=web,zone!=a")
+    found = reader.pods_on("n1", "app in (a,b)")
 
     assert server.requests[0].query["labelSelector"] == "role=web,zone!=a"
     assert server.requests[1].query["fieldSelector"] == "spec.nodeName=n1"
@@ -111,14 +111,14 @@ def test_selectors_are_left_to_the_server(server, reading):
 
 def test_the_pods_of_this_second_are_given_again_for_the_same_node_and_selector_only(server, reading, clock):
     server.on("GET", PODS, ok(wire.listed()))
-    view = reading()
+    reader = reading()
 
-    view.pods_on("n1")
-    view.pods_on("n1")
-    view.pods_on("n2")
-    view.pods_on("n1", "app=web")
+    reader.pods_on("n1")
+    reader.pods_on("n1")
+    reader.pods_on("n2")
+    reader.pods_on("n1", "app=web")
     clock.pass_to(1.1)
-    view.pods_on("n1")
+    reader.pods_on("n1")
 
     assert len(server.requests) == 4
 
@@ -132,13 +132,13 @@ def test_all_pods_are_one_list(server, reading):
 
 def test_budgets_are_read_once_in_five_seconds(server, reading, clock):
     server.on("GET", BUDGETS, ok(wire.listed(wire.budget())), ok(wire.listed()))
-    view = reading()
+    reader = reading()
 
-    first = view.budgets()
+    first = reader.budgets()
     clock.pass_to(4.9)
-    again = view.budgets()
+    again = reader.budgets()
     clock.pass_to(5.1)
-    later = view.budgets()
+    later = reader.budgets()
 
     assert names(first) == names(again) == ["web"]
     assert later == ()
@@ -146,9 +146,9 @@ def test_budgets_are_read_once_in_five_seconds(server, reading, clock):
 
 def test_a_cluster_without_budgets_is_asked_once_as_well(server, reading):
     server.on("GET", BUDGETS, ok(wire.listed()))
-    view = reading()
+    reader = reading()
 
-    assert view.budgets() == view.budgets() == ()
+    assert reader.budgets() == reader.budgets() == ()
     assert len(server.requests) == 1
 
 

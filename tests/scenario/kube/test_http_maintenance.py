@@ -21,7 +21,7 @@ apiserver_request_total{code="200"} 12
 
 
 @pytest.fixture
-def view(server, clock, tmp_path):
+def reader(server, clock, tmp_path):
     return KubeMaintenance(server.session(tmp_path), clock, Recorder(), patience_s=1.0)
 
 
@@ -35,18 +35,18 @@ def lease(at, said_at="Tue, 24 Nov 2026 10:00:07 GMT"):
 @pytest.mark.parametrize(
     ("at", "found"), [("2026-11-24T10:00:00.500000Z", LeaseRenewal(AT + 0.5, AT + 7)), (None, None)]
 )
-def test_a_heartbeat_is_the_renewal_of_the_nodes_lease(server, view, at, found):
+def test_a_heartbeat_is_the_renewal_of_the_nodes_lease(server, reader, at, found):
     server.on("GET", f"{LEASES}/kube-node-lease/leases/n1", lease(at))
 
-    assert view.kubelet_lease("n1") == found
+    assert reader.kubelet_lease("n1") == found
 
 
 @pytest.mark.parametrize("headers", [{"Date": ""}, {"Date": "yesterday"}])
-def test_a_server_that_does_not_tell_the_time_is_taken_to_have_ours(server, view, clock, headers):
+def test_a_server_that_does_not_tell_the_time_is_taken_to_have_ours(server, reader, clock, headers):
     answer = replace(lease("2026-11-24T10:00:00Z"), headers=headers)
     server.on("GET", f"{LEASES}/kube-node-lease/leases/n1", answer)
 
-    assert view.kubelet_lease("n1").asked == clock.wall()
+    assert reader.kubelet_lease("n1").asked == clock.wall()
 
 
 PROXY = "/api/v1/nodes/n1/proxy"
@@ -65,10 +65,10 @@ PROXY = "/api/v1/nodes/n1/proxy"
     ],
     ids=["well", "refuses", "timeout", "no route", "no kubelet on a machine that runs", "no answer", "no tunnel"],
 )
-def test_a_kubelet_is_asked_once_by_the_api_server(server, view, answer, alive, text):
+def test_a_kubelet_is_asked_once_by_the_api_server(server, reader, answer, alive, text):
     server.on("GET", f"{PROXY}/healthz", answer)
 
-    told = view.ask_kubelet("n1")
+    told = reader.ask_kubelet("n1")
 
     assert told.alive is alive
     assert text in told.text
@@ -85,104 +85,104 @@ def test_a_kubelet_is_asked_once_by_the_api_server(server, view, answer, alive, 
     ],
     ids=["well", "no certificate yet", "another authority", "refused", "packets are lost"],
 )
-def test_a_kubelet_whose_certificate_nobody_has_approved_is_reached(server, view, answer, failure):
+def test_a_kubelet_whose_certificate_nobody_has_approved_is_reached(server, reader, answer, failure):
     server.on("GET", f"{PROXY}/healthz", answer)
 
-    told = view.kubelet_failure("n1")
+    told = reader.kubelet_failure("n1")
 
     assert told.endswith(failure)
     assert bool(told) is bool(failure)
 
 
-def test_a_server_that_has_just_started_does_not_ask_kubelets_yet(server, view):
+def test_a_server_that_has_just_started_does_not_ask_kubelets_yet(server, reader):
     server.on("GET", f"{PROXY}/healthz", said(403, "nodes is forbidden", reason="Forbidden"))
     server.on("GET", "/readyz", said(403, "forbidden", reason="Forbidden"))
 
-    assert "has just started" in view.kubelet_failure("n1")
+    assert "has just started" in reader.kubelet_failure("n1")
 
 
-def test_who_may_not_ask_a_kubelet_is_told_so(server, view):
+def test_who_may_not_ask_a_kubelet_is_told_so(server, reader):
     server.on("GET", f"{PROXY}/healthz", said(403, "nodes is forbidden", reason="Forbidden"))
     server.on("GET", "/readyz", page(200, "ok", "text/plain"))
 
     with pytest.raises(ApiForbidden, match="ask the kubelet of n1"):
-        view.ask_kubelet("n1")
+        reader.ask_kubelet("n1")
 
 
-def test_a_kubelet_lists_the_pods_that_run(server, view):
+def test_a_kubelet_lists_the_pods_that_run(server, reader):
     pods = [{"metadata": {"namespace": "web", "name": name, "uid": name}} for name in ("a", "b")]
     server.on("GET", f"{PROXY}/runningpods/", ok({"kind": "PodList", "metadata": {}, "items": pods}))
 
-    assert view.running_pods("n1") == ("web/a", "web/b")
+    assert reader.running_pods("n1") == ("web/a", "web/b")
 
 
-def test_a_leader_is_who_renews_the_lease_of_a_component(server, view):
+def test_a_leader_is_who_renews_the_lease_of_a_component(server, reader):
     server.on("GET", f"{LEASES}/kube-system/leases/kube-scheduler", lease("2026-11-24T10:00:00Z"))
     server.on("GET", f"{LEASES}/kube-system/leases/kube-controller-manager", said(404, "no lease"))
 
-    assert (view.leader_lease("kube-scheduler"), view.leader_lease("kube-controller-manager")) == (
+    assert (reader.leader_lease("kube-scheduler"), reader.leader_lease("kube-controller-manager")) == (
         LeaseRenewal(AT, AT + 7),
         None,
     )
 
 
-def test_a_glance_is_one_read(server, view):
+def test_a_glance_is_one_read(server, reader):
     server.on("GET", "/api/v1/nodes", ok({"items": []}))
 
-    view.ping_api()
+    reader.ping_api()
 
     assert [str(request) for request in server.requests] == ["GET /api/v1/nodes"]
 
 
-def test_a_glance_that_meets_a_connection_that_has_ended_is_made_again_at_once(server, view, clock):
+def test_a_glance_that_meets_a_connection_that_has_ended_is_made_again_at_once(server, reader, clock):
     server.on("GET", "/api/v1/nodes", HangUp(), ok({"items": []}))
 
-    view.ping_api()
+    reader.ping_api()
 
     assert clock.now() == 0
 
 
 @pytest.mark.parametrize("reply", [HangUp(), said(503, "starting")])
-def test_a_glance_has_no_patience(server, view, clock, reply):
+def test_a_glance_has_no_patience(server, reader, clock, reply):
     server.on("GET", "/api/v1/nodes", reply)
 
     with pytest.raises(ApiError) as caught:
-        view.ping_api()
+        reader.ping_api()
 
     assert caught.value.retryable
     assert clock.now() == 0
 
 
-def test_settings_are_kubeadms_own(server, view):
+def test_settings_are_kubeadms_own(server, reader):
     server.on("GET", SETTINGS, ok({"data": {"ClusterConfiguration": "kubernetesVersion: v1.36.3\n"}}))
 
-    assert view.kubeadm_configuration() == "kubernetesVersion: v1.36.3\n"
+    assert reader.kubeadm_configuration() == "kubernetesVersion: v1.36.3\n"
 
 
-def test_a_cluster_that_kubeadm_did_not_make_has_none(server, view):
+def test_a_cluster_that_kubeadm_did_not_make_has_none(server, reader):
     server.on("GET", SETTINGS, said(404, "not found"))
 
-    assert view.kubeadm_configuration() == ""
+    assert reader.kubeadm_configuration() == ""
 
 
-def test_deprecated_apis_are_those_that_were_asked_for(server, view):
+def test_deprecated_apis_are_those_that_were_asked_for(server, reader):
     server.on("GET", "/metrics", page(200, METRICS, "text/plain"))
 
-    assert view.deprecated_apis_in_use() == ("batch/v1/cronjobs@1.40", "v1/endpoints@")
+    assert reader.deprecated_apis_in_use() == ("batch/v1/cronjobs@1.40", "v1/endpoints@")
 
 
-def test_metrics_that_nobody_may_read_are_not_taken_for_none(server, view):
+def test_metrics_that_nobody_may_read_are_not_taken_for_none(server, reader):
     server.on("GET", "/readyz", page(200, "[+]etcd ok\n", "text/plain"))
     server.on("GET", "/metrics", said(403, "forbidden", reason="Forbidden"))
 
-    assert view.deprecated_apis_in_use() is None
+    assert reader.deprecated_apis_in_use() is None
 
 
-def test_a_server_that_is_not_well_is_not_taken_for_a_missing_object(server, view):
+def test_a_server_that_is_not_well_is_not_taken_for_a_missing_object(server, reader):
     for path in (SETTINGS, f"{LEASES}/kube-node-lease/leases/n1"):
         server.on("GET", path, said(500, "etcd is away"))
 
-    for ask in (view.kubeadm_configuration, lambda: view.kubelet_lease("n1")):
+    for ask in (reader.kubeadm_configuration, lambda: reader.kubelet_lease("n1")):
         with pytest.raises(ApiError):
             ask()
 
@@ -207,7 +207,7 @@ def written(name, *managers, namespace=""):
     return {"metadata": {"name": name, "namespace": namespace, "managedFields": fields}}
 
 
-def test_objects_tell_who_wrote_them_in_a_version_that_goes(server, view):
+def test_objects_tell_who_wrote_them_in_a_version_that_goes(server, reader):
     server.on("GET", "/apis/flow.io", GROUP)
     server.on("GET", "/apis/flow.io/v1", RESOURCES)
     helm, admin = ("helm", "flow.io/v1beta3"), ("kubectl", "flow.io/v1beta3")
@@ -215,7 +215,7 @@ def test_objects_tell_who_wrote_them_in_a_version_that_goes(server, view):
     server.on("GET", "/apis/flow.io/v1/schemas", ok({"items": schemas}))
     server.on("GET", "/apis/flow.io/v1/levels", ok({"items": [written("l", helm)]}))
 
-    found = view.field_manager_uses(["flow.io/v1beta3"])
+    found = reader.field_manager_uses(["flow.io/v1beta3"])
 
     assert found == (
         FieldManagerUse("flow.io/v1beta3/levels", "helm", 1, "l"),
@@ -224,27 +224,27 @@ def test_objects_tell_who_wrote_them_in_a_version_that_goes(server, view):
     )
 
 
-def test_only_the_resource_that_goes_is_listed_and_by_its_metadata(server, view):
+def test_only_the_resource_that_goes_is_listed_and_by_its_metadata(server, reader):
     server.on("GET", "/apis/flow.io", GROUP)
     server.on("GET", "/apis/flow.io/v1", RESOURCES)
     server.on("GET", "/apis/flow.io/v1/levels", ok({"items": []}))
 
-    assert view.field_manager_uses(["flow.io/v1beta3/levels", "flow.io/v1alpha1/others"]) == ()
+    assert reader.field_manager_uses(["flow.io/v1beta3/levels", "flow.io/v1alpha1/others"]) == ()
 
     (asked,) = [r for r in server.requests if r.path == "/apis/flow.io/v1/levels"]
     assert "PartialObjectMetadataList" in asked.headers["Accept"]
 
 
-def test_a_group_that_is_not_there_has_nothing_written(server, view):
+def test_a_group_that_is_not_there_has_nothing_written(server, reader):
     server.on("GET", "/apis/gone.io", said(404, "no such group"))
 
-    assert view.field_manager_uses(["gone.io/v1beta1"]) == ()
+    assert reader.field_manager_uses(["gone.io/v1beta1"]) == ()
 
 
-def test_objects_that_may_not_be_listed_are_not_taken_for_none(server, view):
+def test_objects_that_may_not_be_listed_are_not_taken_for_none(server, reader):
     server.on("GET", "/readyz", page(200, "[+]etcd ok\n", "text/plain"))
     server.on("GET", "/apis/flow.io", GROUP)
     server.on("GET", "/apis/flow.io/v1", RESOURCES)
     server.on("GET", "/apis/flow.io/v1/levels", said(403, "forbidden", reason="Forbidden"))
 
-    assert view.field_manager_uses(["flow.io/v1beta3/levels"]) is None
+    assert reader.field_manager_uses(["flow.io/v1beta3/levels"]) is None

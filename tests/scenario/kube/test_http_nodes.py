@@ -19,15 +19,15 @@ CONFLICT = said(409, "the object has been modified; please apply your changes to
 
 
 @pytest.fixture
-def hands(server, clock, tmp_path):
+def writer(server, clock, tmp_path):
     return ApiWriter(server.session(tmp_path), clock, Recorder())
 
 
-def test_a_cordon_names_the_version_it_is_meant_for_and_its_owner(server, hands):
+def test_a_cordon_names_the_version_it_is_meant_for_and_its_owner(server, writer):
     server.on("GET", NODE, ok(wire.node(version="10")))
     server.on("PATCH", NODE, ok(wire.node(version="11", unschedulable=True, cordon=MINE)))
 
-    after = hands.cordon(hands.node("n1"), RECORD)
+    after = writer.cordon(writer.node("n1"), RECORD)
 
     patch = server.asked("PATCH")[0]
     assert (after.unschedulable, after.cordon) == (True, RECORD)
@@ -38,11 +38,11 @@ def test_a_cordon_names_the_version_it_is_meant_for_and_its_owner(server, hands)
     assert json.loads(patch.body["metadata"]["annotations"]["kube-orchestrator.io/cordon"]) == json.loads(MINE)
 
 
-def test_an_uncordon_takes_the_field_and_the_record_away(server, hands):
+def test_an_uncordon_takes_the_field_and_the_record_away(server, writer):
     server.on("GET", NODE, ok(wire.node(unschedulable=True, cordon=MINE)))
     server.on("PATCH", NODE, ok(wire.node(version="11")))
 
-    after = hands.uncordon(hands.node("n1"))
+    after = writer.uncordon(writer.node("n1"))
 
     assert (after.unschedulable, after.cordon) == (False, None)
     assert server.asked("PATCH")[0].body == {
@@ -51,21 +51,21 @@ def test_an_uncordon_takes_the_field_and_the_record_away(server, hands):
     }
 
 
-def test_the_answer_to_a_patch_serves_the_next_reading(server, hands):
+def test_the_answer_to_a_patch_serves_the_next_reading(server, writer):
     server.on("GET", NODE, ok(wire.node()))
     server.on("PATCH", NODE, ok(wire.node(version="11", unschedulable=True)))
 
-    hands.cordon(hands.node("n1"), RECORD)
+    writer.cordon(writer.node("n1"), RECORD)
 
-    assert hands.node("n1").unschedulable
+    assert writer.node("n1").unschedulable
     assert len(server.asked("GET")) == 1
 
 
-def test_a_conflict_with_a_kubelet_is_read_again_and_patched_again(server, hands):
+def test_a_conflict_with_a_kubelet_is_read_again_and_patched_again(server, writer):
     server.on("GET", NODE, ok(wire.node(version="10")), ok(wire.node(version="12")))
     server.on("PATCH", NODE, CONFLICT, ok(wire.node(version="13", unschedulable=True, cordon=MINE)))
 
-    after = hands.cordon(hands.node("n1"), RECORD)
+    after = writer.cordon(writer.node("n1"), RECORD)
 
     assert after.unschedulable
     assert [str(r) for r in server.requests] == [f"GET {NODE}", f"PATCH {NODE}", f"GET {NODE}", f"PATCH {NODE}"]
@@ -81,52 +81,52 @@ def test_a_conflict_with_a_kubelet_is_read_again_and_patched_again(server, hands
     ],
     ids=["by a colleague", "by kubectl", "another node"],
 )
-def test_a_conflict_with_somebody_who_cordoned_meanwhile_is_left_to_the_caller(server, hands, meanwhile):
+def test_a_conflict_with_somebody_who_cordoned_meanwhile_is_left_to_the_caller(server, writer, meanwhile):
     server.on("GET", NODE, ok(wire.node(version="10")), ok(meanwhile))
     server.on("PATCH", NODE, CONFLICT)
 
     with pytest.raises(ApiConflict, match="cannot cordon node n1"):
-        hands.cordon(hands.node("n1"), RECORD)
+        writer.cordon(writer.node("n1"), RECORD)
 
     assert len(server.asked("PATCH")) == 1
 
 
-def test_a_conflict_that_never_ends_is_given_up_with_the_patience(server, hands, clock):
+def test_a_conflict_that_never_ends_is_given_up_with_the_patience(server, writer, clock):
     server.on("GET", NODE, ok(wire.node()))
     server.on("PATCH", NODE, CONFLICT)
 
     with pytest.raises(ApiConflict):
-        hands.cordon(hands.node("n1"), RECORD)
+        writer.cordon(writer.node("n1"), RECORD)
 
     assert 30 < clock.now() <= 60
     assert len(server.asked("PATCH")) < 50
 
 
 @pytest.mark.parametrize("passing", [HangUp(), said(500, "etcd"), said(503, "starting"), said(429, "busy")])
-def test_a_patch_is_repeated_with_the_same_version_so_it_cannot_take_effect_twice(server, hands, passing):
+def test_a_patch_is_repeated_with_the_same_version_so_it_cannot_take_effect_twice(server, writer, passing):
     server.on("GET", NODE, ok(wire.node(version="10")))
     server.on("PATCH", NODE, passing, ok(wire.node(version="11", unschedulable=True)))
 
-    hands.cordon(hands.node("n1"), RECORD)
+    writer.cordon(writer.node("n1"), RECORD)
 
     assert [p.body["metadata"]["resourceVersion"] for p in server.asked("PATCH")] == ["10", "10"]
 
 
-def test_a_cordon_whose_answer_was_lost_is_found_to_have_worked(server, hands):
+def test_a_cordon_whose_answer_was_lost_is_found_to_have_worked(server, writer):
     server.on("GET", NODE, ok(wire.node(version="10")), ok(wire.node(version="11", unschedulable=True, cordon=MINE)))
     server.on("PATCH", NODE, HangUp(), CONFLICT)
 
-    after = hands.cordon(hands.node("n1"), RECORD)
+    after = writer.cordon(writer.node("n1"), RECORD)
 
     assert (after.unschedulable, after.cordon) == (True, RECORD)
     assert len(server.asked("PATCH")) == 2
 
 
-def test_an_uncordon_whose_answer_was_lost_is_found_to_have_worked(server, hands):
+def test_an_uncordon_whose_answer_was_lost_is_found_to_have_worked(server, writer):
     server.on("GET", NODE, ok(wire.node(version="10", unschedulable=True, cordon=MINE)), ok(wire.node(version="11")))
     server.on("PATCH", NODE, HangUp(), CONFLICT)
 
-    assert not hands.uncordon(hands.node("n1")).unschedulable
+    assert not writer.uncordon(writer.node("n1")).unschedulable
 
 
 @pytest.mark.parametrize(
@@ -134,13 +134,13 @@ def test_an_uncordon_whose_answer_was_lost_is_found_to_have_worked(server, hands
     [(said(403, "forbidden"), ApiForbidden), (said(404, "not found"), ApiNotFound), (said(422, "invalid"), ApiError)],
     ids=["403", "404", "422"],
 )
-def test_a_patch_that_is_refused_ends_at_once_and_says_what_was_meant(server, hands, clock, answer, kind):
+def test_a_patch_that_is_refused_ends_at_once_and_says_what_was_meant(server, writer, clock, answer, kind):
     server.on("GET", NODE, ok(wire.node(unschedulable=True)))
     server.on("GET", "/readyz", page(200, "ok", "text/plain"))
     server.on("PATCH", NODE, answer)
 
     with pytest.raises(kind, match="cannot uncordon node n1"):
-        hands.uncordon(hands.node("n1"))
+        writer.uncordon(writer.node("n1"))
 
     assert clock.slept == []
 
@@ -156,16 +156,16 @@ def test_a_rehearsed_cordon_and_its_undoing_are_dry_runs(server, clock, tmp_path
     assert [r.query for r in server.changes()] == [{"dryRun": "All"}]
 
 
-def test_names_are_quoted_in_paths(server, hands):
+def test_names_are_quoted_in_paths(server, writer):
     server.on("GET", "/api/v1/nodes/a?b", said(404, 'nodes "a?b" not found'))
 
     with pytest.raises(ApiNotFound):
-        hands.node("a?b")
+        writer.node("a?b")
 
     assert server.requests[0].query == {}
 
 
-def test_a_taint_is_added_beside_those_that_somebody_else_sets_meanwhile(server, hands):
+def test_a_taint_is_added_beside_those_that_somebody_else_sets_meanwhile(server, writer):
     def node(version, *taints):
         return ok({**wire.node(version=version), "spec": {"taints": list(taints)}})
 
@@ -174,7 +174,7 @@ def test_a_taint_is_added_beside_those_that_somebody_else_sets_meanwhile(server,
     server.on("GET", NODE, node("10"), node("10"), node("11", unreachable, {**ours, "value": "old"}))
     server.on("PATCH", NODE, CONFLICT, node("12"))
 
-    hands.add_taint(hands.node("n1"), Taint("ours", "new", "NoExecute"))
+    writer.add_taint(writer.node("n1"), Taint("ours", "new", "NoExecute"))
 
     first, second = (request.body for request in server.asked("PATCH"))
     assert first == {"metadata": {"resourceVersion": "10", "uid": "uid-n1"}, "spec": {"taints": [ours]}}
@@ -182,14 +182,14 @@ def test_a_taint_is_added_beside_those_that_somebody_else_sets_meanwhile(server,
     assert second["spec"]["taints"] == [{**unreachable, "value": ""}, ours]
 
 
-def test_conditions_are_set_by_type_and_a_status_that_stays_keeps_its_time(server, hands, clock):
+def test_conditions_are_set_by_type_and_a_status_that_stays_keeps_its_time(server, writer, clock):
     node = wire.node()
     node["status"]["conditions"].append({"type": "Drained", "status": "False", "reason": "Old"})
     server.on("GET", NODE, ok(node))
     server.on("PATCH", f"{NODE}/status", CONFLICT, ok(node))
     conditions = {kind: NodeCondition("False", "New", "why") for kind in ("DrainInProgress", "Drained")}
 
-    hands.set_conditions(hands.node("n1"), conditions)
+    writer.set_conditions(writer.node("n1"), conditions)
 
     first, second = server.asked("PATCH")
     texts = {"status": "False", "reason": "New", "message": "why"}

@@ -22,7 +22,7 @@ NOTHING = PodList((), "100")
 
 
 @pytest.fixture
-def view(server, tmp_path):
+def reader(server, tmp_path):
     return ApiReader(server.session(tmp_path), FakeClock(), Recorder(), patience_s=1.0)
 
 
@@ -41,11 +41,11 @@ def said_of(change):
     return f"{change.pod.name} {'gone' if change.gone else 'is ' + change.pod.phase}"
 
 
-def test_changes_come_as_they_happen_and_the_watch_asks_for_what_it_needs(server, view):
+def test_changes_come_as_they_happen_and_the_watch_asks_for_what_it_needs(server, reader):
     stream = Stream(("ADDED", wire.pod("a")), ("MODIFIED", wire.pod("a", phase="Failed")), ("DELETED", wire.pod("a")))
     server.on("WATCH", PODS, stream)
 
-    with view.watch_pods("n1", NOTHING, "app=web") as changes:
+    with reader.watch_pods("n1", NOTHING, "app=web") as changes:
         seen = taken(changes, 3)
 
     assert seen == ["a is Running", "a is Failed", "a gone"]
@@ -60,39 +60,39 @@ def test_changes_come_as_they_happen_and_the_watch_asks_for_what_it_needs(server
 
 
 @pytest.mark.parametrize("end", ["end", "cut"])
-def test_a_watch_that_ends_or_breaks_goes_on_from_the_last_version_it_saw(server, view, end):
+def test_a_watch_that_ends_or_breaks_goes_on_from_the_last_version_it_saw(server, reader, end):
     first = Stream(("MODIFIED", wire.pod("a", version="105")))
     getattr(first, end)()
     server.on("WATCH", PODS, first, Stream(("DELETED", wire.pod("a", version="107"))))
 
-    with view.watch_pods("n1", NOTHING) as changes:
+    with reader.watch_pods("n1", NOTHING) as changes:
         seen = taken(changes, 2)
 
     assert seen == ["a is Running", "a gone"]
     assert [r.query["resourceVersion"] for r in server.requests] == ["100", "105"]
 
 
-def test_a_bookmark_moves_the_place_and_is_not_shown(server, view):
+def test_a_bookmark_moves_the_place_and_is_not_shown(server, reader):
     first = Stream(("BOOKMARK", wire.bookmark("140"))).end()
     server.on("WATCH", PODS, first, Stream(("DELETED", wire.pod("a"))))
 
-    with view.watch_pods("n1", NOTHING) as changes:
+    with reader.watch_pods("n1", NOTHING) as changes:
         seen = taken(changes, 1)
 
     assert seen == ["a gone"]
     assert [r.query["resourceVersion"] for r in server.requests] == ["100", "140"]
 
 
-def test_an_event_that_comes_in_pieces_is_one_event_and_empty_lines_are_none(server, view):
+def test_an_event_that_comes_in_pieces_is_one_event_and_empty_lines_are_none(server, reader):
     whole = b'{"type":"DELETED","object":{"metadata":{"name":"a"}}}\n'
     server.on("WATCH", PODS, Stream().push_raw(whole[:20]).push_raw(whole[20:40]).push_raw(whole[40:] + b"\n\n"))
 
-    with view.watch_pods("n1", NOTHING) as changes:
+    with reader.watch_pods("n1", NOTHING) as changes:
         assert taken(changes, 1) == ["a gone"]
 
 
 @pytest.mark.parametrize("forgotten", ["status", "event"])
-def test_after_a_410_pods_that_went_meanwhile_are_told_as_gone(server, view, forgotten):
+def test_after_a_410_pods_that_went_meanwhile_are_told_as_gone(server, reader, forgotten):
     event = Stream(("ERROR", wire.gone()))
     server.on("WATCH", PODS, said(410, "too old") if forgotten == "status" else event, Stream())
     server.on(
@@ -102,7 +102,7 @@ def test_after_a_410_pods_that_went_meanwhile_are_told_as_gone(server, view, for
     )
     before = listed(wire.pod("stays"), wire.pod("went"), wire.pod("ends"))
 
-    with view.watch_pods("n1", before) as changes:
+    with reader.watch_pods("n1", before) as changes:
         seen = taken(changes, 3)
         threading.Thread(target=lambda: next(changes, None), daemon=True).start()
         server.wait_for("WATCH", PODS, 2)
@@ -111,11 +111,11 @@ def test_after_a_410_pods_that_went_meanwhile_are_told_as_gone(server, view, for
     assert server.asked("WATCH")[1].query["resourceVersion"] == "200"
 
 
-def test_after_a_410_a_list_that_fails_is_asked_for_again(server, view):
+def test_after_a_410_a_list_that_fails_is_asked_for_again(server, reader):
     server.on("WATCH", PODS, said(410, "too old"), Stream())
     server.on("GET", PODS, said(400, "not now"), ok(wire.listed(wire.pod("new"))))
 
-    with view.watch_pods("n1", NOTHING) as changes:
+    with reader.watch_pods("n1", NOTHING) as changes:
         assert taken(changes, 1) == ["new is Running"]
 
 
@@ -124,27 +124,27 @@ def test_after_a_410_a_list_that_fails_is_asked_for_again(server, view):
     [HangUp(), said(503, "starting"), page(502, "<html>"), said(403, "loading")],
     ids=["EOF", "503", "502", "403"],
 )
-def test_a_watch_that_is_not_opened_is_tried_again(server, view, failure):
+def test_a_watch_that_is_not_opened_is_tried_again(server, reader, failure):
     server.on("WATCH", PODS, failure, Stream(("DELETED", wire.pod("a"))))
 
-    with view.watch_pods("n1", NOTHING) as changes:
+    with reader.watch_pods("n1", NOTHING) as changes:
         assert taken(changes, 1) == ["a gone"]
 
     assert [r.query["resourceVersion"] for r in server.requests] == ["100", "100"]
 
 
-def test_an_error_event_other_than_410_opens_the_watch_again(server, view):
+def test_an_error_event_other_than_410_opens_the_watch_again(server, reader):
     failed = {"kind": "Status", "code": 500, "message": "etcdserver: no leader"}
     server.on("WATCH", PODS, Stream(("ERROR", failed)), Stream(("DELETED", wire.pod("a"))))
 
-    with view.watch_pods("n1", NOTHING) as changes:
+    with reader.watch_pods("n1", NOTHING) as changes:
         assert taken(changes, 1) == ["a gone"]
 
 
-def test_leaving_the_context_from_another_thread_ends_the_iterator(server, view):
+def test_leaving_the_context_from_another_thread_ends_the_iterator(server, reader):
     stream = Stream()
     server.on("WATCH", PODS, stream)
-    source, ended = view.watch_pods("n1", NOTHING), []
+    source, ended = reader.watch_pods("n1", NOTHING), []
 
     def follow(changes):
         ended.extend(changes)
@@ -161,9 +161,9 @@ def test_leaving_the_context_from_another_thread_ends_the_iterator(server, view)
     assert len(server.requests) == 1
 
 
-def test_a_context_that_was_left_before_the_watch_opened_ends_at_once(server, view):
+def test_a_context_that_was_left_before_the_watch_opened_ends_at_once(server, reader):
     server.on("WATCH", PODS, Stream())
-    source = view.watch_pods("n1", NOTHING)
+    source = reader.watch_pods("n1", NOTHING)
     changes = source.__enter__()
 
     source.__exit__(None, None, None)
@@ -171,16 +171,16 @@ def test_a_context_that_was_left_before_the_watch_opened_ends_at_once(server, vi
     assert list(changes) == []
 
 
-def test_leaving_the_context_while_it_is_opened_closes_what_was_opened(server, view):
-    source = view.watch_pods("n1", NOTHING)
+def test_leaving_the_context_while_it_is_opened_closes_what_was_opened(server, reader):
+    source = reader.watch_pods("n1", NOTHING)
     server.on("WATCH", PODS, lambda _: source.__exit__(None, None, None) or Stream())
 
     with source as changes:
         assert list(changes) == []
 
 
-def test_leaving_the_context_in_a_relist_that_fails_ends_it(server, view):
-    source = view.watch_pods("n1", NOTHING)
+def test_leaving_the_context_in_a_relist_that_fails_ends_it(server, reader):
+    source = reader.watch_pods("n1", NOTHING)
     server.on("WATCH", PODS, said(410, "too old"))
     server.on("GET", PODS, lambda _: source.__exit__(None, None, None) or said(400, "no"))
 
@@ -191,10 +191,10 @@ def test_leaving_the_context_in_a_relist_that_fails_ends_it(server, view):
 @pytest.mark.parametrize(
     "line", [b"<html>", b'{"type":"ADDED","object":{"metadata":7}}', b'{"type":"ERROR","object":3}']
 )
-def test_what_is_no_event_is_unreadable_and_not_read_as_silence(server, view, line):
+def test_what_is_no_event_is_unreadable_and_not_read_as_silence(server, reader, line):
     server.on("WATCH", PODS, Stream().push_raw(line + b"\n"))
 
-    with view.watch_pods("n1", NOTHING) as changes, pytest.raises(FactUnreadable, match="is not from an API server"):
+    with reader.watch_pods("n1", NOTHING) as changes, pytest.raises(FactUnreadable, match="is not from an API server"):
         next(changes)
 
 
@@ -218,10 +218,10 @@ class Pauses:
 @pytest.mark.parametrize(
     "answer", [said(410, "too old"), said(503, "down"), page(502, "x"), HangUp()], ids=["410", "503", "502", "EOF"]
 )
-def test_pauses_grow_while_a_watch_of_pods_cannot_be_opened(server, view, answer):
+def test_pauses_grow_while_a_watch_of_pods_cannot_be_opened(server, reader, answer):
     server.on("WATCH", PODS, answer)
     server.on("GET", PODS, ok(wire.listed()))
-    source = view.watch_pods("n1", NOTHING)
+    source = reader.watch_pods("n1", NOTHING)
     source._closed = Pauses(8)
 
     with source as changes:
@@ -231,10 +231,10 @@ def test_pauses_grow_while_a_watch_of_pods_cannot_be_opened(server, view, answer
 
 
 @pytest.mark.parametrize("answer", [said(410, "too old"), said(503, "down")], ids=["410", "503"])
-def test_pauses_grow_while_a_watch_of_budgets_cannot_be_opened(server, view, answer):
+def test_pauses_grow_while_a_watch_of_budgets_cannot_be_opened(server, reader, answer):
     server.on("WATCH", BUDGETS, answer)
     server.on("GET", BUDGETS, ok(wire.listed()))
-    source = view.watch_budgets()
+    source = reader.watch_budgets()
     source._closed = Pauses(4)
 
     with source as budgets:
@@ -243,10 +243,10 @@ def test_pauses_grow_while_a_watch_of_budgets_cannot_be_opened(server, view, ans
     assert source._closed.pauses == list(watch.REOPEN_S[:4])
 
 
-def test_an_event_makes_the_pauses_short_again(server, view):
+def test_an_event_makes_the_pauses_short_again(server, reader):
     event = Stream(("DELETED", wire.pod("a"))).end()
     server.on("WATCH", PODS, said(503, "x"), said(503, "x"), event, said(503, "x"))
-    source = view.watch_pods("n1", NOTHING)
+    source = reader.watch_pods("n1", NOTHING)
     source._closed = Pauses(4)
 
     with source as changes:
@@ -257,10 +257,10 @@ def test_an_event_makes_the_pauses_short_again(server, view):
 
 
 @pytest.mark.parametrize("path", [PODS, BUDGETS])
-def test_a_refusal_that_stays_is_raised(server, view, path):
+def test_a_refusal_that_stays_is_raised(server, reader, path):
     server.on("WATCH", path, said(403, "pods is forbidden"))
     server.on("GET", path, ok(wire.listed()))
-    source = view.watch_pods("n1", NOTHING) if path == PODS else view.watch_budgets()
+    source = reader.watch_pods("n1", NOTHING) if path == PODS else reader.watch_budgets()
     source._closed = Pauses(100)
 
     with source as changes, pytest.raises(ApiForbidden):
@@ -269,12 +269,12 @@ def test_a_refusal_that_stays_is_raised(server, view, path):
     assert len(server.asked("WATCH")) == watch.REFUSALS + 1
 
 
-def test_budgets_are_told_as_they_are_and_one_that_was_deleted_covers_nothing(server, view):
+def test_budgets_are_told_as_they_are_and_one_that_was_deleted_covers_nothing(server, reader):
     changes = [("BOOKMARK", wire.bookmark("9")), ("MODIFIED", wire.budget(allowed=1)), ("DELETED", wire.budget())]
     server.on("GET", BUDGETS, ok(wire.listed(wire.budget(allowed=0), version="5")))
     server.on("WATCH", BUDGETS, Stream(*changes))
 
-    with view.watch_budgets() as budgets:
+    with reader.watch_budgets() as budgets:
         seen = [next(budgets) for _ in range(3)]
 
     assert [b.allowed for b in seen[:2]] == [0, 1]
@@ -288,21 +288,21 @@ def test_budgets_are_told_as_they_are_and_one_that_was_deleted_covers_nothing(se
     [lambda: Stream().cut(), lambda: said(410, "too old"), HangUp, lambda: said(503, "x")],
     ids=["cut", "410", "EOF", "503"],
 )
-def test_a_budget_that_was_deleted_while_its_watch_was_away_is_told(server, view, first):
+def test_a_budget_that_was_deleted_while_its_watch_was_away_is_told(server, reader, first):
     server.on("GET", BUDGETS, ok(wire.listed(wire.budget("a"), wire.budget("b"))), ok(wire.listed(wire.budget("b"))))
     server.on("WATCH", BUDGETS, first(), Stream())
 
-    with view.watch_budgets() as budgets:
+    with reader.watch_budgets() as budgets:
         seen = [next(budgets) for _ in range(4)]
 
     assert [(b.name, b.selector is None) for b in seen] == [("a", False), ("b", False), ("a", True), ("b", False)]
 
 
-def test_a_watch_of_budgets_that_ends_goes_on_where_it_was(server, view):
+def test_a_watch_of_budgets_that_ends_goes_on_where_it_was(server, reader):
     server.on("GET", BUDGETS, ok(wire.listed(wire.budget(), version="40")))
     server.on("WATCH", BUDGETS, Stream(("BOOKMARK", wire.bookmark("44"))).end(), Stream(("DELETED", wire.budget())))
 
-    with view.watch_budgets() as budgets:
+    with reader.watch_budgets() as budgets:
         assert [b.selector is None for b in (next(budgets), next(budgets))] == [False, True]
 
     assert [r.query["resourceVersion"] for r in server.asked("WATCH")] == ["40", "44"]

@@ -39,7 +39,7 @@ def plan(*, fenced=True, timeout_s=600.0):
 
 def app(world):
     """What a command reads with."""
-    return SimpleNamespace(reader=world.site.view(), clock=world.clock)
+    return SimpleNamespace(reader=world.site.reader(), clock=world.clock)
 
 
 def taints(world):
@@ -61,7 +61,7 @@ def test_pods_and_volumes_move_when_the_operator_says_that_the_power_is_off(dead
     assert taints(dead) == (UNREACHABLE, OUT_OF_SERVICE)
     assert pods_on(dead, "node-1") == set()
     assert dead.site.nodes["node-1"].attached_volumes == ()
-    assert all(w.ready == w.wanted for w in dead.site.view().workloads() if w.kind != "DaemonSet")
+    assert all(w.ready == w.wanted for w in dead.site.reader().workloads() if w.kind != "DaemonSet")
     waited = " ".join(event.fields["why"] for event in dead.sink.events if event.name == "gate.waiting")
     assert "pods left (default/" in waited
     assert "1 attached volume left (csi/one)" in waited

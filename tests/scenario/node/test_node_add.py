@@ -44,7 +44,7 @@ class Run:
     """A plan that is carried out step by step, but for gates and tidying up, which other tests are about."""
 
     def __init__(self, world, plan):
-        self.world, self.plan, self.past = world, plan, {}
+        self.world, self.plan, self.previous = world, plan, {}
         self.actions = registry.actions(FakeClock())
 
     def __call__(self):
@@ -56,10 +56,10 @@ class Run:
     def reach(self, step):
         action = self.actions[step.action]
         now = action.probe(self.world, step)
-        self.past.setdefault(step.id, now)
+        self.previous.setdefault(step.id, now)
         context = StepContext("run-1", step, None, FakeClock(), lambda *_, **__: None, lambda: None)
         for _ in range(3):
-            decision = action.decide(now, step, self.past)
+            decision = action.decide(now, step, self.previous)
             if isinstance(decision, Done):
                 return
             if isinstance(decision, Blocked):
@@ -437,7 +437,7 @@ def test_a_release_puts_the_host_back_and_deletes_the_node_its_member_and_the_to
     world.etcd = world.etcd.replace("dev-control-plane", "node-4")
     world.ran.clear()
 
-    Run(world, undo("run-1", run.plan, run.past))()
+    Run(world, undo("run-1", run.plan, run.previous))()
 
     assert [(where, what) for where, what, *_ in world.ran] == [
         ("cp-1", "close"), ("cp-1", "etcdctl"), ("node-4", "undo"), ("cp-1", "close"),
@@ -451,7 +451,7 @@ def test_a_release_does_not_stop_applications(world):
     world.pods = (Pod("shop", "web-1", uid="1", node="node-4", phase="Running", ready=True, controller=owner),)
 
     with pytest.raises(Refused, match="node-4 runs 1 pod, such as shop/web-1"):
-        Run(world, undo("run-1", run.plan, run.past))()
+        Run(world, undo("run-1", run.plan, run.previous))()
 
 
 def test_a_release_does_not_delete_a_pod_that_nothing_brings_back(world):
@@ -459,7 +459,7 @@ def test_a_release_does_not_delete_a_pod_that_nothing_brings_back(world):
     world.pods = (Pod("shop", "by-hand", uid="1", node="node-4", phase="Running", ready=True),)
 
     with pytest.raises(Refused, match="node-4 runs 1 pod, such as shop/by-hand"):
-        Run(world, undo("run-1", run.plan, run.past))()
+        Run(world, undo("run-1", run.plan, run.previous))()
 
 
 # ---- clusters that differ from kubeadm's defaults ---------------------------------------------------------------

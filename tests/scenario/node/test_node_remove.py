@@ -29,7 +29,7 @@ def world(tmp_path):
 
 def prepare(world, *names, unreachable=False, server="https://api.example.org:6443", request=REQUEST):
     app = SimpleNamespace(
-        reader=world.site.view(),
+        reader=world.site.reader(),
         machines=SimpleNamespace(add_nodes=lambda _: None),
         clock=world.clock,
         session=SimpleNamespace(server=server),
@@ -104,7 +104,7 @@ def test_a_release_uncordons_the_nodes_that_are_whole_and_names_the_others(world
         world.start(plan, life=At(("etcdctl", "member")))
 
     known = world.read()
-    back = plan_release("run-1", known.plan, known.past)
+    back = plan_release("run-1", known.plan, known.previous)
     told = {p.step.node: p.decision for p in world.preview(back)}
     world.clock.sleep(60)
     world.start(back, run="release-1")
@@ -124,7 +124,7 @@ def test_a_release_starts_the_api_server_of_a_control_plane_again_that_has_not_l
 
     known = world.read()
     world.clock.sleep(60)
-    world.start(plan_release("run-1", known.plan, known.past), run="release-1")
+    world.start(plan_release("run-1", known.plan, known.previous), run="release-1")
 
     assert stopped
     assert world.machine("cp-1").up("kube-apiserver")
@@ -150,7 +150,7 @@ def test_a_host_that_was_reset_is_not_whole_for_a_release(world):
         world.start(prepare(world, "node-2").plan, life=At(("start", "node-2")))
 
     known = world.read()
-    [preview] = world.preview(plan_release("run-1", known.plan, known.past))
+    [preview] = world.preview(plan_release("run-1", known.plan, known.previous))
 
     assert "its host was reset" in preview.decision.why
 

@@ -143,7 +143,7 @@ def test_what_a_step_lacks_is_told_as_a_key_with_its_line(desk, api):
 
     done = desk.run("play", "night.yaml", "--yes")
 
-    assert "remedy: night.yaml:3: add to this step: force: true" in done.err
+    assert "hint: night.yaml:3: add to this step: force: true" in done.err
     assert "orchestrator drain" not in done.err
 
 

@@ -400,7 +400,7 @@ def test_a_certificate_that_ends_meanwhile_is_told_at_the_stop_and_at_the_start(
     cluster.hosts["cp-1"].certificate = ""
 
     assert "/etc/kubernetes/pki/apiserver.crt on cp-1 expires on" in warned
-    assert "certificates have expired remedy: orchestrator certificates renew" in refused
+    assert "certificates have expired hint: orchestrator certificates renew" in refused
     assert held == []
     assert "as before: 5 of 5" in run(cluster, *START)
 

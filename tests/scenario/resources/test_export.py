@@ -308,7 +308,7 @@ def test_values_of_secrets_are_not_deleted_by_an_export_that_forgets_them(export
 
     assert result.code == 2
     assert f"error: {target} has the values of Secrets, and this export would delete them" in result.err
-    assert "remedy: add --secrets plain, or name a new directory" in result.err
+    assert "hint: add --secrets plain, or name a new directory" in result.err
     assert files(target) == before
 
 

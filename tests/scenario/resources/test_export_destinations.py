@@ -104,7 +104,7 @@ def test_an_export_for_recipients_is_encrypted_whole_with_its_secrets(run, store
     assert run("diff", name, "--live", "--from", store, "-i", key.file).out == "no differences\n"
     refused = run("diff", name, "--live", "--from", store)
     assert refused.code == 2
-    assert f"{name} is encrypted\nremedy: give the file of an identity" in refused.err
+    assert f"{name} is encrypted\nhint: give the file of an identity" in refused.err
 
 
 def test_secrets_stay_out_of_an_encrypted_export_if_that_is_said(run, store, key):
@@ -125,7 +125,7 @@ def test_a_destination_that_fails_does_not_keep_others_from_the_export(run, stor
 @pytest.mark.parametrize(
     ("words", "why"),
     [
-        (["prod", "--to", "/srv/backups"], "--to is for exports without DIR\nremedy: leave out --to, or prod"),
+        (["prod", "--to", "/srv/backups"], "--to is for exports without DIR\nhint: leave out --to, or prod"),
         (["prod", "--keep", "last=1"], "--keep is for exports without DIR"),
         (["--to", "/srv/etcd.db"], "--to=/srv/etcd.db is one file for a snapshot of etcd"),
         (["--to", "ftp://host/x"], "destinations of the kind ftp:// are not known"),
@@ -240,7 +240,7 @@ def test_a_downloaded_archive_is_decrypted_too(run, store, key):
     [archive] = (store / "exports").glob("*.age")
 
     assert run("diff", archive, "--live", "-i", key.file).out == "no differences\n"
-    assert "no identity was given\nremedy: " in run("diff", archive, "--live").err
+    assert "no identity was given\nhint: " in run("diff", archive, "--live").err
 
 
 def test_last_is_of_this_cluster_and_a_name_is_of_any(run, cluster, store):
@@ -250,7 +250,7 @@ def test_last_is_of_this_cluster_and_a_name_is_of_any(run, cluster, store):
     none = run("diff", "last", "--live", "--from", store)
 
     assert none.code == 2
-    assert f"there is no export of this cluster at {store}\nremedy: " in none.err
+    assert f"there is no export of this cluster at {store}\nhint: " in none.err
     assert run("diff", name, "--live", "--from", store).code == 0
 
 

@@ -418,7 +418,7 @@ def test_a_namespace_that_is_being_deleted_is_refused_in_a_line(cluster, run, ex
     assert done.code == 20
     assert done.err == (
         "error: the namespace shop is being deleted; nothing was changed\n"
-        "remedy: wait until it is gone: kubectl wait --for=delete namespace/shop --timeout=5m\n"
+        "hint: wait until it is gone: kubectl wait --for=delete namespace/shop --timeout=5m\n"
     )
 
 
@@ -432,7 +432,7 @@ def test_an_object_that_is_in_two_files_is_named_with_a_remedy_that_helps(cluste
     assert done.code == 2
     twice = f"configmaps shop/settings would be restored twice, from {source}/0.json and {source}/1.json"
     assert twice in done.err
-    assert "remedy: leave out one of its files" in done.err
+    assert "hint: leave out one of its files" in done.err
 
 
 @pytest.mark.parametrize(
@@ -511,8 +511,8 @@ def test_an_export_without_anything_to_restore_says_why(run, tmp_path):
     empty, secrets = (run("resources", "restore", tmp_path / name, "--yes") for name in ("empty", "secrets"))
 
     assert (empty.code, secrets.code) == (2, 2)
-    assert "empty has nothing to restore\nremedy: name an export" in empty.err
-    assert "has nothing to restore but Secrets without values\nremedy: export them with --secrets" in secrets.err
+    assert "empty has nothing to restore\nhint: name an export" in empty.err
+    assert "has nothing to restore but Secrets without values\nhint: export them with --secrets" in secrets.err
 
 
 def test_secrets_without_values_are_left_out_and_told(cluster, run, tmp_path):
@@ -531,7 +531,7 @@ def test_secrets_without_values_are_left_out_and_told(cluster, run, tmp_path):
 @pytest.mark.parametrize(
     ("words", "error"),
     [
-        (["-n", "shpo"], "--namespace=shpo: the export has nothing of that name\nremedy: did you mean shop?"),
+        (["-n", "shpo"], "--namespace=shpo: the export has nothing of that name\nhint: did you mean shop?"),
         (["--exclude", "secret,deploymnt"], "--exclude=deploymnt: the export has nothing of that name"),
         (["--rename", "shop"], "--rename=shop has no two names"),
         (["--rename", "shop=a,shop=b"], "--rename: shop has two new names, a and b"),

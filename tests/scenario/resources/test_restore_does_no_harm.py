@@ -195,7 +195,7 @@ def test_an_export_with_nothing_but_finished_jobs_says_how_to_run_them(cluster, 
     done = run("resources", "restore", tmp_path / "jobs", "--yes")
 
     assert done.code == 2
-    assert "nothing to restore but objects which had finished, and would run again\nremedy: name them with" in done.err
+    assert "nothing to restore but objects which had finished, and would run again\nhint: name them with" in done.err
 
 
 @pytest.mark.parametrize("existing", ["skip", "update", "recreate"])

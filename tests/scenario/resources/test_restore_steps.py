@@ -30,7 +30,7 @@ def clock():
 
 
 @pytest.fixture
-def hands(api, clock, tmp_path):
+def writer(api, clock, tmp_path):
     session = api.session(tmp_path)
     return SimpleNamespace(
         local_path=lambda name: tmp_path / name, objects=lambda: ApiObjects(session, clock, NullSink())
@@ -38,8 +38,8 @@ def hands(api, clock, tmp_path):
 
 
 @pytest.fixture
-def records(hands):
-    made = Records(hands, "p")
+def records(writer):
+    made = Records(writer, "p")
     made.create()
     return made
 
@@ -52,33 +52,33 @@ def entry(name, **fields):
     )  # fmt: skip
 
 
-def carry_out(action, planned, hands, clock):
+def carry_out(action, planned, writer, clock):
     """Apply a step, and decide it again."""
     run = StepContext("run-1", planned, None, clock, lambda *_, **__: None, lambda: None)
-    action.apply(hands, planned, action.probe(hands, planned), run)
-    return action.decide(action.probe(hands, planned), planned, {})
+    action.apply(writer, planned, action.probe(writer, planned), run)
+    return action.decide(action.probe(writer, planned), planned, {})
 
 
 def wave(objects, existing="skip"):
     return step("resources.apply", "settings", plan="p", objects=objects, existing=existing)
 
 
-def test_an_object_that_is_refused_is_tried_again_after_the_others(api, hands, records, clock):
+def test_an_object_that_is_refused_is_tried_again_after_the_others(api, writer, records, clock):
     records.add("settings", entry("needs-b"))
     records.add("settings", entry("b"))
     api.refuses = lambda r: said(403, "b is missing") if "needs" in r.path and not api.find(f"{MAPS}/b")[0] else None
 
-    decision = carry_out(ApplyObjects(), wave(2), hands, clock)
+    decision = carry_out(ApplyObjects(), wave(2), writer, clock)
 
     assert isinstance(decision, Done)
     assert [result.outcome for result in records.results()] == ["created", "created"]
 
 
-def test_an_object_that_stays_refused_is_reported_and_ends_the_wave(api, hands, records, clock):
+def test_an_object_that_stays_refused_is_reported_and_ends_the_wave(api, writer, records, clock):
     records.add("settings", entry("bad"))
     api.refuses = lambda _: said(422, "the name is bad", reason="Invalid")
 
-    decision = carry_out(ApplyObjects(), wave(1), hands, clock)
+    decision = carry_out(ApplyObjects(), wave(1), writer, clock)
 
     assert isinstance(decision, Done)
     (result,) = records.results()
@@ -87,59 +87,59 @@ def test_an_object_that_stays_refused_is_reported_and_ends_the_wave(api, hands, 
     assert clock.now() >= RETRY_S
 
 
-def test_an_object_is_created_again_once_the_old_one_is_gone(api, hands, records, clock):
+def test_an_object_is_created_again_once_the_old_one_is_gone(api, writer, records, clock):
     api.objects["/api/v1/configmaps"] = [item("a", "shop", kind="ConfigMap")]
     records.add("settings", entry("a", uid="uid-a"))
     answers = [said(409, "it has finalizers"), api._change]
     api.on("DELETE", "/api/v1/*", *answers)
 
-    carry_out(ApplyObjects(), wave(1, "recreate"), hands, clock)
+    carry_out(ApplyObjects(), wave(1, "recreate"), writer, clock)
 
     assert [result.outcome for result in records.results()] == ["recreated"]
     assert api.find(f"{MAPS}/a")[0]["metadata"]["uid"] != "uid-a"
 
 
-def test_a_resumed_run_does_not_delete_the_new_object(api, hands, records, clock):
+def test_a_resumed_run_does_not_delete_the_new_object(api, writer, records, clock):
     api.objects["/api/v1/configmaps"] = [item("a", "shop", kind="ConfigMap", metadata={"uid": "new"})]
     records.add("settings", entry("a", uid="old"))
 
-    carry_out(ApplyObjects(), wave(1, "recreate"), hands, clock)
+    carry_out(ApplyObjects(), wave(1, "recreate"), writer, clock)
 
     assert api.find(f"{MAPS}/a")[0]["metadata"]["uid"] == "new"
 
 
-def test_without_the_copies_a_wave_cannot_go_on(hands, records):
+def test_without_the_copies_a_wave_cannot_go_on(writer, records):
     action = ApplyObjects()
 
-    assert isinstance(action.decide(action.probe(hands, wave(1)), wave(1), {}), Blocked)
+    assert isinstance(action.decide(action.probe(writer, wave(1)), wave(1), {}), Blocked)
 
 
-def test_an_object_without_its_owner_stays_and_is_reported(api, hands, records, clock):
+def test_an_object_without_its_owner_stays_and_is_reported(api, writer, records, clock):
     owners = (Owner("v1", "ConfigMap", "gone", f"{MAPS}/gone"),)
     records.add("settings", entry("a", owners=owners))
-    carry_out(ApplyObjects(), wave(1), hands, clock)
+    carry_out(ApplyObjects(), wave(1), writer, clock)
 
-    decision = carry_out(FinishRestore(), step("resources.finish", "owners", plan="p"), hands, clock)
+    decision = carry_out(FinishRestore(), step("resources.finish", "owners", plan="p"), writer, clock)
 
     assert isinstance(decision, Done)
     assert "ownerReferences" not in api.find(f"{MAPS}/a")[0]["metadata"]
     assert records.results()[-1].why == "its owner ConfigMap gone does not exist: it belongs to nobody"
 
 
-def test_a_claim_that_does_not_get_its_volume_in_time_is_reported(api, hands, records, clock):
+def test_a_claim_that_does_not_get_its_volume_in_time_is_reported(api, writer, records, clock):
     """Somebody else's claim was faster."""
     records.add("settings", entry("data", volume="/api/v1/persistentvolumes/disk"))
-    carry_out(ApplyObjects(), wave(1), hands, clock)
+    carry_out(ApplyObjects(), wave(1), writer, clock)
 
-    carry_out(FinishRestore(), step("resources.finish", "owners", plan="p"), hands, clock)
+    carry_out(FinishRestore(), step("resources.finish", "owners", plan="p"), writer, clock)
 
     assert records.results()[-1].why == "the claim is Pending: it does not get its volume disk"
 
 
-def test_the_value_of_a_secret_is_not_in_the_reason_of_a_failure(api, hands, records, clock):
+def test_the_value_of_a_secret_is_not_in_the_reason_of_a_failure(api, writer, records, clock):
     records.add("settings", entry("a"))
     api.refuses = lambda _: said(500, ".data.password: expected string, got &value.valueUnstructured{Value:12345}")
 
-    carry_out(ApplyObjects(), wave(1), hands, clock)
+    carry_out(ApplyObjects(), wave(1), writer, clock)
 
     assert records.results()[0].why == ".data.password: expected string"

@@ -183,7 +183,7 @@ def test_what_would_fail_in_the_pod_is_refused_now(run, words, code, why):
 
     assert refused[:2] == (code, "")
     assert why in refused[2]
-    assert "remedy: " in refused[2]
+    assert "hint: " in refused[2]
 
 
 def test_the_image_has_the_user_and_the_tested_packages():

@@ -158,7 +158,7 @@ def test_what_would_fail_at_night_is_refused_now(run, programs, tmp_path, words,
 
     assert refused[0] == code
     assert why in refused[2]
-    assert "remedy: " in refused[2]
+    assert "hint: " in refused[2]
     assert not (programs / "table").exists()
 
 

@@ -63,7 +63,7 @@ def test_a_cluster_of_one_machine_reboots_and_has_its_pods_again(tmp_path):
     desk.world.start(ready(desk, "cp-1").plan)
 
     assert rebooted(desk) == ["cp-1"]
-    assert {each.name: each.ready for each in desk.site.view().workloads()} == {"web": 4, "db": 2, "proxy": 1}
+    assert {each.name: each.ready for each in desk.site.reader().workloads()} == {"web": 4, "db": 2, "proxy": 1}
 
 
 @BOTH

@@ -103,12 +103,12 @@ def test_a_container_runtime_that_does_not_start_again_is_named(tmp_path):
 def test_a_node_is_back_in_service_when_its_own_pods_run_again(tmp_path):
     """Its kubelet says Ready first, and the API server has the pods as they were before the boot."""
     world = SiteWorld(tmp_path)
-    (proxy,) = (pod for pod in world.cluster.view().pods_on("node-1").pods if pod.name.startswith("proxy"))
+    (proxy,) = (pod for pod in world.cluster.reader().pods_on("node-1").pods if pod.name.startswith("proxy"))
     world.cluster.change_pod(proxy.key, containers=("old",))
     out_of_service = []
 
     def start():
-        out_of_service.append(world.cluster.view().node("node-1").unschedulable)
+        out_of_service.append(world.cluster.reader().node("node-1").unschedulable)
         world.cluster.change_pod(proxy.key, containers=("new",))
 
     world.cluster.after(300.0, start)

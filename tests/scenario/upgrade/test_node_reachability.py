@@ -23,7 +23,7 @@ def gate(world, node="node-1", *checks, serving=()):
     stage, baseline = Stage(world, "cluster.gate", node, more="settled"), Stage(world, "cluster.note", node)
     stage.change(checks=checks or ("kubelet", "pods"), serving=serving)
     baseline.apply()
-    stage.past |= baseline.past
+    stage.previous |= baseline.previous
     return stage
 
 
@@ -91,7 +91,7 @@ def test_a_baseline_knows_what_answered_before_updates_were_installed(world):
     world.machine("node-1").faults["network"] = "routes"
     baseline.apply()
 
-    stage = Stage(world, "cluster.gate", "node-1", more="settled", past=baseline.past)
+    stage = Stage(world, "cluster.gate", "node-1", more="settled", previous=baseline.previous)
     stage.change(checks=("pods",))
 
     assert "pods of other nodes do not answer node-1" in str(stage.decide())
@@ -174,9 +174,9 @@ def test_a_pod_that_declares_a_thousand_ports_is_asked_at_two(world):
         world.site.change_pod(key, endpoints=tuple(("198.19.9.9", port) for port in range(1000)))
     stage = gate(world, "node-1", "pods")
     asked = []
-    stage.hands.ask = lambda node, query, *words: asked.append(words) or ""
+    stage.writer.ask = lambda node, query, *words: asked.append(words) or ""
 
-    stage.doing.probe(stage.hands, stage.step)
+    stage.doing.probe(stage.writer, stage.step)
 
     assert max(map(len, asked)) <= 2 * MOST_APPLICATIONS * MOST_ENDPOINTS
 
@@ -184,11 +184,11 @@ def test_a_pod_that_declares_a_thousand_ports_is_asked_at_two(world):
 def test_a_host_without_bash_knows_nothing_and_stops_nobody(world):
     stage = gate(world, "node-1", "pods")
     world.machine("node-1").faults["network"] = "firewall"
-    stage.hands.ask = lambda *_: ""
+    stage.writer.ask = lambda *_: ""
 
-    facts = stage.doing.probe(stage.hands, stage.step)
+    facts = stage.doing.probe(stage.writer, stage.step)
 
-    assert stage.doing.decide(facts, stage.step, stage.past) == Done("healthy")
+    assert stage.doing.decide(facts, stage.step, stage.previous) == Done("healthy")
 
 
 def test_a_cluster_of_one_node_has_nobody_to_ask(tmp_path):
@@ -219,9 +219,11 @@ def test_a_proxy_before_the_api_server_that_knows_no_kubelets_stops_nobody(world
     def unknown(_):
         raise ApiNotFound("no such path", remedy="", status=404)
 
-    stage.hands.kubelet_failure = unknown
+    stage.writer.kubelet_failure = unknown
 
-    assert stage.doing.decide(stage.doing.probe(stage.hands, stage.step), stage.step, stage.past) == Done("healthy")
+    assert stage.doing.decide(stage.doing.probe(stage.writer, stage.step), stage.step, stage.previous) == Done(
+        "healthy"
+    )
 
 
 def test_without_the_permission_to_ask_kubelets_the_plan_says_so_once(world):

@@ -48,12 +48,12 @@ class Operator:
         return name
 
 
-def carry_out(action, hands, step):
+def carry_out(action, writer, step):
     """Apply a step, and return the decision afterwards."""
     clock = FakeClock()
     run = StepContext("run-1", step, None, clock, lambda *_, **__: None, lambda: None)
-    action.apply(hands, step, action.probe(hands, step), run)
-    return action.decide(action.probe(hands, step), step, {})
+    action.apply(writer, step, action.probe(writer, step), run)
+    return action.decide(action.probe(writer, step), step, {})
 
 
 def creating(*script, plan="upgrade-7"):
@@ -65,20 +65,20 @@ def creating(*script, plan="upgrade-7"):
 
 
 def test_the_command_gets_the_name_and_its_address_is_known_to_a_later_process(tmp_path):
-    hands, seen = Operator(tmp_path), tmp_path / "seen"
+    writer, seen = Operator(tmp_path), tmp_path / "seen"
     step = creating(f'cat > {seen}; echo \'{{"address": "10.0.0.7"}}\'')
     action = CreateMachine()
-    assert isinstance(action.decide(action.probe(hands, step), step, {}), Needed)
+    assert isinstance(action.decide(action.probe(writer, step), step, {}), Needed)
 
-    assert carry_out(action, hands, step) == Done("it is at 10.0.0.7")
+    assert carry_out(action, writer, step) == Done("it is at 10.0.0.7")
 
     assert json.loads(seen.read_text()) == {"name": "a-v1-37-2", "replaces": "a", "version": "v1.37.2"}
     found = []
-    later = NodeHosts(lambda node: found.append(node.internal_ip), FakeClock(), hands.directory / "kept")
-    later.machine(hands, "a-v1-37-2")
+    later = NodeHosts(lambda node: found.append(node.internal_ip), FakeClock(), writer.directory / "kept")
+    later.machine(writer, "a-v1-37-2")
     assert found == ["10.0.0.7"]
     with pytest.raises(ApiNotFound):
-        later.machine(hands, "b")
+        later.machine(writer, "b")
 
 
 def test_a_machine_without_an_address_is_reached_by_its_name(tmp_path):
@@ -86,11 +86,11 @@ def test_a_machine_without_an_address_is_reached_by_its_name(tmp_path):
 
 
 def test_a_machine_of_another_run_is_created_again(tmp_path):
-    hands, action = Operator(tmp_path), CreateMachine()
-    carry_out(action, hands, creating("true"))
+    writer, action = Operator(tmp_path), CreateMachine()
+    carry_out(action, writer, creating("true"))
     other = creating("true", plan="upgrade-8")
 
-    assert isinstance(action.decide(action.probe(hands, other), other, {}), Needed)
+    assert isinstance(action.decide(action.probe(writer, other), other, {}), Needed)
 
 
 @pytest.mark.parametrize(
@@ -105,18 +105,18 @@ def test_a_command_that_fails_or_says_something_else_stops_the_run(tmp_path, scr
 
 
 def test_a_machine_is_destroyed_only_after_its_node_is_gone(tmp_path):
-    hands, seen, action = Operator(tmp_path, "a"), tmp_path / "seen", DestroyMachine()
+    writer, seen, action = Operator(tmp_path, "a"), tmp_path / "seen", DestroyMachine()
     step = steps.step(
         "replace.destroy", "a", argv=("sh", "-c", f"cat > {seen}"), run_timeout_s=10.0, address="10.0.0.5",
         provider="cloud://1", removed="3/a/remove.node",
     )  # fmt: skip
-    blocked = action.decide(action.probe(hands, step), step, {})
+    blocked = action.decide(action.probe(writer, step), step, {})
     assert isinstance(blocked, Blocked)
     assert blocked.until == "3/a/remove.node"
 
-    hands.nodes.remove("a")
+    writer.nodes.remove("a")
 
-    assert carry_out(action, hands, step) == Done("destroyed")
+    assert carry_out(action, writer, step) == Done("destroyed")
     assert json.loads(seen.read_text()) == {"name": "a", "address": "10.0.0.5", "providerId": "cloud://1"}
 
 
@@ -151,14 +151,14 @@ def test_a_dry_run_does_not_ask_machines_that_do_not_exist_yet(site):
     whole = prepared(site).plan
     joining = tuple(wave for wave in whole.waves if wave.lanes[0].node == "node-1-v1-37-2")
 
-    found = preview(replace(whole, waves=joining), site.view(), actions(site.clock))
+    found = preview(replace(whole, waves=joining), site.reader(), actions(site.clock))
 
     decisions = {p.step.action: p.decision for p in found}
     assert decisions["machine.join"] == Needed("once its machine is there")
 
 
 def test_a_worker_that_an_earlier_run_replaced_halfway_is_to_be_removed(site):
-    old = site.view().node("node-2")
+    old = site.reader().node("node-2")
     new = replace(old, name="node-2-v1-37-2")
     request = AddRequest("v1.37.2", ("cp-1",))
 

@@ -32,7 +32,7 @@ class Hands:
     """Reads a cluster in memory, and writes down what a host is asked to do instead of doing it."""
 
     def __init__(self, site, *, rc=0):
-        self._view = site.view()
+        self._view = site.reader()
         self._rc = rc
         self.done = []
         self.ran = JobStatus("absent")
@@ -83,24 +83,24 @@ def upgraded(site):
     return machine
 
 
-def carried_out(doing, hands, it, before=None):
-    now = doing.probe(hands, it)
+def carried_out(doing, writer, it, before=None):
+    now = doing.probe(writer, it)
     clock = FakeClock()
     run = StepContext("run-1", it, None, clock, lambda *_, **__: None, lambda: None, before or now)
-    doing.apply(hands, it, now, run)
-    return hands.done
+    doing.apply(writer, it, now, run)
+    return writer.done
 
 
 # ---- static pods ----------------------------------------------------------------------------------------------------
 
 
 def test_static_pods_are_back_when_manifests_and_processes_are(site):
-    hands, it = Hands(site), step("kubeadm.rollback", **BACK)
+    writer, it = Hands(site), step("kubeadm.rollback", **BACK)
 
-    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(hands, it), it, {}), Done)
+    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}), Done)
     upgraded(site)
     site.pass_time(FRESH_S)
-    found = RollBackStaticPods().decide(RollBackStaticPods().probe(hands, it), it, {})
+    found = RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {})
     assert isinstance(found, Needed)
     assert "kube-apiserver v1.37.2" in found.why
 
@@ -108,19 +108,19 @@ def test_static_pods_are_back_when_manifests_and_processes_are(site):
 def test_a_manifest_that_is_back_without_its_process_is_not_enough(site):
     machine = upgraded(site)
     machine.manifests = {name: "3.6.8-0" if name == "etcd" else "1.36.3" for name in machine.manifests}
-    hands, it = Hands(site), step("kubeadm.rollback", **BACK)
+    writer, it = Hands(site), step("kubeadm.rollback", **BACK)
 
-    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(hands, it), it, {}), Needed)
+    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}), Needed)
 
 
 def test_data_come_back_once_though_static_pods_are_those_already(site):
-    hands, it = Hands(site), step("kubeadm.rollback", **{**BACK, "data": "/etc/kubernetes/tmp/copy/etcd"})
+    writer, it = Hands(site), step("kubeadm.rollback", **{**BACK, "data": "/etc/kubernetes/tmp/copy/etcd"})
 
-    before = RollBackStaticPods().decide(RollBackStaticPods().probe(hands, it), it, {})
-    hands.ran = JobStatus("ended", 0)
+    before = RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {})
+    writer.ran = JobStatus("ended", 0)
     assert isinstance(before, Needed)
     assert "/etc/kubernetes/tmp/copy/etcd" in before.why
-    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(hands, it), it, {}), Done)
+    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}), Done)
 
 
 def test_the_host_is_told_which_copies_to_put_back(site):
@@ -141,30 +141,30 @@ def test_a_run_that_an_earlier_version_began_named_a_directory(site):
 
 def test_manifests_that_were_put_back_and_are_not_of_the_version_are_told_at_once(site):
     """One was kept nowhere: waiting does not bring it."""
-    machine, hands, it = upgraded(site), Hands(site), step("kubeadm.rollback", **BACK)
-    hands.ran = JobStatus("ended", 0)
+    machine, writer, it = upgraded(site), Hands(site), step("kubeadm.rollback", **BACK)
+    writer.ran = JobStatus("ended", 0)
     machine.manifests |= {"kube-scheduler": "1.36.3", "kube-controller-manager": "1.36.3"}
 
-    found = RollBackStaticPods().decide(RollBackStaticPods().probe(hands, it), it, {})
+    found = RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {})
 
     assert isinstance(found, Blocked)
     assert found.why.endswith("are restored, and kube-apiserver is not of v1.36.3")
 
 
 def test_an_etcd_that_goes_back_alone_is_waited_for(site):
-    machine, hands = site.machines["cp-1"], Hands(site)
+    machine, writer = site.machines["cp-1"], Hands(site)
     it = step("kubeadm.rollback", **{**BACK, "etcd": "v3.6.8"})
     machine.manifests["etcd"] = machine.components["etcd"] = "3.7.0-0"
 
-    assert RollBackStaticPods().decide(RollBackStaticPods().probe(hands, it), it, {}) == Needed(
+    assert RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}) == Needed(
         "etcd v3.7.0 to v1.36.3"
     )
-    hands.ran, machine.manifests["etcd"] = JobStatus("ended", 0), "3.6.8-0"
+    writer.ran, machine.manifests["etcd"] = JobStatus("ended", 0), "3.6.8-0"
     site.pass_time(FRESH_S)
-    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(hands, it), it, {}), Needed)
+    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}), Needed)
     machine.components["etcd"] = "3.6.8-0"
     site.pass_time(FRESH_S)
-    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(hands, it), it, {}), Done)
+    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}), Done)
 
 
 PLANES = ["cp-1", "cp-2", "cp-3"]
@@ -188,12 +188,12 @@ def lost(tmp_path):
     ],
 )
 def test_no_member_of_etcd_restarts_that_the_others_need(lost, doing, action, params):
-    hands = Hands(lost)
+    writer = Hands(lost)
 
     with pytest.raises(Refused, match="member cp-3 does not answer: 1 of 3 etcd members would be left"):
-        carried_out(doing, hands, step(action, **params))
+        carried_out(doing, writer, step(action, **params))
 
-    assert hands.done == []
+    assert writer.done == []
 
 
 @pytest.mark.parametrize(
@@ -222,15 +222,15 @@ def test_a_failure_says_what_runs(site):
 
 
 def test_settings_are_kubeadms_own_words(site):
-    hands, it = Hands(site), step("kubeadm.settings", plan="back-1", version=OLD)
+    writer, it = Hands(site), step("kubeadm.settings", plan="back-1", version=OLD)
 
-    assert isinstance(RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(hands, it), it, {}), Done)
+    assert isinstance(RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(writer, it), it, {}), Done)
     site.kubernetes = "1.37.2"
-    assert RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(hands, it), it, {}) == Needed(
+    assert RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(writer, it), it, {}) == Needed(
         f"v1.37.2 to {OLD}"
     )
-    assert carried_out(RestoreKubeadmSettings(), hands, it)[0][1][0] == "/usr/bin/kubectl"
-    assert f"kubernetesVersion: {OLD}" in hands.stdin
+    assert carried_out(RestoreKubeadmSettings(), writer, it)[0][1][0] == "/usr/bin/kubectl"
+    assert f"kubernetesVersion: {OLD}" in writer.stdin
 
 
 @pytest.mark.parametrize("names", [("kubelet", "kubectl"), ("kubeadm",)])
@@ -247,19 +247,19 @@ def test_earlier_packages_are_installed_and_held(site, names):
 
 def test_a_kubelet_is_back_when_it_runs_not_when_it_is_installed(site):
     machine, it = upgraded(site), step("packages.downgrade", plan="b", version=OLD, packages=["kubelet", "kubectl"])
-    hands = Hands(site)
+    writer = Hands(site)
     machine.packages = {name: FakePackage("1.36.3") for name in machine.packages}
 
-    assert isinstance(DowngradePackages().decide(DowngradePackages().probe(hands, it), it, {}), Needed)
+    assert isinstance(DowngradePackages().decide(DowngradePackages().probe(writer, it), it, {}), Needed)
     machine.running = "1.36.3"
     site.pass_time(FRESH_S)
-    assert isinstance(DowngradePackages().decide(DowngradePackages().probe(hands, it), it, {}), Done)
+    assert isinstance(DowngradePackages().decide(DowngradePackages().probe(writer, it), it, {}), Done)
 
 
 def test_a_hold_that_was_found_is_missed(site):
-    hands, it = Hands(site), step("packages.downgrade", plan="b", version=OLD, packages=["kubeadm"])
+    writer, it = Hands(site), step("packages.downgrade", plan="b", version=OLD, packages=["kubeadm"])
     site.machines["cp-1"].packages["kubeadm"] = FakePackage("1.36.3", held=False)
-    now = DowngradePackages().probe(hands, it)
+    now = DowngradePackages().probe(writer, it)
 
     assert DowngradePackages().decide(now, it, {it.id: {**now, "held": ["kubeadm"]}}) == Needed(
         "no longer held: kubeadm"
@@ -271,9 +271,9 @@ def test_settings_of_an_api_server_that_is_away_are_not_asked_for(site):
     it = step("kubeadm.settings", plan="back-1", version=OLD, without_api=True)
     asked = RestoreKubeadmSettings().probe(Hands(site), it)
     del site.machines["cp-1"].components["kube-apiserver"]
-    hands = Hands(site)
+    writer = Hands(site)
 
     assert isinstance(RestoreKubeadmSettings().decide(asked, it, {}), Done)
-    assert RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(hands, it), it, {}) == Needed(
+    assert RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(writer, it), it, {}) == Needed(
         f"to {OLD}, if another one is set"
     )

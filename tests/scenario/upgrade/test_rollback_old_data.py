@@ -24,8 +24,8 @@ def check(directory, **keys):
     server = {
         "kube-apiserver": f"spec:\n  containers:\n  - command:\n    - kube-apiserver\n    - {flag}\n    image: a\n"
     }
-    view = FakeSite(FakeClock(), directory / "site").view()
-    app = SimpleNamespace(reader=view, view=view, machines=view.machines, host=lambda _: hosts.local())
+    reader = FakeSite(FakeClock(), directory / "site").reader()
+    app = SimpleNamespace(read_only=reader, reader=reader, machines=reader.machines, host=lambda _: hosts.local())
     manifests = NodeManifests("cp-1", parse("1.36.3"), tuple(server), server, server, frozenset())
     warnings = []
     check_decryption(app, manifests, SettingsChoice(), warnings.append, data=str(directory / "etcd"))

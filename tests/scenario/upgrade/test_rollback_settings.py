@@ -164,7 +164,7 @@ def test_rollback_and_its_release_can_find_the_host_without_the_api(operator, no
     interrupt_rollback(operator, after=("start", "cp-1", "1/cp-1/kubeadm.rollback"))
     run = operator.world.read("run-2")
 
-    release = plan_release("run-2", run.plan, run.past)
+    release = plan_release("run-2", run.plan, run.previous)
 
     for plan in (run.plan, release):
         assert node.address in {step.read(Params).params.address for step in plan.steps()}
@@ -175,6 +175,6 @@ def test_release_is_refused_once_the_trial_has_ended(operator, node):
     run = operator.world.read("run-2")
 
     with pytest.raises(Refused) as refused:
-        plan_release("run-2", run.plan, run.past)
+        plan_release("run-2", run.plan, run.previous)
 
     assert "orchestrator resume run-2" in refused.value.remedy

@@ -22,7 +22,7 @@ ELF = b"\x7fELF\x02\x01" + bytes(12) + b"\x3e\x00"
 class ServicesSite(FakeSite):
     """Three control planes and a worker. `services` has host and component -> version; kubeadm runs the others."""
 
-    def view(self):
+    def reader(self):
         return ServicesView(self)
 
 

@@ -105,13 +105,13 @@ def test_yes_does_not_accept_an_unknown_key_and_its_fingerprint_does(run, apps):
 
 def test_a_person_is_asked_once_for_all_hosts(apps):
     having(apps, KNOWN.key(), NEW.key(), needed=True)
-    view, asked = apps.site.view(), []
+    reader, asked = apps.site.reader(), []
     refusing = f"@@update 100\n E: NO_PUBKEY\n@@madison\n{apps.site.machines['cp-1'].keys}"
     packages = {name: {"1.37": parse_available(refusing)} for name in apps.site.machines}
 
-    found = find_renewals(view, packages, (), lambda text: not asked.append(text), NOW)
+    found = find_renewals(reader, packages, (), lambda text: not asked.append(text), NOW)
     with pytest.raises(Refused):
-        find_renewals(view, packages, (), lambda _: False, NOW)
+        find_renewals(reader, packages, (), lambda _: False, NOW)
 
     assert [KNOWN.fingerprint in text and NEW.fingerprint in text for text in asked] == [True]
     assert [len(own) for own in found.renewals.values()] == [1, 1]

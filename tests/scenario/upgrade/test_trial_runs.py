@@ -168,7 +168,7 @@ def test_while_a_trial_is_on_the_plan_says_since_when_and_nothing_else_starts(on
     assert json.loads(one.type("plan", "-o", "json").out)["trial"]["emulated"] == "1.36"
     assert "orchestrator upgrade finish" in refused.err
     with pytest.raises(Refused, match="on trial"):
-        read_version(one.site.view(), ["cp-1"])
+        read_version(one.site.reader(), ["cp-1"])
 
 
 def test_a_finish_that_stopped_is_not_rolled_back_and_a_new_one_ends_it(three):

@@ -281,10 +281,10 @@ def test_a_package_that_is_not_offered_is_not_installed(world):
 )
 def test_a_node_goes_back_into_service_only_if_this_run_took_it_out(world, found, now, decision):
     stage = Stage(world, "node.return", "node-1")
-    past = {} if found is None else {stage.step.params.cordon: {"unschedulable": found}}
+    previous = {} if found is None else {stage.step.params.cordon: {"unschedulable": found}}
     facts = {"unschedulable": now is not None, "reason": "disk", "run": "run-1", **(now or {"owner": None})}
 
-    assert stage.doing.decide(facts, stage.step, past) == decision
+    assert stage.doing.decide(facts, stage.step, previous) == decision
 
 
 # ---- run.pause, hook.run, host.tidy -----------------------------------------------------------------------------
@@ -364,6 +364,6 @@ def test_before_anything_ran_there_is_something_to_remove_in_the_end(world):
     stage = Stage(world, "host.tidy", "node-1")
     assert isinstance(stage.decide(), Needed)
 
-    stage.past["1/cp-1/cluster.note"] = {}
+    stage.previous["1/cp-1/cluster.note"] = {}
 
     assert stage.decide() == Done("nothing is left there")

@@ -46,7 +46,7 @@ def application(site, *, dry_run=DryRun.CLIENT, held=None):
         if held:
             raise held
 
-    reader = site.view() if dry_run is not DryRun.NONE else site.hands()
+    reader = site.reader() if dry_run is not DryRun.NONE else site.writer()
     return SimpleNamespace(
         settings=ConnectionSettings(dry_run=dry_run),
         reader=reader,

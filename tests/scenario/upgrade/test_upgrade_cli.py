@@ -88,7 +88,7 @@ def test_what_cannot_be_meant_is_refused_before_anything_is_asked(run, command, 
 
     assert (found.code, found.out) == (2, "")
     assert said in found.err
-    assert "remedy:" in found.err
+    assert "hint:" in found.err
 
 
 @pytest.mark.parametrize(

@@ -29,7 +29,7 @@ def three(tmp_path):
 
 def gate(world, node, *checks, lasts_s=0.0, more="upgraded"):
     """A gate of a plan, with other checks."""
-    stage = Stage(world, "cluster.gate", node, more=more, past=dict(BEGUN))
+    stage = Stage(world, "cluster.gate", node, more=more, previous=dict(BEGUN))
     stage.change(checks=list(checks) or stage.step.params.checks, lasts_s=lasts_s)
     return stage
 
@@ -263,7 +263,7 @@ def test_a_host_that_cannot_be_reached_is_waited_for(three):
 
 def test_a_preview_says_what_a_gate_will_wait_for(world):
     stage = gate(world, "cp-1", "api", "etcd", lasts_s=15.0)
-    stage.past.clear()
+    stage.previous.clear()
 
     assert stage.decide() == Needed("waits until healthy: api, etcd, for 15 s")
 
@@ -386,24 +386,24 @@ def noted(world, node, *checks):
     assert isinstance(note.decide(), Needed)
     assert isinstance(note.apply(), Done)
     assert note.step.id == stage.step.params.noted
-    stage.past |= note.past
+    stage.previous |= note.previous
     return stage
 
 
 def test_a_baseline_asks_nobody_why_pods_are_not_ready(world):
     """It is read for each node of the cluster at once."""
     unready(world)
-    stage, view = Stage(world, "cluster.note", "node-1"), world.site.view()
+    stage, reader = Stage(world, "cluster.note", "node-1"), world.site.reader()
 
-    facts = stage.doing.probe(view, stage.step)
+    facts = stage.doing.probe(reader, stage.step)
 
     assert facts["owners"]["ReplicaSet default/web"] == 2
-    assert not {"warning", "pods_of"} & {what for what, _ in view.requests}
+    assert not {"warning", "pods_of"} & {what for what, _ in reader.requests}
 
 
 def test_owners_of_a_nodes_pods_have_to_have_as_many_ready_as_before(world):
     stage = noted(world, "node-1", "owners")
-    assert stage.past[stage.step.params.noted]["owners"] == {
+    assert stage.previous[stage.step.params.noted]["owners"] == {
         "ReplicaSet default/web": 4,
         "StatefulSet default/db": 2,
     }
@@ -537,7 +537,7 @@ def test_a_gate_that_lasts_passes_over_a_daemon_that_was_not_ready_before(world)
     note = Stage(world, "cluster.note", "cp-1")
     note.apply()
     stage = gate(world, "cp-1", lasts_s=LASTS_S)
-    stage.past |= note.past
+    stage.previous |= note.previous
     began = world.clock.now()
 
     assert stage.apply() == Done("healthy for 15 s, except what was not ready before: DaemonSet kube-system/proxy")
@@ -547,7 +547,7 @@ def test_a_gate_that_lasts_passes_over_a_daemon_that_was_not_ready_before(world)
 def test_a_note_of_an_earlier_version_holds_all_to_what_they_need(world):
     """A run that is resumed: its journal knows of owners and watches only."""
     stage = noted(world, "cp-1", "budgets", "daemons")
-    stage.past[stage.step.params.noted] = {"owners": {}, "watches": None}
+    stage.previous[stage.step.params.noted] = {"owners": {}, "watches": None}
     daemon_unready(world)
     unready(world)
 
@@ -571,7 +571,7 @@ def test_a_note_is_made_once_a_process(world):
 def followed(world):
     """The gate before the drain of a control plane, where no scheduler leads."""
     leaderless(world)
-    return Stage(world, "cluster.gate", "cp-1", more="followed", past=dict(BEGUN))
+    return Stage(world, "cluster.gate", "cp-1", more="followed", previous=dict(BEGUN))
 
 
 def test_with_nothing_to_drain_nobody_is_waited_for(world):

@@ -420,13 +420,13 @@ def test_a_second_run_is_refused_while_the_first_is_at_work(root):
     refusals = []
 
     def another():
-        effects, hands = list(world.effects), world.hands
+        effects, writer = list(world.effects), world.writer
         life = world.leases.life
         with pytest.raises(Locked) as raised:
             world.start(world.upgrade(TO, name="upgrade-2"), run="run-2", holder="bob@desk")
         refusals.append(str(raised.value))
         assert world.effects == effects
-        world.hands, world.leases.life = hands, life
+        world.writer, world.leases.life = writer, life
 
     world.start(world.upgrade(TO), life=At(("start", "cp-1", "2/cp-1/kubeadm.upgrade"), another))
 

@@ -120,7 +120,7 @@ def test_an_error_says_what_where_and_what_to_do():
     err = ApiUnreachable("no answer", remedy="look\nthen try")
     err.add_note("tried 3 times in 2 s")
 
-    assert explain(err) == "error: no answer\n  tried 3 times in 2 s\nremedy: look\nremedy: then try\n"
+    assert explain(err) == "error: no answer\n  tried 3 times in 2 s\nhint: look\nhint: then try\n"
 
 
 def test_an_error_of_a_run_ends_with_how_to_go_on_and_back():
@@ -133,7 +133,7 @@ def test_an_error_of_a_run_ends_with_how_to_go_on_and_back():
 def test_a_pause_that_was_asked_for_is_no_error():
     err = Paused("run u-1 pauses as asked", remedy="orchestrator resume u-1")
 
-    assert explain(err) == "paused: run u-1 pauses as asked\nremedy: orchestrator resume u-1\n"
+    assert explain(err) == "paused: run u-1 pauses as asked\nhint: orchestrator resume u-1\n"
 
 
 def test_an_error_of_several_lines_is_one_error():

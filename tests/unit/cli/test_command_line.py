@@ -237,7 +237,7 @@ def test_an_error_prints_the_command_as_typed_with_the_flags_that_it_names(words
 
     said = explain(Refused("no", remedy="if that is meant, add it", with_flags=flags))
 
-    assert said == f"error: no\nremedy: if that is meant, add it\nremedy: orchestrator {shown}\n"
+    assert said == f"error: no\nhint: if that is meant, add it\nhint: orchestrator {shown}\n"
 
 
 def test_flags_that_a_remedy_says_to_add_stand_in_the_command_below_it():
@@ -248,7 +248,7 @@ def test_flags_that_a_remedy_says_to_add_stand_in_the_command_below_it():
     )
 
     assert said.splitlines()[-1] == (
-        "remedy: orchestrator drain n2 --kubeconfig K --context staging --pod-selector k8s-app=x --timeout 5m --force"
+        "hint: orchestrator drain n2 --kubeconfig K --context staging --pod-selector k8s-app=x --timeout 5m --force"
         " --ignore-daemonsets"
     )
 
@@ -256,7 +256,7 @@ def test_flags_that_a_remedy_says_to_add_stand_in_the_command_below_it():
 def test_a_flag_that_the_command_does_not_have_makes_no_command():
     line("status")
 
-    assert explain(Refused("no", remedy="add --force")) == "error: no\nremedy: add --force\n"
+    assert explain(Refused("no", remedy="add --force")) == "error: no\nhint: add --force\n"
 
 
 def test_a_password_in_what_was_typed_is_not_repeated():
@@ -317,7 +317,7 @@ def test_a_resumed_run_names_the_command_that_began_it():
         "orchestrator drain n1 --force --pod-selector a=b --context staging"
     )
     assert explain(Refused("no", remedy="add it", with_flags=["--force"])).splitlines()[-1] == (
-        f"remedy: orchestrator release drain-7 --context staging && {command}"
+        f"hint: orchestrator release drain-7 --context staging && {command}"
     )
     assert command_line.complete("orchestrator hosts check n1") == "orchestrator hosts check n1 --context staging --ssh"
 
@@ -339,7 +339,7 @@ def test_a_stopped_run_says_once_how_it_goes_on():
     [
         (
             "mend it, then `orchestrator resume d-1`, which repeats it",
-            ["remedy: mend it, then go on, which repeats it"],
+            ["hint: mend it, then go on, which repeats it"],
         ),
         ("orchestrator resume d-1    # looks again", []),
     ],
@@ -372,4 +372,4 @@ def test_a_failure_names_the_way_on_with_the_typed_cluster():
     err = GoalNotReached("late", remedy="see to it")
     err.run = "d-1"
 
-    assert "remedy: see to it\ngo on:   orchestrator resume d-1 --context staging\n" in explain(err)
+    assert "hint: see to it\ngo on:   orchestrator resume d-1 --context staging\n" in explain(err)

@@ -281,7 +281,7 @@ def test_a_wrong_file_ends_the_command_before_anything_is_sent(run, file):
     assert code == 2
     assert out == ""
     assert "prod.yaml:1: `tp` is no setting" in err
-    assert "remedy: orchestrator help settings" in err
+    assert "hint: orchestrator help settings" in err
 
 
 def test_a_file_that_is_named_and_missing_is_an_error(run, tmp_path):

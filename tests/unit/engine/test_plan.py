@@ -128,7 +128,7 @@ def test_a_step_that_this_version_cannot_read_is_named(stored, says):
 
 
 @pytest.mark.parametrize(
-    ("condition", "past", "skipped"),
+    ("condition", "previous", "skipped"),
     [
         ({}, {}, False),
         ({"only_if": "0/n1/ask"}, {"0/n1/ask": {"needed": True}}, False),
@@ -139,5 +139,5 @@ def test_a_step_that_this_version_cannot_read_is_named(stored, says):
         ({"unless": "0/n1/ask"}, {}, False),
     ],
 )
-def test_a_step_is_skipped_if_an_earlier_one_recorded_that_it_is_not_needed(condition, past, skipped):
-    assert Params(**condition).skipped(past) is skipped
+def test_a_step_is_skipped_if_an_earlier_one_recorded_that_it_is_not_needed(condition, previous, skipped):
+    assert Params(**condition).skipped(previous) is skipped

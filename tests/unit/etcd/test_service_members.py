@@ -140,9 +140,9 @@ def test_its_undo_stops_api_servers_on_hosts_without_old_data_too():
 def test_units_that_were_held_down_are_no_packages_that_a_release_holds_again():
     plan = restore_plan(APART)
     facts = parse_static_pods(sections("@@held etcd\n"))
-    past = {step.id: facts for step in plan.steps() if step.action == "restore.swap"}
+    previous = {step.id: facts for step in plan.steps() if step.action == "restore.swap"}
 
-    assert plan_release("run-1", plan, past) == restores.undo("run-1", plan, past)
+    assert plan_release("run-1", plan, previous) == restores.undo("run-1", plan, previous)
 
 
 def test_a_backup_on_a_host_of_etcd_takes_the_recovery_set_of_a_control_plane():

@@ -75,10 +75,10 @@ def test_hosts_are_a_table_with_what_is_wrong_below():
     assert lines[3].endswith("NOT REACHED")
     assert [line.strip() for line in lines[5:10]] == [
         "n2: no sudo",
-        "remedy: install it",
+        "hint: install it",
         "",
         "n3 is down",
-        "remedy: one",
+        "hint: one",
     ]
     assert lines[-1] == "3 hosts: 1 can be worked on, 2 cannot"
     assert hosts.checked(()) == "there are no hosts"

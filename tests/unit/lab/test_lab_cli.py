@@ -43,7 +43,7 @@ def test_clean_refuses_while_a_control_plane_is_there(control_plane, home, capsy
     said = capsys.readouterr().err
     assert code == 1
     assert "still up: control plane mine" in said
-    assert "remedy: python -m lab down --all" in said
+    assert "hint: python -m lab down --all" in said
     assert control_plane.exists()
 
 

@@ -27,7 +27,7 @@ def tools(tmp_path, monkeypatch):
     [
         (["demo", "--context", "kind-mine"], "kubectl is not on PATH"),
         (["demo-upgrade", "--on", "docker"], "there is no docker command"),
-        (["demo-upgrade", "--to", "127.0.0.1:9/node:latest"], "is not a version\nremedy: make demo-upgrade TO="),
+        (["demo-upgrade", "--to", "127.0.0.1:9/node:latest"], "is not a version\nhint: make demo-upgrade TO="),
         (["demo-upgrade", "--image", "127.0.0.1:9/node:v1.33.1"], "without an image to upgrade to"),
     ],
 )

@@ -67,9 +67,9 @@ def test_a_control_plane_has_to_serve_as_api_server_and_as_member_of_etcd():
 
 def test_a_release_puts_back_the_hosts_that_do_not_serve():
     plan = add_nodes("p", [machine("w-1"), machine("w-2"), machine("w-3")], REQUEST)
-    past = {"0/w-1/machine.prepare": {}, "0/w-1/host.tidy": {}, "0/w-2/machine.prepare": {}}
+    previous = {"0/w-1/machine.prepare": {}, "0/w-1/host.tidy": {}, "0/w-2/machine.prepare": {}}
 
-    release = undo("run-7", plan, past).read(KINDS)
+    release = undo("run-7", plan, previous).read(KINDS)
 
     assert [(step.node, step.action) for step in release.steps()] == [("w-2", "machine.undo")]
     assert next(release.steps()).params.plan == "p"

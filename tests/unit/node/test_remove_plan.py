@@ -71,14 +71,14 @@ def test_of_a_host_that_does_not_answer_only_the_member_and_the_node_go():
 
 def test_a_release_returns_each_node_that_the_run_touched_and_knows_what_cannot_be_undone():
     plan = remove("p", [WORKER, PLANE, RemoveTarget("worker-2")], REQUEST)
-    past = {
+    previous = {
         "0/worker-1/node.cordon": found(),
         "0/cp-3/node.cordon": found(unschedulable=True),
         "1/worker-1/remove.reset": {},
         "2/cp-3/remove.member": {},
     }
 
-    back = {step.node: step.params for step in undo("run-7", plan, past).steps()}
+    back = {step.node: step.params for step in undo("run-7", plan, previous).steps()}
 
     assert set(back) == {"worker-1", "cp-3"}
     assert (back["worker-1"].found_unschedulable, back["worker-1"].reset) == (False, "1/worker-1/remove.reset")
@@ -87,9 +87,9 @@ def test_a_release_returns_each_node_that_the_run_touched_and_knows_what_cannot_
 
 
 def test_a_release_first_ends_the_moves_of_pods_that_the_drain_began():
-    past = {"0/worker-1/node.cordon": found(), "1/worker-1/node.drain": {"moves": 2}}
+    previous = {"0/worker-1/node.cordon": found(), "1/worker-1/node.drain": {"moves": 2}}
 
-    assert order(undo("run-7", remove("p", [WORKER], REQUEST), past).steps()) == [
+    assert order(undo("run-7", remove("p", [WORKER], REQUEST), previous).steps()) == [
         "worker-1 node.end_moves",
         "worker-1 remove.return",
     ]

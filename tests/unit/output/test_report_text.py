@@ -44,15 +44,13 @@ def test_in_a_pipe_a_row_is_a_line():
 
 
 def test_messages_are_broken_between_words_and_commands_are_not():
-    text = (
-        "error: web-7d4b9-2kq cannot go\n  default/web: covered by two budgets\nremedy: chmod 0600 a-long-file-name\n"
-    )
+    text = "error: web-7d4b9-2kq cannot go\n  default/web: covered by two budgets\nhint: chmod 0600 a-long-file-name\n"
     command = "go on:   orchestrator resume drain-20270115-1000-7f3a\n"
 
     assert folded(text + command, 0) == text + command
     assert folded(text + command, 25) == (
         "error: web-7d4b9-2kq\n  cannot go\n  default/web: covered by\n    two budgets\n"
-        f"remedy: chmod 0600 a-long-file-name\n{command}"
+        f"hint: chmod 0600 a-long-file-name\n{command}"
     )
 
 

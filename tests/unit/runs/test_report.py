@@ -363,7 +363,7 @@ def test_mistakes_are_refused_with_a_remedy(run, failed, words, error):
 
     assert (shown.code, shown.out) == (2, "")
     assert error in shown.err
-    assert "\nremedy: " in shown.err
+    assert "\nhint: " in shown.err
 
 
 @pytest.mark.parametrize("form", ReportFormat)

@@ -374,7 +374,7 @@ def test_findings_are_told_with_evidence_remedy_and_their_count():
     assert lines == [
         "ok       python  3.11",
         "warning  clock   9 s ahead",
-        "                 remedy: set it",
+        "                 hint: set it",
         "",
         "1 ok, 1 warning; of hosts: orchestrator hosts check",
     ]

@@ -115,7 +115,7 @@ def test_an_upgrade_that_lost_the_only_api_server_is_told_the_way_back_that_need
 
 
 @pytest.mark.parametrize(
-    ("found", "past", "err"),
+    ("found", "previous", "err"),
     [
         (upgrading(), {}, lost()),
         (upgrading(), {UPGRADE.id: {}}, Refused("no", remedy="look")),
@@ -129,8 +129,8 @@ def test_an_upgrade_that_lost_the_only_api_server_is_told_the_way_back_that_need
     ],
     ids=["not begun", "another end", "somebody took it", "a worker", "others serve"],
 )
-def test_whose_api_server_is_not_the_only_one_or_not_away_is_told_no_such_way(found, past, err):
-    assert way_back(found, past, err) == ""
+def test_whose_api_server_is_not_the_only_one_or_not_away_is_told_no_such_way(found, previous, err):
+    assert way_back(found, previous, err) == ""
 
 
 def test_missing_images_are_pulled_before_the_node_is_cordoned():

@@ -60,7 +60,7 @@ def recipients(identity):
 def stage_of(world, action, *names, life=None, **request):
     stage = Stage(world, action, "cp-1", plan=world.backup(*names, **request))
     if life:
-        stage.hands = world.site.hands(life)
+        stage.writer = world.site.writer(life)
     return stage
 
 
@@ -116,7 +116,7 @@ def test_a_snapshot_is_here_with_a_record_of_the_cluster_that_it_is_of(world):
 
 
 def test_a_snapshot_is_recorded_with_the_hash_that_its_member_had_at_its_revision(world):
-    told = parse_hash(world.site.view().ask("cp-1", ETCD_HASH, "4"))
+    told = parse_hash(world.site.reader().ask("cp-1", ETCD_HASH, "4"))
 
     assert taken(world).hashed == KeyHash(value=told.hash, compact_revision=1)
 
@@ -331,14 +331,14 @@ def test_what_a_host_without_kubectl_does_not_tell_is_asked_of_the_api(world, re
 
     unseal(staged(world, "backup-1.recovery.tar"), tmp_path / "set", compressed=True, identities=[key])
     with (tmp_path / "set").open("rb") as archive:
-        assert read(archive, "it").info.configuration == world.site.view().kubeadm_configuration()
+        assert read(archive, "it").info.configuration == world.site.reader().kubeadm_configuration()
 
 
 def test_while_the_api_is_away_the_snapshot_tells_it(world, recipients, key, tmp_path):
     world.machine("cp-1").faults["collect"] = CONFIGMAPS
     world.machine("cp-1").components.pop("kube-apiserver")
     stage = stage_of(world, "etcd.recovery", recipients=recipients, lock="cp-1")
-    stage.hands.machines.add_nodes([Node.at("cp-1", "198.18.0.11")])
+    stage.writer.machines.add_nodes([Node.at("cp-1", "198.18.0.11")])
     told = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n"
     kept = boltfiles.Keys().put(
         b"/registry/configmaps/kube-system/kubeadm-config", boltfiles.config_map(ClusterConfiguration=told)
@@ -729,7 +729,7 @@ def test_what_a_backup_made_here_is_removed_and_nothing_else(world, recipients):
     stage = stage_of(world, "etcd.unstage")
     assert stage.decide() == Needed("temporary files to delete")
 
-    stage.past["0/cp-1/etcd.snapshot"] = {}
+    stage.previous["0/cp-1/etcd.snapshot"] = {}
 
     assert stage.apply() == Done("no temporary files")
     assert {path.name for path in staged(world).parent.iterdir()} == {"backup-2.db", "backup-12.db"}
@@ -740,4 +740,4 @@ def test_before_anything_was_made_there_is_something_to_remove_in_the_end(world)
     stage = stage_of(world, "etcd.unstage")
     assert isinstance(stage.decide(), Needed)
 
-    assert replace(stage, past={"0/cp-1/etcd.snapshot": {}}).decide() == Done("no temporary files")
+    assert replace(stage, previous={"0/cp-1/etcd.snapshot": {}}).decide() == Done("no temporary files")

@@ -316,14 +316,14 @@ def away(three):
     """All API servers are, and there is a snapshot of before."""
     members = three.peers("cp-1", "cp-2", "cp-3")
     three.world.hold(three.world.destination("a"), HOUR_S, members=members, cluster="prod")
-    make = three.site.hands
+    make = three.site.writer
 
-    def hands(life):  # as of `App`: they share the hosts that were found
+    def writer(life):  # as of `App`: they share the hosts that were found
         made = make(life)
         made.machines.add_nodes([Node.at(m.name, m.address) for m in three.site.planes()])
         return made
 
-    three.site.hands = hands
+    three.site.writer = writer
     three.app.session.authority = three.site.authority
     three.app.machines = three.app.reader.machines
     for machine in three.site.planes():

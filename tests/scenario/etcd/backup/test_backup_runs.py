@@ -381,11 +381,12 @@ def test_a_run_that_lost_its_lease_removes_nothing(root, identity):
 def test_every_step_of_a_run_that_ended_finds_itself_done(root, identity):
     backups = Backups(root, identity)
     backups.start()
-    actions, view = backups.world.actions, backups.world.site.view()
-    past = {step.id: {} for step in backups.plan.steps()}
+    actions, reader = backups.world.actions, backups.world.site.reader()
+    previous = {step.id: {} for step in backups.plan.steps()}
 
     found = {
-        s.action: actions[s.action].decide(actions[s.action].probe(view, s), s, past) for s in backups.plan.steps()
+        s.action: actions[s.action].decide(actions[s.action].probe(reader, s), s, previous)
+        for s in backups.plan.steps()
     }
 
     done = {name for name, decision in found.items() if isinstance(decision, Done)}

@@ -57,7 +57,7 @@ class Desk:
         )
         self.app = SimpleNamespace(
             clock=FakeClock(),
-            view=self.world,
+            reader=self.world,
             reader=self.world,
             machines=self.world,
             session=SimpleNamespace(authority=AUTHORITY),
@@ -276,7 +276,7 @@ class Work:
 
     def __post_init__(self):
         self.plan = self.desk.prepare().plan
-        self.events, self.past = [], {}
+        self.events, self.previous = [], {}
         clock = self.desk.app.clock
         self.actions = {
             "rebuild.bring": BringFiles(), "rebuild.place": PlaceFiles(),
@@ -291,12 +291,12 @@ class Work:
 
     def decide(self, action, node="cp-2"):
         doing, step = self.actions[action], self.step(action, node)
-        return doing.decide(doing.probe(self.desk.world, step), step, self.past)
+        return doing.decide(doing.probe(self.desk.world, step), step, self.previous)
 
     def apply(self, action, node="cp-2"):
         doing, step = self.actions[action], self.step(action, node)
         now = doing.probe(self.desk.world, step)
-        self.past.setdefault(step.id, now)
+        self.previous.setdefault(step.id, now)
         emit = lambda name, **fields: self.events.append((name, fields))  # noqa: E731
         run = StepContext("run-1", step, None, self.desk.app.clock, emit, lambda: None)
         doing.apply(self.desk.world, step, now, run)
@@ -392,7 +392,7 @@ def test_how_far_each_machine_is_is_told(desk):
 def test_it_is_taken_away_again(desk):
     work = Work(desk)
     work.apply("rebuild.bring")
-    work.plan = planner.undo("run-1", work.plan, work.past)
+    work.plan = planner.undo("run-1", work.plan, work.previous)
 
     assert isinstance(work.apply("rebuild.undo"), Done)
     assert desk.world.machines["cp-2"].ran[-1][3:] == ("no",)
@@ -415,7 +415,7 @@ PLANES = {"cp_1": (3, "True"), "cp_2": (3, "True"), "cp_3": (3, "True")}
 
 def waited(desk, *answers):
     work = Work(desk)
-    work.past = {"0/cp-1/rebuild.bring": {}}
+    work.previous = {"0/cp-1/rebuild.bring": {}}
     desk.world.kubelets = list(answers)
     return work
 

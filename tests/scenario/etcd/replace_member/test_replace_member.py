@@ -119,12 +119,12 @@ def test_an_answer_that_is_a_second_old_is_not_enough_to_take_a_member_out(world
     step = next(s for s in plan.steps() if s.action == "member.remove")
     for name in ("etcd", "kube-apiserver"):
         world.site.at(f"/etc/kubernetes/manifests/{name}.yaml").unlink()
-    hands = world.site.hands()
-    before = removing.probe(hands, step)
+    writer = world.site.writer()
+    before = removing.probe(writer, step)
     world.site.silent.add("cp-2")
 
     with pytest.raises(Refused, match="quorum is lost"):
-        removing.apply(hands, step, before, SimpleNamespace(guard=lambda: None))
+        removing.apply(writer, step, before, SimpleNamespace(guard=lambda: None))
 
     assert 3 in world.site.listed
 
@@ -183,7 +183,7 @@ def test_after_the_removal_only_resume_works(world, plan, effect):
         world.start(plan, life=At(effect))
 
     with pytest.raises(Refused):
-        planner.undo("run-1", plan, world.read().past)
+        planner.undo("run-1", plan, world.read().previous)
     world.resume()
     assert shortcomings(world) == []
 
@@ -192,7 +192,7 @@ def test_release_finds_a_removal_that_the_journal_does_not_show(world, plan):
     with suppress(Crash):
         world.start(plan, life=At(("member", "remove")))
 
-    (first, *_) = world.preview(planner.undo("run-1", plan, world.read().past))
+    (first, *_) = world.preview(planner.undo("run-1", plan, world.read().previous))
     assert "cannot be used again" in first.decision.why
     world.resume()
     assert shortcomings(world) == []
@@ -258,7 +258,7 @@ def desk_of(world):
     """The application, as the command has it."""
     session = SimpleNamespace(server="https://lb:6443", authority="")
     return SimpleNamespace(
-        settings=ConnectionSettings(context="lab"), reader=world.site.view(), session=session, clock=world.clock,
+        settings=ConnectionSettings(context="lab"), reader=world.site.reader(), session=session, clock=world.clock,
         machines=SimpleNamespace(add_nodes=lambda _: None), check_not_locked=lambda: None,
         use_cluster_of_run=lambda _: None,
     )  # fmt: skip
@@ -406,7 +406,7 @@ def test_the_one_of_two_that_is_left_is_told_that_both_will_be_needed(world, des
     site.machines["cp-2"].manifests.pop("etcd")
     site.machines["cp-2"].components.pop("etcd")
     site.silent.add("cp-2")
-    desk.reader = world.site.view()
+    desk.reader = world.site.reader()
 
     with pytest.raises(Refused, match="both are needed") as caught:
         prepare(desk)
@@ -442,7 +442,7 @@ def test_half_an_answer_of_the_host_is_no_answer(world, plan):
     world.site.half = True
 
     with pytest.raises(FactUnreadable, match="is incomplete"):
-        actions.SetDataAside().probe(world.site.view(), next(s for s in plan.steps() if s.action == "member.aside"))
+        actions.SetDataAside().probe(world.site.reader(), next(s for s in plan.steps() if s.action == "member.aside"))
 
 
 def test_an_etcd_on_other_machines_is_told_from_a_lost_one(world, desk):
@@ -457,7 +457,7 @@ def test_an_etcd_on_other_machines_is_told_from_a_lost_one(world, desk):
 def test_while_an_alarm_is_raised_the_lock_is_on_a_disk(alarm, kind):
     app = App(ConnectionSettings(), SimpleNamespace(emit=lambda event: None))
     # What a process would connect to: nothing of it is asked here.
-    app.__dict__ |= {"hands": None, "session": None, "machines": SimpleNamespace(machine=lambda hands, node: node)}
+    app.__dict__ |= {"hands": None, "session": None, "machines": SimpleNamespace(machine=lambda writer, node: node)}
 
     assert isinstance(app._lock(planner.replace(LOST, replace(MEMBER, without_api=alarm), "cp-2")), kind)
 
@@ -550,13 +550,13 @@ def test_members_that_cannot_be_asked_are_an_error_and_no_empty_list(world):
         world.site.machines[name].cut = True
 
     with pytest.raises(HostUnreachable):
-        ask_members(world.site.view(), ("cp-1", "cp-2"))
+        ask_members(world.site.reader(), ("cp-1", "cp-2"))
 
 
 def test_one_of_the_others_that_cannot_be_asked_is_passed_over(world):
     world.site.machines["cp-1"].cut = True
 
-    assert ask_members(world.site.view(), ("cp-1", "cp-2"))[0] == "cp-2"
+    assert ask_members(world.site.reader(), ("cp-1", "cp-2"))[0] == "cp-2"
 
 
 @pytest.mark.parametrize("state", ["ended", "stopped"])

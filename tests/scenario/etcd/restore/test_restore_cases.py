@@ -55,12 +55,12 @@ class Desk:
 
     def __init__(self, root):
         self.site = FakeSite(FakeClock(), root / "kept", planes=3, workers=1)
-        self.view = Telling(self.site)
+        self.reader = Telling(self.site)
         self.said, self.held = [], None
         self.file = root / f"{NAME}.db"
         self.app = SimpleNamespace(
-            settings=ConnectionSettings(dry_run=DryRun.CLIENT), view=self.view, reader=self.view,
-            machines=self.view.machines, use_offline_session=lambda _: None,
+            settings=ConnectionSettings(dry_run=DryRun.CLIENT), read_only=self.reader, reader=self.reader,
+            machines=self.reader.machines, use_offline_session=lambda _: None,
             clock=self.site.clock, check_not_locked=self.check_not_locked,
             session=SimpleNamespace(server="", authority=""),
         )  # fmt: skip
@@ -108,7 +108,7 @@ class Desk:
         self.stop(of="kube-apiserver")
 
     def tell(self, node, before, after):
-        self.view.told.setdefault(node, []).append((before, after))
+        self.reader.told.setdefault(node, []).append((before, after))
 
     def prepare(self, **wish):
         library = Repository(self.app, (), trailer=wish.pop("trailer", True))
@@ -193,7 +193,7 @@ def test_the_present_state_is_kept_first_although_an_alarm_is_raised(desk, alarm
 
 
 def test_with_the_alarm_corrupt_the_present_state_is_that_of_a_member_with_the_others_data(desk):
-    status = parse_host("cp-1", desk.view.ask("cp-1", ETCD_HOST)).status
+    status = parse_host("cp-1", desk.reader.ask("cp-1", ETCD_HOST)).status
     desk.site.alarms = [{"memberID": status.id, "alarm": 2}]
     desk.tell("cp-1", '"raftIndex"', f'"errors": ["memberID:{status.id} alarm:CORRUPT "], "raftIndex"')
 
@@ -277,7 +277,7 @@ def test_another_cluster_s_is_restored_where_that_is_said(desk):
 @pytest.mark.parametrize("recorded", [True, False])
 def test_the_name_to_type_is_that_of_the_cluster_that_is_there(desk, recorded):
     desk.store(recorded=recorded, cluster="elsewhere")
-    desk.view.named = "here"
+    desk.reader.named = "here"
 
     assert staged(desk.prepare()).cluster_name == "here"
 

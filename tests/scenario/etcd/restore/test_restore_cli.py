@@ -74,7 +74,7 @@ def test_a_restore_that_was_resumed_and_fails_before_etcd_is_started_is_swung_ba
     assert found.code == CommandFailed.exit_code
     assert "the restore was undone: the cluster has its old data" in found.err
     assert "resume" not in found.err
-    assert "remedy: mend cp-1, then restore again" in found.err
+    assert "hint: mend cp-1, then restore again" in found.err
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_a_restore_that_was_resumed_and_fails_before_etcd_is_started_is_swung_ba
 def test_a_remedy_that_is_to_go_on_and_no_more_is_another_when_it_is_swung_back(desk, remedy):
     desk.fails = CommandFailed("cp-1: etcd runs", remedy=remedy)
 
-    assert "remedy: correct that, then restore again" in desk.resume(until="restore.swap").err
+    assert "hint: correct that, then restore again" in desk.resume(until="restore.swap").err
 
 
 def test_a_remedy_that_is_none_of_going_on_stays_when_it_is_swung_back(desk):

@@ -171,12 +171,12 @@ def test_kubeadm_keeps_the_running_version_and_trial(desk, version, in_snapshot,
         desk.tell(node, "@@servers", section("trial", text=f"    - --emulated-version={emulated}") + "@@servers")
     text, action = store_configuration(desk, version, in_snapshot), KeepKubeadmVersion()
     (planned,) = version_steps(desk)
-    cluster, past = Restored(desk.site, text), {"earlier": {}}
-    before = action.decide(action.probe(cluster, planned), planned, past)
+    cluster, previous = Restored(desk.site, text), {"earlier": {}}
+    before = action.decide(action.probe(cluster, planned), planned, previous)
 
     action.apply(cluster, planned, {}, SimpleNamespace(guard=lambda: None))
 
-    assert (type(before), type(action.decide(action.probe(cluster, planned), planned, past))) == (Needed, Done)
+    assert (type(before), type(action.decide(action.probe(cluster, planned), planned, previous))) == (Needed, Done)
     assert (desk.site.kubernetes, desk.site.emulated("kube-apiserver")) == ("1.36.3", emulated)
 
 

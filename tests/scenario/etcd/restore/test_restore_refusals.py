@@ -42,11 +42,11 @@ def test_a_path_where_nothing_is_is_one():
 
 
 def test_new_path_needs_kubectl_to_update_kubeadm_config():
-    view = View()
-    view.layout = lambda _: HostLayout()
+    reader = View()
+    reader.layout = lambda _: HostLayout()
 
     with pytest.raises(Refused, match="kubectl"):
-        restores._refuse_path(view, "plan-1", {"cp-1": HOST}, "/var/lib/new")
+        restores._refuse_path(reader, "plan-1", {"cp-1": HOST}, "/var/lib/new")
 
 
 @pytest.mark.parametrize("target", ["/var/lib/etcd", "/var/lib/etcd/new", "/var/lib"])

@@ -50,15 +50,15 @@ class Restored:
         self.plan = restore_plan([plane], source="cp-1", target=target)
         self.host.bring_etcdutl(PLAN)
 
-    def steps(self, until, *, back=False, past=()):
-        plan = restore.undo("run-1", self.plan, {key: {} for key in past}) if back else self.plan
+    def steps(self, until, *, back=False, previous=()):
+        plan = restore.undo("run-1", self.plan, {key: {} for key in previous}) if back else self.plan
         found = [s for s in plan.steps() if s.action in ACTIONS]
         return found[: next(n for n, s in enumerate(found) if s.action == until) + 1] if until else found
 
     def probe(self, step):
         """What the host says now, and not what it said a moment ago."""
-        self.host.hands.host("cp-1")
-        return ACTIONS[step.action].probe(self.host.hands, step)
+        self.host.writer.host("cp-1")
+        return ACTIONS[step.action].probe(self.host.writer, step)
 
     def decide(self, step):
         return ACTIONS[step.action].decide(self.probe(step), step, {"begun": {}})
@@ -75,7 +75,7 @@ class Restored:
             if killed_at:
                 self.host.kill_at(killed_at)
             try:
-                action.apply(self.host.hands, step, now, applying(step))
+                action.apply(self.host.writer, step, now, applying(step))
             except HostError:
                 if not killed_at:
                     raise
@@ -150,7 +150,7 @@ def test_a_release_has_the_host_as_it_was_and_keeps_what_was_restored_and_the_ol
     restored.do(restored.steps(""))
 
     everything = [s.id for s in restored.plan.steps()]
-    restored.do(restored.steps("", back=True, past=everything))
+    restored.do(restored.steps("", back=True, previous=everything))
 
     assert restored.live().read_text() == "old"
     after = restored.host.tree()
@@ -165,12 +165,12 @@ def test_the_old_data_come_back_out_of_one_database_with_a_raised_revision_while
     restored.do(restored.steps(""))
     everything = [s.id for s in restored.plan.steps()]
 
-    restored.do(restored.steps("restore.raise", back=True, past=everything))
+    restored.do(restored.steps("restore.raise", back=True, previous=everything))
 
     assert restored.live().read_text() == "new"
-    raised = next(s for s in restored.steps("", back=True, past=everything) if s.action == "restore.raise")
+    raised = next(s for s in restored.steps("", back=True, previous=everything) if s.action == "restore.raise")
     assert raised.params.bump == restore.RAISED
-    assert restored.host.hands.local_file(raised.params.file).read_text() == "old"
+    assert restored.host.writer.local_file(raised.params.file).read_text() == "old"
 
 
 @on_one_layout
@@ -179,7 +179,7 @@ def test_what_was_only_restored_beside_is_removed_by_a_release(restored):
     steps = restored.steps("restore.stage")
     restored.do(steps)
 
-    restored.do(restored.steps("", back=True, past=[s.id for s in steps]))
+    restored.do(restored.steps("", back=True, previous=[s.id for s in steps]))
 
     assert set(restored.host.tree()) - before == {"var/lib/orchestrator/restore-1/snapshot.db"}
     assert restored.live().read_text() == "old"
@@ -192,7 +192,7 @@ def test_what_somebody_started_an_etcd_on_is_kept_whatever_the_run_knows(restore
     place = restored.host.root / TARGET[1:] if restored.target else restored.host.data
     (place / "member/snap/db").write_text("new+")
 
-    restored.do(restored.steps("", back=True, past=[s.id for s in steps]))
+    restored.do(restored.steps("", back=True, previous=[s.id for s in steps]))
 
     assert restored.live().read_text() == "old"
     assert [text for name, text in restored.host.tree().items() if "restored-" in name and text] == ["new+"]
@@ -215,7 +215,7 @@ def test_confirmed_a_release_is_refused_before_it_touches_anything(restored):
     before, told = restored.host.tree(), restored.host.told
 
     everything = [s.id for s in restored.plan.steps()]
-    back = restored.steps("", back=True, past=everything)
+    back = restored.steps("", back=True, previous=everything)
     blocked = [(s.action, d) for s in back if isinstance(d := restored.decide(s), Blocked)]
 
     assert [action for action, _ in blocked] == ["restore.kept"] == [back[0].action]
@@ -227,10 +227,10 @@ def test_confirmed_a_release_is_refused_before_it_touches_anything(restored):
 def test_released_twice_nothing_is_stopped_again(restored):
     restored.do(restored.steps(""))
     everything = [s.id for s in restored.plan.steps()]
-    restored.do(restored.steps("", back=True, past=everything))
+    restored.do(restored.steps("", back=True, previous=everything))
     before = restored.host.tree()
 
-    again = restored.steps("", back=True, past=everything)
+    again = restored.steps("", back=True, previous=everything)
 
     assert [s.action for s in again if not isinstance(restored.decide(s), Done)] == []
     assert restored.host.tree() == before
@@ -276,7 +276,7 @@ def test_a_path_where_something_is_already_is_left_alone_by_the_restore_and_by_i
 
     with pytest.raises(CommandFailed, match="there is something at"):
         restored.do(step)
-    restored.do(restored.steps("", back=True, past=[s.id for s in step]))
+    restored.do(restored.steps("", back=True, previous=[s.id for s in step]))
 
     assert (foreign / "theirs").read_text() == "precious"
 
@@ -290,7 +290,7 @@ def test_data_do_not_change_places_under_an_etcd(restored):
 
     assert isinstance(restored.decide(swap), Blocked)
     with pytest.raises(CommandFailed, match="etcd runs"):
-        ACTIONS["restore.swap"].apply(restored.host.hands, swap, {}, applying(swap))
+        ACTIONS["restore.swap"].apply(restored.host.writer, swap, {}, applying(swap))
     assert restored.live().read_text() == "old"
 
 
@@ -412,8 +412,8 @@ def test_a_stop_that_is_cut_short_anywhere_leaves_no_kubelet_stopped_once_it_is_
         restored.do(before)
         if restored.apply(stop, killed_at=call):
             break
-        past = [step.id for step in [*before, stop]]
-        restored.do(restored.steps("", back=True, past=past))
+        previous = [step.id for step in [*before, stop]]
+        restored.do(restored.steps("", back=True, previous=previous))
 
         assert not (restored.host.root / "run/halted").exists(), call
         assert sorted(path.stem for path in restored.host.manifests.iterdir()) == sorted(STATIC), call
@@ -448,10 +448,10 @@ def test_killed_at_any_call_a_release_is_done_again_and_comes_to_the_same(tmp_pa
     restored = Restored(tmp_path, **LAYOUTS[layout])
     restored.do(restored.steps(""))
     everything = [s.id for s in restored.plan.steps()]
-    *before, step = restored.steps("restore.back", back=True, past=everything)
+    *before, step = restored.steps("restore.back", back=True, previous=everything)
     restored.do(before)
     for call in restored.killed_at_each_call(step):
-        restored.do(restored.steps("", back=True, past=everything)[len(before) :])
+        restored.do(restored.steps("", back=True, previous=everything)[len(before) :])
         assert restored.live().read_text() == "old", call
         assert (restored.host.manifests / "etcd.yaml").read_text() == restored.host.manifest
 
@@ -462,7 +462,7 @@ def test_killed_at_any_call_a_confirmation_goes_on_and_leaves_no_way_back_into_h
     restored = Restored(tmp_path, **LAYOUTS[layout])
     restored.do(restored.steps(""))
     everything = [s.id for s in restored.plan.steps()]
-    kept = restored.steps("restore.kept", back=True, past=everything)[0]
+    kept = restored.steps("restore.kept", back=True, previous=everything)[0]
     forget = forget_of(restored)
     for call in restored.killed_at_each_call(forget):
         whole = (restored.host.tree(), restored.decide(kept))
@@ -480,7 +480,7 @@ def test_killed_before_etcd_is_started_a_release_finds_the_way_back_and_leaves_n
     steps = restored.steps(action)
     restored.do(steps[:-1])
     for call in restored.killed_at_each_call(steps[-1]):
-        restored.do(restored.steps("", back=True, past=[s.id for s in steps]))
+        restored.do(restored.steps("", back=True, previous=[s.id for s in steps]))
 
         assert restored.live().read_text() == "old", call
         assert (restored.host.manifests / "etcd.yaml").read_text() == restored.host.manifest
@@ -493,7 +493,7 @@ def test_killed_at_any_call_a_release_removes_what_etcd_never_ran_on(tmp_path, l
     restored = Restored(tmp_path, **LAYOUTS[layout])
     steps = restored.steps("restore.swap")
     restored.do(steps)
-    *before, step = restored.steps("restore.back", back=True, past=[s.id for s in steps])
+    *before, step = restored.steps("restore.back", back=True, previous=[s.id for s in steps])
     restored.do(before)
     for call in restored.killed_at_each_call(step):
         restored.apply(step)

@@ -251,7 +251,7 @@ class FakeApp:
     def __init__(self, directory):
         self.clock = FakeClock()
         self.clock.pass_to(0.0)
-        self.view = Cluster(directory, self.clock)
+        self.reader = Cluster(directory, self.clock)
 
 
 @pytest.fixture
@@ -282,7 +282,7 @@ def test_what_passes_is_waited_for_and_has_to_last(app):
 
 
 def test_what_stays_is_told_when_time_is_up(app):
-    app.view.speaks["n2"] = 1e9
+    app.read_only.speaks["n2"] = 1e9
 
     told = looked(app)
 
@@ -291,7 +291,7 @@ def test_what_stays_is_told_when_time_is_up(app):
 
 
 def test_a_control_plane_that_is_dead_is_not_waited_for(app):
-    app.view.speaks["n2"] = 1e9
+    app.read_only.speaks["n2"] = 1e9
 
     told = looked(app, plan_of(dead=("n2",)))
 
@@ -300,7 +300,7 @@ def test_a_control_plane_that_is_dead_is_not_waited_for(app):
 
 
 def test_an_api_that_comes_late_is_looked_at_then(app):
-    app.view.unread_until = 15.0
+    app.read_only.unread_until = 15.0
 
     assert looked(app).findings == []
 
@@ -310,7 +310,7 @@ def forbidden():
 
 
 def test_an_api_that_stays_away_is_one_finding(app):
-    app.view.unread_until = 1e9
+    app.read_only.unread_until = 1e9
 
     [only] = looked(app).findings
 
@@ -319,7 +319,7 @@ def test_an_api_that_stays_away_is_one_finding(app):
 
 
 def test_what_may_not_be_read_is_not_waited_for(app):
-    app.view.nodes = forbidden
+    app.read_only.nodes = forbidden
 
     [only] = looked(app).findings
 
@@ -328,8 +328,8 @@ def test_what_may_not_be_read_is_not_waited_for(app):
 
 
 def test_the_comparison_of_the_run_is_told_with_the_command_that_shows_all(app):
-    states(app.view)
-    apply(CompareStates(), app.view, compare_of())
+    states(app.read_only)
+    apply(CompareStates(), app.read_only, compare_of())
 
     told = looked(app)
 
@@ -354,7 +354,7 @@ def test_a_run_of_before_that_compared_nothing_is_told_all_the_same(app):
 
 
 def test_a_host_that_does_not_answer_hides_no_other(app):
-    app.view.unreachable = ("cp-2",)
+    app.read_only.unreachable = ("cp-2",)
 
     told = looked(app)
 
@@ -365,11 +365,11 @@ def test_a_host_that_does_not_answer_hides_no_other(app):
 
 
 def test_once_confirmed_the_comparison_goes(app):
-    states(app.view)
-    apply(CompareStates(), app.view, compare_of())
+    states(app.read_only)
+    apply(CompareStates(), app.read_only, compare_of())
     plan = restore.confirm("run-1", plan_of())
 
     verify.forget(app, plan)
     verify.forget(app, plan)
 
-    assert not comparison_path(app.view, "restore-1").exists()
+    assert not comparison_path(app.read_only, "restore-1").exists()

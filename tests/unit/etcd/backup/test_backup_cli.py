@@ -162,7 +162,7 @@ def test_what_is_not_valid_is_one_line_with_a_remedy(run, words, said):
     assert (found.code, found.out) == (2, "")
     assert len(errors) == 1
     assert said in errors[0]
-    assert "\nremedy: " in found.err
+    assert "\nhint: " in found.err
     assert "Traceback" not in found.err
 
 
@@ -264,7 +264,7 @@ def test_quiet_says_nothing_but_the_error(backup):
     found = backup("--quiet")
 
     assert found.out == ""
-    assert found.err == "error: no run starts here\nremedy: look at the plan\n"
+    assert found.err == "error: no run starts here\nhint: look at the plan\n"
 
 
 def test_a_backup_that_failed_is_in_the_file_of_metrics(backup, unwell, tmp_path):
@@ -363,7 +363,7 @@ def test_snapshots_that_are_too_old_exit_with_40_and_are_listed_all_the_same(run
     assert found.code == 40
     assert one.name in found.out
     assert "--max-age is 26.0 h" in found.err
-    assert "remedy: orchestrator etcd backup" in found.err
+    assert "hint: orchestrator etcd backup" in found.err
 
 
 def test_a_damaged_snapshot_does_not_count_as_a_young_one(run, place):
@@ -425,7 +425,7 @@ def test_a_byte_that_changed_exits_with_40(run, place, at):
 
     assert (found.code, found.out, as_file.code) == (40, "", 40)
     assert "was recorded" in found.err
-    assert "remedy: " in found.err
+    assert "hint: " in found.err
 
 
 def test_a_bad_copy_exits_with_40_beside_one_that_is_whole(run, place, tmp_path):
@@ -478,7 +478,7 @@ def test_what_is_encrypted_asks_for_an_identity(run, place):
     found = run("verify", "last", "--from", place)
 
     assert found.code == 2
-    assert "remedy: give the file of an identity: --identity FILE" in found.err
+    assert "hint: give the file of an identity: --identity FILE" in found.err
 
 
 def test_nothing_of_a_proof_is_left_behind(run, place, tmp_path):

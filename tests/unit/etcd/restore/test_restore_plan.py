@@ -187,17 +187,17 @@ def test_what_was_not_begun_is_not_taken_back(plan):
 
 @pytest.mark.parametrize("wave", [2, 3, 4, 5])
 def test_before_etcd_was_started_the_old_data_come_back_and_everything_is_started(plan, wave):
-    past = past_until(plan, wave)
+    previous = past_until(plan, wave)
 
-    assert not restore.begun(plan, past)
-    assert waves(restore.undo("run-1", plan, past)) == [(["restore.back"], ALL), *UP, *CLEAR]
+    assert not restore.begun(plan, previous)
+    assert waves(restore.undo("run-1", plan, previous)) == [(["restore.back"], ALL), *UP, *CLEAR]
 
 
 def test_afterwards_everything_is_stopped_first(plan):
-    past = past_until(plan, 6)
+    previous = past_until(plan, 6)
 
-    assert restore.begun(plan, past)
-    assert waves(restore.undo("run-1", plan, past)) == [
+    assert restore.begun(plan, previous)
+    assert waves(restore.undo("run-1", plan, previous)) == [
         (["restore.kept"], ALL),
         (["restore.fetch"], ["cp-2"]),
         (["restore.raise"], ALL),
