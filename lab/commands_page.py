@@ -1,4 +1,4 @@
-"""Write docs/commands.md from the declarations of the commands: `make docs`."""
+"""Write docs/reference/commands.md from the declarations of the commands: `make docs`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from orchestrator.cli.main import app
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-PAGE = Path(__file__).parents[1] / "docs" / "commands.md"
+PAGE = Path(__file__).parents[1] / "docs" / "reference/commands.md"
 #: Columns of a terminal.
 WIDTH = 80
 #: Where the meaning of an option begins.

@@ -1,4 +1,4 @@
-"""Write docs/output.md and its JSON Schema from the types of the results: `make docs`.
+"""Write docs/reference/output.md and its JSON Schema from the types of the results: `make docs`.
 
 Of the page, only the text before the documents, their order and examples, and the events are written by hand.
 """
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 ROOT = Path(__file__).parents[1]
-PAGE = ROOT / "docs" / "output.md"
-SCHEMA = ROOT / "docs" / "output.schema.json"
+PAGE = ROOT / "docs" / "reference/output.md"
+SCHEMA = ROOT / "docs" / "reference/output.schema.json"
 _NAMES = {str: "string", int: "integer", float: "number", bool: "boolean"}
 
 

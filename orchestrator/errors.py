@@ -38,6 +38,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import ClassVar
 
+from orchestrator.suggest import Suggestion
 from orchestrator.text import without_passwords
 
 
@@ -52,9 +53,9 @@ class OrchestratorError(Exception):
     retryable: ClassVar[bool] = False
     run: str = ""  # the run that this error stopped, which can be resumed or released; "" if there is none
 
-    def __init__(self, message: str, *, remedy: str, with_flags: Sequence[str] = ()) -> None:
+    def __init__(self, message: str, *, remedy: str | Suggestion, with_flags: Sequence[str] = ()) -> None:
         super().__init__(without_passwords(message))
-        self.remedy = remedy  # what the operator can do, as an instruction or a command to paste; never empty
+        self.remedy = str(remedy)  # what the operator can do, as an instruction or a command to paste; never empty
         #: Flags that would let the command continue, such as `--force`. The typed command is printed with them.
         self.with_flags = tuple(with_flags)
 
@@ -129,7 +130,7 @@ class HostLacks(HostError):
 class CommandFailed(HostError):
     """A command ended with an unexpected exit status."""
 
-    def __init__(self, message: str, *, remedy: str, rc: int = 1) -> None:
+    def __init__(self, message: str, *, remedy: str | Suggestion, rc: int = 1) -> None:
         super().__init__(message, remedy=remedy)
         self.rc = rc  # 128 plus the signal's number if a signal ended the command
 
@@ -151,7 +152,7 @@ class ApiError(OrchestratorError):
         self,
         message: str,
         *,
-        remedy: str,
+        remedy: str | Suggestion,
         status: int | None = None,
         reason: str = "",
         retry_after_s: float | None = None,

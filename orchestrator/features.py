@@ -62,6 +62,7 @@ class Command(NamedTuple):
     summary: str
     function: str = ""  # "" for a group that does nothing alone
     group: bool = False
+    hidden: bool = False  # an old name, which still works
 
 
 @dataclass(frozen=True)
@@ -113,7 +114,6 @@ class Feature:
     """What the rest of the program knows about a feature."""
 
     commands: tuple[Command, ...] = ()
-    pages: Mapping[str, str] = field(default_factory=dict)  # page of `docs` -> what it answers
     permissions: Mapping[str, tuple[Rule, ...]] = field(default_factory=dict)  # first word of a command -> its needs
     #: Kind of step -> how people read it. Never change a kind: it is in journals on users' disks.
     steps: Mapping[str, str] = field(default_factory=dict)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import codecs
 import re
+import textwrap
 from collections.abc import Sequence
 
 #: Byte-order marks. The UTF-32 mark comes first, because it begins with the UTF-16 one. Source: Unicode 15, 23.8.
@@ -21,6 +22,18 @@ _PASSWORD = re.compile(r"(://[^/@\s]*:)[^/@\s]*@")
 def without_passwords(text: str) -> str:
     """Replace the passwords in URLs by `***`."""
     return _PASSWORD.sub(r"\1***@", text)
+
+
+#: Text that is pasted: code in backticks, and a command at the start of a line or after a colon.
+_PASTED = re.compile(r"`[^`]*`|(?:^ *|(?<=: ) *)(?:KUBECONFIG=.+? |sudo )?(?:kubectl|orchestrator) [^`]*$")
+_NO_BREAK = "\N{NO-BREAK SPACE}"
+
+
+def wrap(text: str, width: int, indent: int = 0) -> list[str]:
+    """Break a line between words, but never within a command. The lines after the first are indented."""
+    joined = _PASTED.sub(lambda pasted: pasted[0].replace(" ", _NO_BREAK), text)
+    lines = textwrap.wrap(joined, width, subsequent_indent=" " * indent, break_long_words=False, break_on_hyphens=False)
+    return [line.replace(_NO_BREAK, " ") for line in lines]
 
 
 def names(items: Sequence[str], most: int = NAMES, count: int | None = None) -> str:
@@ -65,6 +78,14 @@ def shorten(message: str, most: int) -> str:
     if "=" in last or len(last) > most // 2:
         last = ""
     return f"{text[: most - len(last) - 2].rpartition(' ')[0].rstrip(':,')} … {last}".rstrip()
+
+
+def elapsed(seconds: float) -> str:
+    """Return a duration in the syntax of the command line, such as `41s`, `5m43s`, `9m` or `2h5m`."""
+    minutes, rest = divmod(round(max(0.0, seconds)), 60)
+    hours, minutes = divmod(minutes, 60)
+    parts = ((hours, "h"), (minutes, "m")) if hours else ((minutes, "m"), (rest, "s"))
+    return "".join(f"{number}{unit}" for number, unit in parts if number) or "0s"
 
 
 def size(size_bytes: float) -> str:

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from syrupy.extensions.single_file import SingleFileSnapshotExtension, WriteMode
 from xdist.scheduler import LoadScopeScheduling
 
 from lab import forbidden, testtools, versions
@@ -60,7 +61,27 @@ def _openssh():
 @pytest.fixture(autouse=True)
 def _no_command_line():
     """A test knows nothing of the command line of the one before."""
-    command_line.process.line = None
+    command_line.process.use(None)
+
+
+class ScreenFile(SingleFileSnapshotExtension):
+    """Each screen is a plain text file, so that a change of wording is a readable diff."""
+
+    file_extension = "txt"
+    _write_mode = WriteMode.TEXT
+
+
+@pytest.fixture
+def screen(snapshot):
+    """The stored screen of this test: `assert text == screen`. `make screens` regenerates all of them."""
+    return snapshot.use_extension(ScreenFile)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    for item in items:
+        if "screen" in item.fixturenames:
+            item.add_marker("screen")
 
 
 @pytest.hookimpl(tryfirst=True)

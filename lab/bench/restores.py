@@ -62,7 +62,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     restore.add_argument("--shapes", nargs="+", default=SHAPES, metavar="SHAPE", help="default: 1+2 3+1")
     restore.add_argument("--name", default=NAME, help=f"of the clusters, which are new each time (default: {NAME})")
     restore.add_argument("--json", type=Path, metavar="FILE", help="keep the runs there, beside those of other shapes")
-    restore.add_argument("--write", action="store_true", help="put the table into docs/benchmarks.md")
+    restore.add_argument("--write", action="store_true", help="put the table into docs/dev/benchmarks.md")
     restore.set_defaults(run=_bench)
 
 

@@ -9,6 +9,5 @@ FEATURE = Feature(
         Command("hosts check", "Check that nodes can be reached and worked on", "access.cli:check"),
         Command("hosts trust", "Show host keys, and trust them from now on", "access.cli:trust"),
     ),
-    pages={"hosts": "How nodes are reached: SSH, host keys, sudo"},
     permissions={"hosts": FINDING},
 )

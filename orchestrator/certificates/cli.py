@@ -10,6 +10,7 @@ from typing import Annotated, Any
 
 import typer
 
+from orchestrator.accepting import accepted_names
 from orchestrator.certificates import command as commands
 from orchestrator.certificates import hosts, output, preflight
 from orchestrator.certificates.clients import describe_left
@@ -26,9 +27,10 @@ from orchestrator.certificates.steps import (
     read_host,
 )
 from orchestrator.cli import perform
-from orchestrator.cli.context import application, check_accepted, split
+from orchestrator.cli.context import application, split
 from orchestrator.cli.declare import command
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
+from orchestrator.cli.node_selection import known_nodes
 from orchestrator.cli.options import PATIENCE_S, UNREACHED, Common, Nodes
 from orchestrator.cli.output import OutputFailed, discard, say, show, tell, warn
 from orchestrator.cluster.connection import DryRun
@@ -169,7 +171,7 @@ def renew(
     options = commands.Options(detour=flags.detour, kubeconfig=flags.update_kubeconfig, accept=accepted)
     app = application(common, patience_s=PATIENCE_S)
     found = hosts.survey(app, flags.named or (), split(flags.skip), say)
-    only = perform.known_nodes(nodes or (), list(found.nodes))
+    only = known_nodes(nodes or (), list(found.nodes))
     involved = [node for node, host in found.hosts.items() if not only or node in only or host.is_control_plane]
     refuse_unfinished(app.reader, "certificates renew", involved)
     prepared = prepare_renewal(app, found, only, options)
@@ -189,7 +191,7 @@ def _changed_nodes(outcome: RunOutcome) -> tuple[str, ...]:
 def _accepted(values: list[str] | None, known: tuple[str, ...]) -> tuple[str, ...]:
     """Return the values of `--accept`."""
     accepted = split(values)
-    check_accepted(accepted, known)
+    accepted_names(accepted, known)
     return accepted
 
 

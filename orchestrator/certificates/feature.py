@@ -28,7 +28,6 @@ FEATURE = Feature(
         Command("certificates renew", "Renew certificates, even if all have expired", "certificates.cli:renew"),
         Command("certificates replace-ca", "Replace the certificate authorities", "certificates.cli:replace_ca"),
     ),
-    pages={"certificates": "When certificates end; renewal; new authorities"},
     permissions={"certificates": (*need.FINDING, *need.LEASE)},
     steps={
         "certificates.begin": "begin a phase",

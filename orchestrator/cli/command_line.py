@@ -1,20 +1,19 @@
-"""Parse the command line as it was typed, and complete the commands in texts with its flags.
+"""Parse the command line as it was typed, and render suggested commands with its flags.
 
-Other modules name commands plainly, such as `orchestrator hosts trust node-1`. Whatever prints a text adds the typed
-flags here, so that a pasted command goes to the same cluster.
+A pasted command must go to the same cluster as the one that suggested it.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
-import re
 import shlex
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from orchestrator import suggest
 from orchestrator.errors import OrchestratorError
 from orchestrator.features import run_kind
 from orchestrator.text import without_passwords
@@ -22,7 +21,6 @@ from orchestrator.text import without_passwords
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from orchestrator.engine.events import Event, Sink
     from orchestrator.kube.kubeconfig import Choice
     from orchestrator.operations import App
 
@@ -30,38 +28,11 @@ if TYPE_CHECKING:
 CONNECTION = ("--kubeconfig", "--context", "--ssh", "--config", "--inventory", "--owner", "--from")
 #: Options that select nodes. They are left out where a text names nodes.
 _SELECTING = frozenset({"--selector", "--allow-empty"})
-#: Options that make a command do something else, or only a part of its job. A text that suggests the command without
-#: one of them means just that: `replace-ca` finishes what `replace-ca --keep-old` began. So they are never added to a
-#: suggested command. To repeat the typed command as it is, an error uses `with_flags`, or says `add --FLAG`.
-MODE_OPTIONS = {
-    "certificates replace-ca": ("--keep-old",),
-    "cluster start": ("--without",),
-    "cluster stop": ("--stage",),
-    "etcd restore": ("--onto", "--recovery-set", "--confirm"),
-    "etcd replace-member": ("--confirm",),
-    "reboot": ("--if-required",),
-    "upgrade apply": ("--trial",),
-    "upgrade plan": ("--trial",),
-}
-#: Fields of documents that are for people, and may name commands.
-_FOR_PEOPLE = frozenset({"remedy", "remedies", "text", "why", "evidence"})
 
 #: Errors of an unreadable kubeconfig or home directory. They must not hide the error that is being reported.
 _UNREADABLE = (OrchestratorError, OSError, RuntimeError)
 #: Tells the dry run of a playbook's step where the step stands: the file and its line.
 STEP_PLACE = "ORCHESTRATOR_STEP_PLACE"
-#: Flags that a remedy says to add: `if that is meant, add --force --ignore-daemonsets`.
-_ADDED = re.compile(r"\badd (--[a-z][a-z-]*(?: --[a-z][a-z-]*)*)")
-_PROGRAM = re.compile(r"(?<![\w./=-])(?:KUBECONFIG=(?:'[^']*'|\S)+ )?(?:kubectl )?orchestrator(?= [a-z])")
-#: Commands of kubectl that ask a cluster. A text may also name kubectl in a sentence, and commands that run elsewhere:
-#: with a kubeconfig of their own, or as `microk8s kubectl`.
-_KUBECTL = re.compile(
-    r"(?<![\w./=-])(?<!microk8s )(?:KUBECONFIG=(?:'[^']*'|\S)+ )?kubectl"
-    r"(?= (?:-n \S+ )?(?:api-resources|(?:apply|replace) -|"
-    r"(?:annotate|delete|describe|edit|exec|get|label|rollout|scale|uncordon|wait) \S))"
-)
-#: The arguments of a command in a text. They end at the end of the line, a closing backtick, or punctuation.
-REST = re.compile(r"""(?:'[^'\n]*'|"[^"\n]*"|(?!\.(?:\s|$)|[,:]\s|\s+(?:#|&&|\||\())[^`'";)\n])*""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +117,7 @@ def options_of(words: Sequence[str]) -> frozenset[str]:
 def parse(root: Any, words: Sequence[str]) -> ParsedCommand | None:
     """Parse a command line. Return None if there is no such command, or the command would refuse the words."""
     command, path = find_command(root, words)
-    if not path or hasattr(command, "commands"):
+    if not path or (hasattr(command, "commands") and not command.invoke_without_command):
         return None
     options = {name: p for p in command.params for name in (*p.opts, *p.secondary_opts) if name.startswith("-")}
     arguments: list[Argument] = []
@@ -195,7 +166,7 @@ class CommandLine:
     def repeat_with(self, flags: Sequence[str]) -> str:
         """Return the typed command with these flags added; "" if the command does not have them.
 
-        For `resume` and `release`, this is the command that started the run.
+        For `resume` and `undo`, this is the command that started the run.
         """
         from orchestrator.engine import runs  # noqa: PLC0415  not for help
 
@@ -204,57 +175,39 @@ class CommandLine:
         added = parse(self.root, (*command.path, *_split(flags))) if command else None
         run = self.app.origin.run if self.app and self.app.origin else ""
         kind = run_kind(runs.kind_of(run))
-        release = self.complete(f"orchestrator release {run}{' --abandon' if kind.keeps_versions else ''}")
+        undo = self.render(suggest.orchestrator("undo", run, *(["--abandon"] if kind.keeps_versions else [])))
         if command is None or added is None:  # runs of 0.1.0 did not record their command
-            return f"{release}, then start it again with {' '.join(flags)}" if run and not origin else ""
+            return f"{undo}, then start it again with {' '.join(flags)}" if run and not origin else ""
         line = command.with_options([*self._connection(command), *added.arguments]).text(self._program(command))
-        return f"{release} && {line}" if origin and kind.undo else line
+        return f"{undo} && {line}" if origin and kind.undo else line
 
-    def complete(self, text: str) -> str:
-        """Add flags to the commands in a text, so that they go to the same cluster as this command."""
-        text = _KUBECTL.sub(lambda _: self._kubectl(), text)
-        if "orchestrator " not in text:
-            return text
-        parts, end = [], 0
-        for match in _PROGRAM.finditer(text):
-            if match.start() >= end:
-                line, stop = self._complete_command(text, match.end())
-                parts += [text[end : match.start()], line]
-                end = stop
-        return "".join([*parts, text[end:]])
+    def render(self, suggestion: suggest.Suggestion) -> str:
+        """Return a suggested command with the flags that lead it to the cluster of this command line."""
+        if suggestion.program == suggest.KUBECTL:
+            return f"{self._kubectl()} {shlex.join(suggestion.words)}"
+        words = [without_passwords(word) for word in suggestion.words]
+        command, path = find_command(self.root, words)
+        if not path or "--help" in words:
+            return f"{self.program} {shlex.join(words)}"
+        parsed = parse(self.root, words) or ParsedCommand(path, (), option_names(command))
+        inherited = self._inherited(parsed, suggestion.dropped_options) if suggestion.keeps_options else []
+        present = {argument.option for argument in parsed.arguments}.union(words)
+        missing = [a for a in (*inherited, *self._connection(parsed)) if a.option not in present]
+        missing = [a for a in missing if a.option != "--from" or a.value not in parsed.positional]
+        added = replace(parsed, arguments=()).with_options(missing).arguments
+        end = words.index("--") if "--" in words else len(words)
+        words[end:end] = [without_passwords(word) for argument in added for word in argument.words]
+        return f"{self._program(parsed)} {shlex.join(words)}"
 
     def _kubectl(self) -> str:
         """Return `kubectl` with the flags that lead it to the cluster of this command line."""
         plain = ParsedCommand((), (), frozenset({"--kubeconfig", "--context"}))
         return plain.with_options(self._connection(plain)).text(self._program(plain, "kubectl"))
 
-    def _complete_command(self, text: str, start: int) -> tuple[str, int]:
-        """Return the command whose arguments begin at `start`, completed, and its end in the text."""
-        match = REST.match(text, start)
-        rest = match[0].rstrip() if match else ""
-        command, path = find_command(self.root, rest.split())
-        if not path or hasattr(command, "commands") or "--help" in rest:
-            return self.program, start
-        try:
-            parsed = parse(self.root, shlex.split(rest))
-        except ValueError:
-            parsed = None
-        plain = parsed or ParsedCommand(path, (), option_names(command))
-        more = [*(self._inherited(parsed) if parsed else ()), *self._connection(plain)]
-        present = {a.option for a in parsed.arguments} if parsed else rest.split()
-        missing = [a for a in more if a.option not in present]
-        missing = [a for a in missing if a.option != "--from" or a.value not in plain.positional]
-        added = replace(plain, path=(), arguments=()).with_options(missing).text("")
-        # If the rest is not a valid command line, words of the sentence follow the name of the command.
-        shown = rest if parsed else "".join(f" {word}" for word in path)
-        own, dashes, others = shown.partition(" -- ")
-        return f"{self._program(plain)}{own}{added}{dashes}{others}", start + len(shown)
+    def _inherited(self, named: ParsedCommand, dropped: Sequence[str]) -> list[Argument]:
+        """Return the typed options that also belong to `named`, if `named` repeats the typed command.
 
-    def _inherited(self, named: ParsedCommand) -> list[Argument]:
-        """Return the typed options that also belong to `named`, if `named` repeats the typed command with more flags.
-
-        `drain n1 --force` must not do more than the `drain n1 --pod-selector app=web` that failed. `--yes` is left out,
-        because the question is a different one now, and so are the `MODE_OPTIONS`.
+        `--yes` is left out, because the question is a different one now.
         """
         typed = self._origin() or self.typed
         if typed is None or typed.path != named.path:
@@ -264,11 +217,11 @@ class CommandLine:
         if not selected and not (set(theirs) <= set(ours) and bool(theirs) == bool(ours)):
             return []
         left_out = {"", "--yes", *(_SELECTING if theirs else ()), *(a.option for a in named.arguments)}
-        left_out.update(MODE_OPTIONS.get(" ".join(named.path), ()))
+        left_out.update(dropped)
         return [a for a in typed.arguments if a.option not in left_out]
 
     def _origin(self) -> ParsedCommand | None:
-        """Return the command that started the run which is resumed or released now, if the run recorded it."""
+        """Return the command that started the run which is being resumed or undone, if the run recorded it."""
         origin = self.app.origin if self.app else None
         return parse(self.root, tuple(origin.meta.get("command") or ())) if origin else None
 
@@ -339,43 +292,22 @@ def _split(flags: Sequence[str]) -> list[str]:
 class Process:
     """This process."""
 
-    line: CommandLine | None = None  # None in tests of parts, where texts stay as they are
+    line: CommandLine | None = None  # None in tests of single parts
+
+    def use(self, line: CommandLine | None) -> None:
+        """Set the command line, and with it how suggested commands are rendered."""
+        self.line = line
+        suggest.rendering.render = line.render if line else suggest.Suggestion.plain
 
 
 process = Process()
 
 
-def complete(text: str) -> str:
-    """Add flags to the commands in a text, so that they go to the same cluster as the typed command."""
-    return process.line.complete(text) if process.line else text
-
-
 def retry_command(err: OrchestratorError) -> str:
     """Return the typed command with the flags that the error asks for; "" if it asks for none."""
-    flags = err.with_flags or tuple(flag for flags in _ADDED.findall(err.remedy) for flag in flags.split())
+    flags = err.with_flags
     if flags and (place := os.environ.get(STEP_PLACE)):
         given = (flag.strip().replace("=", " ", 1).partition(" ") for flag in " ".join(flags).split("--")[1:])
         keys = ", ".join(f"{key}: {value or 'true'}" for key, _, value in given)
         return f"{place}: add to this step: {keys}"
     return process.line.repeat_with(flags) if process.line and flags else ""
-
-
-class CompletingSink:
-    """A sink that completes the commands in events."""
-
-    def __init__(self, sink: Sink, line: CommandLine) -> None:
-        self._sink = sink
-        self._line = line
-
-    def emit(self, event: Event) -> None:
-        """Hand the event on."""
-        self._sink.emit(replace(event, fields=complete_document(event.fields, self._line.complete)))
-
-
-def complete_document(value: Any, complete_text: Callable[[str], str], *, for_people: bool = False) -> Any:
-    """Complete the commands in the texts for people of a JSON value. Names and data stay as they are."""
-    if isinstance(value, list):
-        return [complete_document(item, complete_text, for_people=for_people) for item in value]
-    if isinstance(value, dict):
-        return {k: complete_document(v, complete_text, for_people=k in _FOR_PEOPLE) for k, v in value.items()}
-    return complete_text(value) if for_people and isinstance(value, str) else value

@@ -9,10 +9,20 @@ from typing import Any
 from typer.core import TyperCommand, TyperGroup
 from typer.main import get_command
 
+from orchestrator.cli.help_layout import HelpExtras, rows_of, write_description, write_parameters
 from orchestrator.features import Command, features, load
 
 #: typer's own flags. If one has no default, typer imports pydantic to read it, which doubles the time of a help text.
 _FLAGS = {"help": False, "install_completion": False, "show_completion": False}
+_HEADINGS = {
+    "Everyday commands": ("status", "drain", "cordon", "uncordon", "upgrade", "os-upgrade", "reboot"),
+    "Backup and recovery": ("etcd", "resources", "certificates"),
+    "Nodes and clusters": ("node", "cluster"),
+    "Check before you change": ("forecast", "unmanaged", "rehearse", "doctor"),
+    "Runs and automation": ("runs", "resume", "undo", "play", "schedule"),
+    "Setup": ("hosts", "config", "completion", "version", "help"),
+}
+_EXAMPLES = ("orchestrator status", "orchestrator drain node-1 --ignore-daemonsets", "orchestrator help tutorial")
 
 
 class Group(TyperGroup):
@@ -23,15 +33,29 @@ class Group(TyperGroup):
     Source: Click, "Lazily Loading Subcommands".
     """
 
-    def __init__(self, *, group: str = "", **settings: Any) -> None:
+    def __init__(self, *, group: str = "", extras: HelpExtras | None = None, **settings: Any) -> None:
         super().__init__(**settings)
         self.context_settings = {**self.context_settings, "default_map": _FLAGS}
         self._group = group
+        self.extras = extras or HelpExtras(() if group else _EXAMPLES)
         self.commands = _Commands(group)  # type: ignore[assignment]  # a mapping that imports commands on use
 
     def list_commands(self, ctx: Any) -> list[str]:
-        """Return the names of the commands."""
-        return list(self.commands)
+        """Return the names of the commands, without the hidden aliases."""
+        return [_last_word(command) for command in _below(self._group) if not command.hidden]
+
+    def format_help_text(self, ctx: Any, formatter: Any) -> None:
+        """Write the description and the examples."""
+        write_description(self, self.extras, formatter)
+
+    def format_options(self, ctx: Any, formatter: Any) -> None:
+        """Write the commands under their headings, then the options."""
+        listed = [command for command in _below(self._group) if not command.hidden]
+        for heading, names in (_HEADINGS if not self._group else {"Commands": map(_last_word, listed)}).items():
+            summaries = {_last_word(command): command.summary for command in listed}
+            rows = [(name.ljust(max(map(len, summaries))), summaries[name]) for name in names]
+            formatter.write(f"\n{heading}:\n" + "".join(f"  {line}\n" for line in rows_of(rows, formatter.width - 2)))
+        write_parameters(self, self.extras, ctx, formatter)
 
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
         """Return the command as lists show it: the name and the summary."""
@@ -63,7 +87,7 @@ class _Commands(Mapping[str, Any]):
         if not command.group:
             return own
         return Group(
-            name=name, group=command.name, help=own.help, epilog=own.epilog, params=own.params, callback=own.callback,
+            name=name, group=command.name, help=own.help, extras=getattr(own, "extras", None), params=own.params, callback=own.callback,
             invoke_without_command=bool(command.function), rich_markup_mode=None,
         )  # fmt: skip
 
@@ -71,7 +95,7 @@ class _Commands(Mapping[str, Any]):
         return _find(self._group, str(name)) is not None
 
     def __iter__(self) -> Iterator[str]:
-        return (command.name.rpartition(" ")[2] for command in _below(self._group))
+        return (_last_word(command) for command in _below(self._group))
 
     def __len__(self) -> int:
         return sum(1 for _ in self)
@@ -83,8 +107,12 @@ def _below(group: str) -> Iterator[Command]:
     return (command for command in commands if command.name.rpartition(" ")[0] == group)
 
 
+def _last_word(command: Command) -> str:
+    return command.name.rpartition(" ")[2]
+
+
 def _find(group: str, name: str) -> Command | None:
-    return next((command for command in _below(group) if command.name.rpartition(" ")[2] == name), None)
+    return next((command for command in _below(group) if _last_word(command) == name), None)
 
 
 @cache

@@ -6,7 +6,6 @@ import contextlib
 import json
 import os
 import sys
-from collections.abc import Sequence
 from datetime import UTC, datetime
 from getpass import getpass
 from typing import Any
@@ -17,9 +16,7 @@ from orchestrator.cluster.connection import ConnectionSettings, DryRun
 from orchestrator.engine.events import NullSink, Sink
 from orchestrator.engine.json_lines import JsonLines
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import BadUsage
 from orchestrator.features import run_kind
-from orchestrator.kube.durations import parse_duration
 from orchestrator.operations import App
 from orchestrator.output.console import Lines, notice
 
@@ -36,6 +33,7 @@ def application(common: Common, *, quiet: bool = False, live: bool = True, **set
         "yes": common.yes,
         "window": common.window,
         "quiet": quiet,
+        "verbose": common.verbose,
         "dry_run": DryRun(common.dry_run.value),
         "service_hosts": _listed("ORCHESTRATOR_SERVICE_HOSTS"),
         "service_units": _listed("ORCHESTRATOR_SERVICE_UNITS"),
@@ -47,7 +45,7 @@ def application(common: Common, *, quiet: bool = False, live: bool = True, **set
     make_app = line.make_app if line and line.make_app is not None else App
     app = make_app(
         known,
-        command_line.CompletingSink(progress, line) if line else progress,
+        progress,
         confirm if asks else None,
         event_notice if common.log_format is LogFormat.JSON else getattr(progress, "notice", notice),
         secret if asks else None,
@@ -106,20 +104,6 @@ def confirm(plan: Plan) -> bool:
     sys.stderr.write(f"{plan.title}{nodes}{run_kind(plan.kind).question}: go on? [y/N] ")
     sys.stderr.flush()
     return sys.stdin.readline().strip().lower() in ("y", "yes")
-
-
-def duration(text: str, flag: str) -> float:
-    """Return the seconds of a Go duration, such as `90s`, `1m30s` or `0`."""
-    seconds = parse_duration(text)
-    if seconds is None:
-        raise BadUsage(f"{flag}={text} is not a duration", remedy=f"give a unit, such as {flag}=90s or {flag}=5m")
-    return seconds
-
-
-def check_accepted(accepted: Sequence[str], known: Sequence[str]) -> None:
-    """Raise BadUsage for a value of `--accept` that the command does not have."""
-    if unknown := [value for value in accepted if value not in known]:
-        raise BadUsage(f'invalid --accept "{unknown[0]}"', remedy=f"use one of: {', '.join(known)}")
 
 
 def split(values: list[str] | None) -> tuple[str, ...]:

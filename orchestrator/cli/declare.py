@@ -4,20 +4,19 @@ from __future__ import annotations
 
 import inspect
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import fields, is_dataclass
 from pathlib import Path
 from typing import Annotated, Any, get_type_hints
 
 import typer
-from typer.core import TyperCommand
 
 from orchestrator.cli import command_line
-from orchestrator.cli.options import Common
+from orchestrator.cli.exit_codes import exit_codes
+from orchestrator.cli.help_layout import COMMON, HelpExtras, LaidOutCommand
 from orchestrator.paths import user_directory
 
 _CHANGES = ("owner", "dry_run", "yes")
-_SHARED = {*(f.name for f in fields(Common)), "config", "help"}
 
 
 def command(
@@ -27,44 +26,49 @@ def command(
     changes: bool = False,
     window: bool = False,
     settings: bool = True,
+    exits: Mapping[int, str | None] | None = None,
 ) -> Callable[[Callable[..., None]], typer.Typer]:
     """Make a function a command. Its parameters are the arguments and options.
 
-    A parameter whose type is a dataclass stands for one option for each field. `common: Common` has the options that
-    all commands share. `common` has `--output`, and those of `--ssh` and `--window` that are asked for; with `changes`
-    also `--owner`, `--dry-run` and `--yes`. With `settings`, the settings file has defaults for the options. `examples`
-    can be pasted.
+    A parameter whose type is a dataclass stands for one option for each field. Parameters and fields with the same name
+    share one option. `common: Common` holds the options that all commands have, plus `--ssh` and `--window` on request;
+    with `changes`, also `--owner`, `--dry-run` and `--yes`. With `settings`, the settings file supplies defaults.
+
+    `exits` adds to the exit codes that follow from these flags; None removes one. An option's `rich_help_panel` is its
+    heading in the help, and its long names after the first are hidden aliases.
     """
     left_out = {*(() if output else ["output"]), *(() if ssh else ["ssh"]), *(() if changes else _CHANGES)}
     left_out |= set() if window else {"window"}
 
     def declare(function: Callable[..., None]) -> typer.Typer:
-        parameters: list[inspect.Parameter] = []
+        parameters: dict[str, inspect.Parameter] = {}
         groups: dict[str, tuple[Any, list[str]]] = {}
-        for parameter in inspect.signature(function, eval_str=True).parameters.values():
+        signature = inspect.signature(function, eval_str=True)
+        for parameter in signature.parameters.values():
             if is_dataclass(parameter.annotation):
                 options = [p for p in _options_of(parameter.annotation) if p.name not in left_out]
                 groups[parameter.name] = parameter.annotation, [p.name for p in options]
-                parameters += options
             else:
-                parameters.append(parameter.replace(kind=inspect.Parameter.KEYWORD_ONLY))
+                options = [parameter.replace(kind=inspect.Parameter.KEYWORD_ONLY)]
+            for option in options:
+                parameters.setdefault(option.name, option)
         files = [_CONFIG, _INVENTORY] if settings else []
 
         def called(**values: Any) -> None:
-            for file in files:
-                del values[file.name]
-            for name, (kind, options) in groups.items():
-                values[name] = kind(**{option: values.pop(option) for option in options})
-            function(**values)
+            grouped = {name: kind(**{key: values[key] for key in keys}) for name, (kind, keys) in groups.items()}
+            function(**{name: grouped[name] if name in groups else values[name] for name in signature.parameters})
 
         called.__name__ = function.__name__
         called.__doc__ = function.__doc__
-        _set_parameters(called, [*parameters, *files])
+        _set_parameters(called, [*parameters.values(), *files])
         app = typer.Typer(add_completion=False, rich_markup_mode=None, pretty_exceptions_enable=False)
-        # \b: the lines are not folded, for they are there to be pasted.
-        epilog = "\n  ".join(["\b\nExamples:", *examples])
+        codes = exit_codes(cluster="kubeconfig" in parameters, ssh=ssh, changes=changes, own=exits or {})
+
+        class DeclaredCommand(LaidOutCommand):
+            extras = HelpExtras(examples, codes)
+
         # Without a map of its own, the command `help` would get the default of the group's flag `--help`.
-        app.command(cls=_Command, epilog=epilog, context_settings={"default_map": {}})(called)
+        app.command(cls=DeclaredCommand, context_settings={"default_map": {}})(called)
         return app
 
     return declare
@@ -78,36 +82,6 @@ def _set_parameters(function: Callable[..., None], parameters: list[inspect.Para
     """
     function.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]  # see PEP 362
     function.__annotations__ = {parameter.name: parameter.annotation for parameter in parameters}
-
-
-class _Command(TyperCommand):
-    """A command whose help shows the options that commands share in a section of their own."""
-
-    def collect_usage_pieces(self, ctx: Any) -> list[str]:
-        """Return what follows the name of the command in its usage."""
-        pieces = ["[OPTIONS]"]
-        for parameter in self.get_params(ctx):
-            if parameter.param_type_name == "argument":
-                piece = _shown(parameter) if parameter.required else f"[{_shown(parameter)}]"
-                pieces.append(f"{piece}..." if parameter.nargs < 0 else piece)
-        return pieces
-
-    def format_options(self, ctx: Any, formatter: Any) -> None:
-        sections: dict[str, list[tuple[str, str]]] = {"Arguments": [], "Options": [], "Common options": []}
-        for parameter in self.get_params(ctx):
-            name, text = parameter.get_help_record(ctx) or ("", "")
-            if parameter.param_type_name == "argument":
-                sections["Arguments"].append((_shown(parameter), text))
-            elif name:
-                sections["Common options" if parameter.name in _SHARED else "Options"].append((name, text))
-        for title, rows in sections.items():
-            if rows:
-                with formatter.section(title):
-                    formatter.write_dl(rows)
-
-
-def _shown(argument: Any) -> str:
-    return str(argument.metavar or argument.name.upper())
 
 
 def settings_path() -> Path:
@@ -167,7 +141,7 @@ _CONFIG = _parameter(
         str | None,
         typer.Option(
             "--config", metavar="FILE", envvar="ORCHESTRATOR_CONFIG", is_eager=True, callback=_read_settings,
-            help="Settings file, instead of ~/.config/orchestrator/orchestrator.yaml.",
+            rich_help_panel=COMMON, help="Use this settings file, not ~/.config/orchestrator/orchestrator.yaml.",
         ),
     ],
 )  # fmt: skip

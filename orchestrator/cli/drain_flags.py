@@ -9,10 +9,11 @@ from typing import Annotated
 
 import typer
 
-from orchestrator.cli.context import duration, split
+from orchestrator.cli.context import split
 from orchestrator.drain.eviction_requests import RequestMode
 from orchestrator.drain.params import NO_WAIT, DrainParams, MoveFirst, parse_exceptions
 from orchestrator.errors import BadUsage
+from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
 
 Force = Annotated[bool, typer.Option("--force", help="Drains also evict pods without a controller.")]

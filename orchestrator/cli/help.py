@@ -16,7 +16,6 @@ from orchestrator.cli.command_line import find_command
 from orchestrator.cli.declare import command
 from orchestrator.cli.output import write
 from orchestrator.errors import BadUsage
-from orchestrator.features import features
 from orchestrator.output.text import columns
 
 #: Page of `docs` -> what it answers.
@@ -24,7 +23,6 @@ TOPICS = {
     "install": "Install, update and remove; what is left where",
     "commands": "Every command with all options",
     "errors": "Error messages, and what to do",
-    **{page: text for feature in features() for page, text in feature.pages.items()},
     "security": "Root, secrets, host keys; what is sent where",
     "kubeconfig": "Which cluster, as which user, through which proxy",
     "settings": "The settings file",

@@ -9,8 +9,8 @@ from typing import Annotated
 
 import typer
 
-from orchestrator.cli.context import duration
 from orchestrator.errors import BadUsage
+from orchestrator.kube.durations import duration
 from orchestrator.node.replace.machines import COMMAND_S, Machines, parse_hosts
 from orchestrator.text import decode_text
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 from typer.main import get_command
 
-from orchestrator import __version__
+from orchestrator import __version__, suggest
 from orchestrator.cli import command_line
 from orchestrator.cli.commands import Group
 from orchestrator.cli.output import OutputClosed, OutputFailed, prepare, settle, tell
@@ -53,7 +53,7 @@ def root(
 
 
 def main(argv: Sequence[str] | None = None, *, make_app: Callable[..., App] | None = None) -> None:
-    """Run the command line and exit with its code; see `docs/exit-codes.md`. `make_app` is called instead of `App`."""
+    """Run the command line and exit with its code; see `docs/reference/exit-codes.md`. `make_app` is called instead of `App`."""
     prepare()
     try:
         code, error = _run(list(sys.argv[1:] if argv is None else argv), make_app)
@@ -88,7 +88,7 @@ def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int
     name = "kubectl orchestrator" if os.path.basename(sys.argv[0]) == "kubectl-orchestrator" else "orchestrator"  # noqa: PTH119
     words = [_bare_dry_run(a) for a in arguments]
     command = _command()
-    command_line.process.line = command_line.CommandLine(name, command, tuple(arguments), make_app=make_app)
+    command_line.process.use(command_line.CommandLine(name, command, tuple(arguments), make_app=make_app))
     try:
         code: int = command(args=words, prog_name=name, standalone_mode=False) or 0
     except typer.TyperException as err:
@@ -102,8 +102,8 @@ def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int
     except OutputClosed:
         return READER_GONE, ""
     except OutputFailed as err:
-        unwritten = f"the result cannot be written: {err}"
-        tell(f"error: {unwritten}\nhint: make room there, or write it elsewhere\n")
+        unwritten = f"cannot write the result: {err}"
+        tell(f"error: {unwritten}\nhint: free some disk space, or write it somewhere else\n")
         return UNWRITTEN, unwritten
     if code == INTERRUPTED:
         tell("stopped\n")
@@ -127,7 +127,7 @@ def _as_bad_usage(err: typer.TyperException, name: str) -> BadUsage:
     command = context.command_path if context else name
     message = err.format_message().rstrip(".")
     message = message.replace(": Value error, ", ": ", 1)  # pydantic, which typer uses, writes this
-    return BadUsage(message[:1].lower() + message[1:], remedy=f"`{command} --help` shows what there is")
+    return BadUsage(message[:1].lower() + message[1:], remedy=f"{command} --help")
 
 
 def usage_mistake(words: Sequence[str]) -> str:
@@ -162,35 +162,28 @@ def explain(err: OrchestratorError) -> str:
     lines = [f"{label}{err}"]
     lines += [f"  {place(note)}" for note in getattr(err, "__notes__", ())]
     lines += [f"hint: {line}" for line in _remedy(err)]
-    is_step, _ = runs.playbook_step()  # the playbook continues and undoes its commands
+    is_step, _ = runs.playbook_step()  # the playbook resumes and undoes its commands
     last = _next_lines(err.run, lines) if err.run and not is_step else []
-    again = command_line.retry_command(err)
-    return "\n".join(
-        [
-            *map(command_line.complete, lines),
-            *([f"hint: {again}"] if again else []),
-            *map(command_line.complete, last),
-            "",
-        ]
-    )
+    if again := command_line.retry_command(err):
+        lines.append(f"hint: {again}")
+    return "\n".join([*lines, *last, ""])
 
 
 def _next_lines(run: str, shown: Sequence[str]) -> list[str]:
-    """Return the lines that continue and undo a run, unless a remedy already begins with their command."""
+    """Return the lines that resume and undo a run, unless a hint already begins with their command."""
     from orchestrator.steps import release  # noqa: PLC0415  not for help
 
     def is_shown(command: str) -> bool:
-        remedy = f"hint: {command.partition('    #')[0]}"
-        return any(line.startswith(remedy) and " && " not in line for line in shown)
+        hint = f"hint: {command.partition('    #')[0]}"
+        return any(line.startswith(hint) and " && " not in line for line in shown)
 
     return release.aligned((label, command) for label, command in release.next_commands(run) if not is_shown(command))
 
 
 def _remedy(err: OrchestratorError) -> list[str]:
-    """Return the lines of the remedy. `resume` and `release` are shortened, for the last lines have these commands."""
-    if not err.run:
-        return err.remedy.splitlines()
-    goes_on, goes_back = f"orchestrator resume {err.run}", f"orchestrator release {err.run}"
-    if isinstance(err, Interrupted):
-        return [line for line in err.remedy.splitlines() if goes_on not in line]
-    return err.remedy.replace(f"`{goes_on}`", "go on").replace(f"`{goes_back}`", "go back").splitlines()
+    """Return the lines of the hint. After an interruption, the last lines already say how to resume."""
+    lines = err.remedy.splitlines()
+    if err.run and isinstance(err, Interrupted):
+        resume = str(suggest.orchestrator("resume", err.run))
+        return [line for line in lines if resume not in line]
+    return lines

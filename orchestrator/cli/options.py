@@ -5,10 +5,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
+from orchestrator.cli.help_layout import COMMON
+
+#: The heading of the options that select nodes.
+NODES = "Node selection"
 #: Read-only commands use a short timeout. The others must survive a restart of the API server.
 PATIENCE_S = 10.0
 #: Exit code if hosts could not be reached, as of `HostError`.
@@ -21,8 +25,14 @@ class Output(StrEnum):
     """The form of the result."""
 
     TABLE = "table"
+    WIDE = "wide"  # tables with all of their columns
     JSON = "json"
     YAML = "yaml"
+
+    @property
+    def for_people(self) -> bool:
+        """Whether the result is text, not a document."""
+        return self in (Output.TABLE, Output.WIDE)
 
 
 class LogFormat(StrEnum):
@@ -70,100 +80,136 @@ def check_window(hours: str) -> str:
     return hours
 
 
+def _common(*names: str, **settings: Any) -> Any:
+    return typer.Option(*names, rich_help_panel=COMMON, **settings)
+
+
 Kubeconfig = Annotated[
-    Path | None, typer.Option("--kubeconfig", help="Kubeconfig file, instead of $KUBECONFIG or ~/.kube/config.")
+    Path | None, _common("--kubeconfig", metavar="FILE", help="Use this file, not $KUBECONFIG or ~/.kube/config.")
 ]
 Ssh = Annotated[
-    bool,
-    typer.Option("--ssh", envvar="ORCHESTRATOR_SSH", help="Connect to all nodes by SSH, also on kind and minikube."),
+    bool, _common("--ssh", envvar="ORCHESTRATOR_SSH", help="Connect to nodes over SSH, even on kind and minikube.")
 ]
 Context = Annotated[
     str | None,
-    typer.Option("--context", help="Context of the kubeconfig to use.", autocompletion=complete_contexts),
+    _common("--context", metavar="NAME", help="The kubeconfig context to use.", autocompletion=complete_contexts),
 ]
-OutputOption = Annotated[Output, typer.Option("--output", "-o", help="Format of the result on stdout.")]
-LogFormatOption = Annotated[LogFormat, typer.Option("--log-format", help="Format of the progress on stderr.")]
-Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
+OutputOption = Annotated[
+    Output, _common("--output", "-o", metavar="FORMAT", help="table, wide (all columns), json or yaml.")
+]
+LogFormatOption = Annotated[
+    LogFormat, _common("--log-format", metavar="FORMAT", help="Progress on stderr, as text or json.")
+]
+Verbose = Annotated[bool, _common("--verbose", "-v", help="Show more detail.")]
+Yes = Annotated[bool, _common("--yes", "-y", help="Do not ask for confirmation.")]
 Owner = Annotated[
     str,
-    typer.Option(
-        "--owner", envvar="ORCHESTRATOR_OWNER", help="Name for cordons and the run lock.", show_default="user@host"
+    _common(
+        "--owner", metavar="NAME", envvar="ORCHESTRATOR_OWNER", show_default="user@host",
+        help="Your name, recorded on cordons and on the cluster's lock.",
     ),
-]
+]  # fmt: skip
 WindowOption = Annotated[
     str,
-    typer.Option(
+    _common(
         "--window", metavar="HOURS", callback=check_window,
-        help="Start no work on a node outside of these hours, such as 'sat,sun 22:00-04:00 Europe/Berlin'.",
+        help="Start work on a node only within this maintenance window, such as 'sat,sun 22:00-04:00 Europe/Berlin'.",
     ),
 ]  # fmt: skip
 DryRunOption = Annotated[
     DryRunChoice,
-    typer.Option("--dry-run", help="client: only show what would be done. server: let the API server check it, too."),
+    _common(
+        "--dry-run", metavar="[=server]", show_default=False,
+        help="Only show what would be done. With =server, the API server also validates each change.",
+    ),
+]  # fmt: skip
+Accept = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--accept", metavar="NAME", help="Override a safety check. The error prints its name. Can be repeated."
+    ),
 ]
-Selector = Annotated[str, typer.Option("--selector", "-l", help="Select nodes by label, such as role=web,zone!=a.")]
+Selector = Annotated[
+    str,
+    typer.Option(
+        "--selector", "-l", metavar="LABELS", rich_help_panel=NODES,
+        help="Select nodes by label, such as role=web,zone!=a.",
+    ),
+]  # fmt: skip
 Nodes = Annotated[
     list[str] | None,
     typer.Argument(metavar="NODE", help="Node names.", autocompletion=complete_nodes),
 ]
-AllowEmpty = Annotated[bool, typer.Option("--allow-empty", help="Succeed if the selector matches no node.")]
+AllNodes = Annotated[bool, typer.Option("--all", rich_help_panel=NODES, help="Select all nodes.")]
+SkipNodes = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--skip-node", metavar="NODE", rich_help_panel=NODES, autocompletion=complete_nodes,
+        help="Leave out this node. Can be repeated.",
+    ),
+]  # fmt: skip
+AllowEmpty = Annotated[
+    bool, typer.Option("--allow-empty", rich_help_panel=NODES, help="Succeed if the selector matches no node.")
+]
 RunId = Annotated[
     str,
-    typer.Argument(metavar="RUN", help="ID of a run, the start of an ID, or `last`.", autocompletion=complete_runs),
+    typer.Argument(metavar="RUN", help="A run ID, a prefix of one, or `last`.", autocompletion=complete_runs),
 ]
 Snapshot = Annotated[
-    str, typer.Argument(metavar="SNAPSHOT", help="A name, the start of a name, `last` for the newest, or a file.")
+    str, typer.Argument(metavar="SNAPSHOT", help="A snapshot name, a prefix of one, `last`, or a file.")
 ]
 From = Annotated[
     list[str] | None,
     typer.Option(
-        "--from", metavar="DEST", envvar="ORCHESTRATOR_BACKUP_TO", help="Where the backups are. Can be repeated.",
-        show_default="this user's directory",
+        "--from", metavar="DEST", envvar="ORCHESTRATOR_BACKUP_TO", show_default="your state directory",
+        help="Where the backups are stored. Can be repeated.",
     ),
 ]  # fmt: skip
 Identity = Annotated[
     list[Path] | None,
-    typer.Option(
-        "--identity", "-i", metavar="FILE", help="Private key for decryption, of age or SSH. Can be repeated."
-    ),
+    typer.Option("--identity", "-i", metavar="FILE", help="Decrypt with this age or SSH private key. Can be repeated."),
 ]
 Recipient = Annotated[
     list[str] | None,
     typer.Option(
         "--recipient", metavar="KEY", envvar="ORCHESTRATOR_BACKUP_RECIPIENTS",
-        help="Encrypt for this public key of age or SSH, or for those in @FILE; can be repeated.",
+        help="Encrypt with this age or SSH public key, or with the keys in @FILE. Can be repeated.",
     ),
 ]  # fmt: skip
 Trailer = Annotated[
     bool,
     typer.Option(
-        "--trailer/--no-trailer", help="--no-trailer: the file has no checksum (a raw copy of member/snap/db)."
+        "--hash-check/--skip-hash-check", "--trailer/--no-trailer", show_default=False,
+        help="Skip the check for a file without a checksum, such as a copy of member/snap/db.",
     ),
-]
+]  # fmt: skip
 OnNode = Annotated[
-    str, typer.Option("--node", help="Use the host of this control plane.", show_default="where it was taken")
-]
-Here = Annotated[bool, typer.Option("--here", help="Use this machine.")]
+    str,
+    typer.Option(
+        "--via", "--node", metavar="HOST", show_default="the node that the snapshot came from",
+        help="Run the temporary etcd on this control plane node.",
+    ),
+]  # fmt: skip
+Here = Annotated[bool, typer.Option("--here", help="Run the temporary etcd on this machine.")]
 Programs = Annotated[
     list[Path] | None,
     typer.Option(
-        "--programs", metavar="DIR", help="Directory of etcd and kube-apiserver, with --here. Can be repeated."
+        "--binaries", "--programs", metavar="DIR",
+        help="With --here: a directory that contains etcd and kube-apiserver. Can be repeated.",
     ),
-]
+]  # fmt: skip
 Encryption = Annotated[
     Path | None,
     typer.Option(
-        "--encryption-config",
-        metavar="FILE",
-        help="EncryptionConfiguration of the API server.",
-        show_default="of the host",
+        "--encryption-config", metavar="FILE", show_default="the one on the host",
+        help="The API server's EncryptionConfiguration.",
     ),
-]
+]  # fmt: skip
 Keep = Annotated[
     str,
     typer.Option(
         "--keep", metavar="POLICY", envvar="ORCHESTRATOR_BACKUP_KEEP",
-        help="Afterwards delete all but these: last=7,daily=7,weekly=4,max-age=400d. Without it nothing is deleted.",
+        help="Retention policy, such as last=7,daily=7,weekly=4,max-age=400d. Without one, nothing is deleted.",
     ),
 ]  # fmt: skip
 Namespaces = Annotated[
@@ -172,11 +218,11 @@ Namespaces = Annotated[
 ]
 Kinds = Annotated[
     list[str] | None,
-    typer.Option("--kind", metavar="KIND", help="Only this kind: deploy, deployments.apps, Secret. Can be repeated."),
+    typer.Option("--kind", metavar="KIND", help="Only this kind, such as deploy or Secret. Can be repeated."),
 ]
 ExcludedKinds = Annotated[
     list[str] | None,
-    typer.Option("--exclude", metavar="KIND", help="Leave out this kind, or this API group. Can be repeated."),
+    typer.Option("--exclude", metavar="KIND", help="Exclude this kind or API group. Can be repeated."),
 ]
 MetricsFile = Annotated[
     Path | None,
@@ -185,7 +231,7 @@ MetricsFile = Annotated[
         help="Write metrics for node_exporter's textfile collector (*.prom).",
     ),
 ]  # fmt: skip
-Quiet = Annotated[bool, typer.Option("--quiet", "-q", help="Print nothing on success.")]
+Quiet = Annotated[bool, _common("--quiet", "-q", help="Print nothing on success.")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -198,6 +244,12 @@ class Common:
     yes: Yes = False
     window: WindowOption = ""
     output: OutputOption = Output.TABLE
+    verbose: Verbose = False
     log_format: LogFormatOption = LogFormat.TEXT
     kubeconfig: Kubeconfig = None
     context: Context = None
+
+    @property
+    def wide(self) -> bool:
+        """Whether tables keep all of their columns."""
+        return self.output is Output.WIDE

@@ -7,13 +7,11 @@ import io
 import os
 import re
 import sys
-import textwrap
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from orchestrator.cli import command_line
 from orchestrator.output import API_VERSION
-from orchestrator.output.text import in_colour
+from orchestrator.output.text import folded, in_colour, room
 
 if TYPE_CHECKING:
     from orchestrator.cli.options import Output
@@ -64,12 +62,9 @@ def say(text: str) -> None:
 
 
 def tell(text: str) -> None:
-    """Write text to stderr, with its commands completed. A closed stderr is no error."""
-    width = 0
-    with contextlib.suppress(OSError, ValueError, AttributeError):  # no terminal
-        width = os.get_terminal_size(sys.stderr.fileno()).columns
+    """Write text to stderr, wrapped for a terminal. A closed stderr is not an error."""
     with contextlib.suppress(OSError, ValueError):
-        shown = folded(command_line.complete(text), width)
+        shown = folded(text, room(sys.stderr))
         sys.stderr.write(
             re.sub(r"^error:", lambda label: in_colour(label[0], "red", sys.stderr), shown, flags=re.MULTILINE)
         )
@@ -80,32 +75,16 @@ def warn(text: str) -> None:
     tell(f"{in_colour(text, 'yellow', sys.stderr)}\n")
 
 
-def folded(text: str, width: int) -> str:
-    """Break long lines between words, but not those with commands, which may be pasted. 0 is any width."""
-    lines = []
-    for line in text.split("\n"):
-        command = line.startswith("hint:") or "orchestrator " in line or "kubectl " in line
-        whole = not width or len(line) <= width or command
-        indent = " " * (len(line) - len(line.lstrip()) + 2)
-        lines += [line] if whole else textwrap.wrap(
-            line, width, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
-        )  # fmt: skip
-    return "\n".join(lines)
-
-
 def discard(text: str) -> None:
     """Write nothing: `say` for `--quiet`."""
     del text
 
 
 def show(output: Output, document: Shape | dict[str, Any], table: str, *, verbatim: bool = False) -> None:
-    """Write the result to stdout: `table` for people, or the document.
-
-    Its commands are completed, unless it is `verbatim`: then they stand in objects of users.
-    """
-    if output == "table":
+    """Write the result to stdout: `table` for people, or else the document. A `verbatim` text is never wrapped."""
+    if output.for_people:
         text = table if table.endswith("\n") or not table else f"{table}\n"
-        write(text if verbatim else command_line.complete(text))
+        write(text if verbatim or output == "wide" else folded(text, room()))
         return
     import json  # noqa: PLC0415  help texts need none of these
 
@@ -113,7 +92,6 @@ def show(output: Output, document: Shape | dict[str, Any], table: str, *, verbat
     import yaml  # noqa: PLC0415
 
     values = {"apiVersion": API_VERSION, **msgspec.to_builtins(document)}
-    values = values if verbatim else command_line.complete_document(values, command_line.complete)
     as_yaml = output == "yaml"
     write(
         yaml.safe_dump(values, sort_keys=False, allow_unicode=True) if as_yaml else f"{json.dumps(values, indent=2)}\n"

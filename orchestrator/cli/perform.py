@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
@@ -16,10 +15,9 @@ from orchestrator.cluster.connection import DryRun
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Done, Plan
 from orchestrator.engine.runner import Preview
-from orchestrator.errors import ApiNotFound, BadUsage, OrchestratorError, Refused
+from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.features import load, run_kind
 from orchestrator.kube.protocols import Denied, EvictionAnswer
-from orchestrator.kube.selectors import parse_selector
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output import previews as plans
 from orchestrator.output.text import count
@@ -27,51 +25,6 @@ from orchestrator.steps.release import aligned, next_commands
 
 #: Results that read well after "would be", such as `drained`.
 _PARTICIPLE = re.compile(r"\w+(ed|built)\b")
-
-
-def check_arguments(nodes: Sequence[str] | None, selector: str) -> None:
-    """Check that either nodes or a valid selector are given, before anything is sent."""
-    if nodes and selector:
-        raise BadUsage("name nodes or give a --selector, not both", remedy="leave one of them out")
-    if not nodes and not selector:
-        raise BadUsage("no node is named", remedy="name one or more nodes, or select them with -l LABEL=VALUE")
-    parse_selector("--selector", selector)
-
-
-def resolve_nodes(app: App, nodes: Sequence[str] | None, selector: str, *, allow_empty: bool) -> tuple[str, ...]:
-    """Return the names of the nodes, each once.
-
-    With `allow_empty`, the command ends well if the selector matches none.
-    """
-    reader = app.reader
-    if selector:
-        matching = tuple(n.name for n in reader.nodes(selector))
-        if matching:
-            return matching
-        if allow_empty:
-            if not app.settings.quiet:
-                tell(f"no node matches {selector}: nothing to do\n")
-            raise typer.Exit
-        raise BadUsage(f"no node matches the selector {selector}", remedy="check it, or pass --allow-empty")
-    try:
-        return tuple(reader.node(name).name for name in _names(nodes or ()))
-    except ApiNotFound:
-        return known_nodes(nodes or (), [n.name for n in reader.nodes()])
-
-
-def known_nodes(nodes: Sequence[str], known: Sequence[str]) -> tuple[str, ...]:
-    """Return the names of the nodes, each once. Refuse those that are not known."""
-    there = set(known)
-    for name in _names(nodes):
-        if name not in there:
-            close = difflib.get_close_matches(name, known)
-            hint = f"did you mean {' or '.join(close)}?" if close else f"known nodes: {', '.join(known[:20])}"
-            raise BadUsage(f"there is no node {name!r}; nothing was changed", remedy=hint)
-    return _names(nodes)
-
-
-def _names(nodes: Sequence[str]) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(name.removeprefix("node/").removeprefix("nodes/") for name in nodes))
 
 
 def carry_out(
@@ -164,7 +117,7 @@ def finish(
     if answers:
         tell(plans.answers_text(answers))
         _refuse_denied(answers)
-    if outcome.exit_code or not app.settings.quiet or output is not Output.TABLE:
+    if outcome.exit_code or not app.settings.quiet or not output.for_people:
         table = table or _table(app, outcome, done)
         show(output, {**_document(app, outcome, done), **(more or {})}, f"{table}\n{text}" if text else table)
     if outcome.exit_code:

@@ -1,7 +1,7 @@
 """The settings file, `orchestrator.yaml`: defaults for flags.
 
 Flags and environment variables win over the file. The kubeconfig, not this file, says which cluster is meant.
-`docs/settings.md` lists the keys; `settings.schema.json` of the package is for editors.
+`docs/reference/settings.md` lists the keys; `settings.schema.json` of the package is for editors.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from typing import Any
 import msgspec
 import yaml
 
-from orchestrator.cli.context import duration
 from orchestrator.cluster.facts.services import parse_unit
 from orchestrator.cluster.services import check_destination
 from orchestrator.drain.eviction_requests import RequestMode
 from orchestrator.drain.params import MoveFirst, parse_exceptions
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.etcd.backup import retention
+from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.yaml_file import Mistake, load, read_text
 

@@ -63,6 +63,7 @@ class ConnectionSettings:
     ssh: bool = False  # connect to all nodes by SSH, also to those of kind and minikube
     window: str = ""  # the maintenance window in which work on nodes may start; "" for any time
     quiet: bool = False  # print nothing on success
+    verbose: bool = False  # show details: each step, notes, and the output of kubeadm
     service_hosts: tuple[str, ...] = ()  # hosts of components that are no nodes, as `[USER@]HOST[:PORT]`
     service_units: tuple[str, ...] = ()  # units of components, as `[HOST/]COMPONENT=UNIT`
 

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from orchestrator.cli import perform, run_metrics
-from orchestrator.cli.context import application, duration
+from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import (
     Despite,
@@ -25,13 +25,15 @@ from orchestrator.cli.drain_flags import (
     node_conditions,
 )
 from orchestrator.cli.metrics_file import MetricsFile
-from orchestrator.cli.options import AllowEmpty, Common, Nodes, Quiet, Selector
+from orchestrator.cli.node_selection import NodeSelection
+from orchestrator.cli.options import Common, Quiet
 from orchestrator.drain import plan as planners
 from orchestrator.drain.eviction_requests import RequestMode
 from orchestrator.drain.moves.give_back import moving_pods
 from orchestrator.drain.params import DrainParams, MoveFirst
 from orchestrator.drain.waves import parse_size, waves
 from orchestrator.errors import ApiForbidden, BadUsage
+from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.operations import App
 
@@ -75,33 +77,29 @@ Reason = Annotated[str, typer.Option("--reason", help="Reason, recorded on the n
 
 @command("orchestrator cordon node-1 --reason 'disk is failing'", changes=True)
 def cordon(
-    nodes: Nodes = None,
-    selector: Selector = "",
+    selection: NodeSelection,
     reason: Reason = "",
-    allow_empty: AllowEmpty = False,
     *,
     common: Common,
 ) -> None:
     """Keep new pods off nodes, and record the owner and the reason."""
-    perform.check_arguments(nodes, selector)
-    app = application(common, yes=common.yes or not selector)  # nodes that are named were meant
-    names = perform.resolve_nodes(app, nodes, selector, allow_empty=allow_empty)
+    selection.check()
+    app = application(common, yes=common.yes or selection.by_name)  # nodes that are named were meant
+    names = selection.resolve(app)
     perform.carry_out(app, planners.cordon(names, owner=app.owner, reason=reason), common.output, "cordoned")
 
 
 @command("orchestrator uncordon node-1", changes=True)
 def uncordon(
-    nodes: Nodes = None,
-    selector: Selector = "",
+    selection: NodeSelection,
     force_owner: Annotated[bool, typer.Option("--force-owner", help="Also undo a cordon of another owner.")] = False,
-    allow_empty: AllowEmpty = False,
     *,
     common: Common,
 ) -> None:
     """Let nodes take new pods again, unless another owner cordoned them."""
-    perform.check_arguments(nodes, selector)
-    app = application(common, yes=common.yes or not selector)  # nodes that are named were meant
-    names = perform.resolve_nodes(app, nodes, selector, allow_empty=allow_empty)
+    selection.check()
+    app = application(common, yes=common.yes or selection.by_name)  # nodes that are named were meant
+    names = selection.resolve(app)
     try:
         moving = [name for name in names if moving_pods(app.reader, name)]
     except ApiForbidden:  # `status` names them
@@ -112,8 +110,7 @@ def uncordon(
 
 @command("orchestrator drain node-1 --ignore-daemonsets --timeout 10m --dry-run", changes=True, window=True)
 def drain(
-    nodes: Nodes = None,
-    selector: Selector = "",
+    selection: NodeSelection,
     force: Force = False,
     ignore_daemonsets: IgnoreDaemonSets = False,
     delete_emptydir_data: DeleteEmptyDir = False,
@@ -133,7 +130,6 @@ def drain(
     chunk_size: ChunkSize = 500,
     parallel: Parallel = 16,
     reason: Reason = "",
-    allow_empty: AllowEmpty = False,
     metrics_file: MetricsFile = None,
     quiet: Quiet = False,
     *,
@@ -145,7 +141,7 @@ def drain(
     named and nothing is changed. If a node fails, the run stops and the node stays cordoned. The last lines then name
     the commands that continue and undo the run.
     """
-    perform.check_arguments(nodes, selector)
+    selection.check()
     parse_selector("--pod-selector", pod_selector)
     if pod_selector and move_first is MoveFirst.ALWAYS:
         raise BadUsage("--move-first always cannot be used with --pod-selector", remedy="leave one of them out")
@@ -172,7 +168,7 @@ def drain(
         eviction_requests=eviction_requests is RequestMode.AUTO,
         despite=accepted(despite),
     )
-    names = perform.resolve_nodes(app, nodes, selector, allow_empty=allow_empty)
+    names = selection.resolve(app)
     groups = waves(names, size, app.reader.pods() if size.of(len(names)) > 1 else ())
     plan = planners.drain(names, owner=app.owner, reason=reason, flags=flags, timeout_s=timeout_s or None, waves=groups)
     perform.carry_out(app, plan, common.output, "drained", metadata=metadata)

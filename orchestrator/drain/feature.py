@@ -29,7 +29,6 @@ FEATURE = Feature(
         Command("uncordon", "Let nodes take new pods again", "drain.cli:uncordon"),
         Command("drain", "Cordon nodes and move their pods away", "drain.cli:drain"),
     ),
-    pages={"drain": "Take nodes out of service and back"},
     permissions={
         "cordon": (*need.FINDING, *need.SCHEDULING),
         "uncordon": (*need.FINDING, *need.SCHEDULING, *need.CONDITIONS),

@@ -1,6 +1,6 @@
 """Decide which pods a drain evicts, leaves or refuses, with all reasons. Pure.
 
-The result for each pod is that of kubectl, but for the deviations in `docs/kubectl-differences.md`. All reasons are
+The result for each pod is that of kubectl, but for the deviations in `docs/concepts/zero-downtime.md`. All reasons are
 listed, not only the last.
 """
 

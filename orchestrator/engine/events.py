@@ -9,7 +9,7 @@ from typing import Any, Protocol
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """One event, as `docs/output.md` lists them. `level` is `debug`, `info`, `warning` or `error`."""
+    """One event, as `docs/reference/output.md` lists them. `level` is `debug`, `info`, `warning` or `error`."""
 
     name: str
     fields: Mapping[str, Any] = field(default_factory=dict)

@@ -1,7 +1,7 @@
 """A plan: the steps of one run, as data that can be printed, stored and resumed. No I/O, no clock.
 
 A plan has waves, which run one after another. A wave has lanes, which run in parallel. A lane has the steps of one
-node, which run in order. `docs/architecture.md` has the way of a plan from the command to the cluster.
+node, which run in order. `docs/dev/architecture.md` has the way of a plan from the command to the cluster.
 """
 
 from __future__ import annotations

@@ -17,7 +17,6 @@ FEATURE = Feature(
         Command("etcd defrag", "Defragment databases, one member at a time", "etcd.cli:defrag"),
         Command("etcd disarm", "Free space and clear the alarm NOSPACE", "etcd.cli:disarm"),
     ),
-    pages={"etcd-members": "Health, replacement and space of etcd members"},
     permissions={"etcd": (*need.rules("", "nodes", "get list"), *need.LEASE, *need.KUBEADM)},
     steps={
         "etcd.defragment": "defragment etcd",

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Annotated, cast
 
 import typer
 
-from orchestrator.cli import perform
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import (
@@ -25,6 +24,7 @@ from orchestrator.cli.drain_flags import (
     WaitForJobs,
     drain_params,
 )
+from orchestrator.cli.node_selection import NodeSelection, known_nodes
 from orchestrator.cli.options import PATIENCE_S, Common, Nodes, Selector
 from orchestrator.cli.output import show
 from orchestrator.cluster.connection import DryRun
@@ -91,7 +91,7 @@ def forecast(
 
     Exits with 20 if the command would stop, else with 0.
     """
-    perform.check_arguments(nodes, selector)
+    NodeSelection(nodes=nodes, selector=selector).check()
     events = [name for name, on in {"drain": drain, "reboot": reboot, "remove": remove, "lost": lost}.items() if on]
     if len(events) > 1:
         raise BadUsage(f"--{events[0]} and --{events[1]} exclude each other", remedy="leave one of them out")
@@ -110,7 +110,7 @@ def forecast(
     )
     params, source = drain_params(flags), _source(files, common)
     known, wanted = read_nodes(source), parse_selector("--selector", selector)
-    names = perform.known_nodes(nodes or (), [node.name for node in known])
+    names = known_nodes(nodes or (), [node.name for node in known])
     names = names or tuple(node.name for node in known if wanted.holds(node.labels))
     if not names:
         raise BadUsage(f"no node matches the selector {selector}", remedy="check it: kubectl get nodes --show-labels")

@@ -5,7 +5,6 @@ from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
     commands=(Command("forecast", "Show what a drain would do to each application", "forecast.cli:forecast"),),
-    pages={"forecast": "What a drain or the loss of a node does to applications"},
     permissions={
         "forecast": need.with_forecast(
             *need.rules("", "nodes", "list"),

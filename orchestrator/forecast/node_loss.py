@@ -1,6 +1,6 @@
 """Forecast what happens, and when, if nodes lose their power. Pure.
 
-Source: Kubernetes, "Taints and Tolerations", "Taint based Evictions"; `docs/node-down.md` has what was seen.
+Source: Kubernetes, "Taints and Tolerations", "Taint based Evictions"; `docs/how-to/node-down.md` has what was seen.
 """
 
 from __future__ import annotations

@@ -1,19 +1,48 @@
-"""Durations as Go writes them, in kubectl's flags and in kubeadm's configuration. Pure."""
+"""The one syntax for durations: Go's, which kubectl and kubeadm use, plus days, weeks and years. Pure."""
 
 from __future__ import annotations
 
 import re
 
-_PART = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h)")
-_UNIT_S = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
+from orchestrator.errors import BadUsage
+
+_HOUR_S, _DAY_S = 3600.0, 86400.0
+_UNIT_S = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": _HOUR_S, "d": _DAY_S, "w": 7 * _DAY_S, "y": 365 * _DAY_S}
+#: `M` is not a unit, because it could mean months.
+_PART = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,9})?) ?(ms|m|[shdwySHDWY])")
+_DURATION = re.compile(f"(?:{_PART.pattern})+")
 
 
 def parse_duration(text: str) -> float | None:
-    """Return the seconds of a duration such as `90s`, `8760h0m0s` or `0`; None if the text is not a duration."""
+    """Return the seconds of a duration such as `90s`, `1h30m`, `30d` or `0`; None if the text is not a duration."""
     # Source: Go `time.ParseDuration`: any number but 0 needs a unit.
     if text == "0":
         return 0.0
-    parts = _PART.findall(text)
-    if not parts or "".join(number + unit for number, unit in parts) != text:
+    if not _DURATION.fullmatch(text):
         return None
-    return sum(float(number) * _UNIT_S[unit] for number, unit in parts)
+    return sum(float(number) * _UNIT_S[unit.lower()] for number, unit in _PART.findall(text))
+
+
+def duration(text: str, flag: str) -> float:
+    """Return the seconds of a flag's value. Raise BadUsage if it is not a duration."""
+    seconds = parse_duration(text)
+    if seconds is None:
+        raise BadUsage(
+            f'invalid {flag} "{text}": not a duration',
+            remedy="use a number with s, m, h, d, w or y, such as 90s, 1h30m or 30d",
+        )
+    return seconds
+
+
+def long_duration(text: str, flag: str) -> float:
+    """Return the seconds of a duration that is usually days or months long.
+
+    `6m` is refused: as a retention limit or an expiry check, it would do harm if months were meant.
+    """
+    seconds = duration(text, flag)
+    if text.endswith("m") and 0 < seconds < _HOUR_S:
+        raise BadUsage(
+            f'invalid {flag} "{text}": m could mean minutes or months',
+            remedy=f"use {seconds:.0f}s for minutes, or {seconds / 2:.0f}d for months",
+        )
+    return seconds

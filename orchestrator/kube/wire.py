@@ -1,7 +1,7 @@
 """Decode the API's objects, with the fields that are needed, and convert them to the types of `kube.model`.
 
 msgspec decodes the bytes directly: the typed models of the client library need 18 times the CPU
-(`docs/decisions/0001-decode-from-bytes.md`).
+(`docs/dev/decisions/0001-decode-from-bytes.md`).
 """
 
 from __future__ import annotations

@@ -5,10 +5,6 @@ from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
     commands=(Command("node", "Add and remove nodes, give up lost ones", group=True),),
-    pages={
-        "nodes": "Add and remove nodes, give up lost ones",
-        "node-down": "What becomes of pods when a node goes down",
-    },
     permissions={
         "node": need.with_forecast(
             *need.FINDING,

@@ -1,4 +1,4 @@
 """What people and programs are shown."""
 
-#: The versioned shape of every result; see `docs/output.md`.
+#: The versioned shape of every result; see `docs/reference/output.md`.
 API_VERSION = "kube-orchestrator.io/v1"

@@ -1,16 +1,20 @@
-"""Text that reads well on 100 columns, and fits a narrower terminal: no boxes. Nothing is cut off."""
+"""Tables and paragraphs that fit the terminal."""
 
 from __future__ import annotations
 
+import contextlib
 import os
-import shutil
 import sys
-import textwrap
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from typing import TextIO
 
+from orchestrator.text import wrap
+
 WIDTH = 100
+_USUAL, _NARROWEST = 80, 20
+#: The longest label, such as `hint:`, that is not worth a line of its own.
+_LABEL = 16
 
 #: The indent of continued rows, and the room that the last column needs beside the others.
 _BELOW = "    "
@@ -50,40 +54,71 @@ def count(number: int, noun: str) -> str:
     return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
 
 
-def room() -> int | None:
-    """Return the width of the terminal; None for a pipe or a file, where lines are never broken."""
+def room(stream: TextIO | None = None) -> int | None:
+    """Return the width of the terminal on stdout or `stream`; None for a pipe or a file, which get whole lines."""
+    stream = stream or sys.stdout
     try:
-        return max(20, shutil.get_terminal_size().columns) if sys.stdout.isatty() else None
-    except (AttributeError, ValueError):  # stdout is closed
+        if not stream.isatty():
+            return None
+    except (AttributeError, ValueError):  # the stream is closed
         return None
+    # Source: POSIX.1-2024, 8.3: COLUMNS overrides the terminal's own width.
+    with contextlib.suppress(KeyError, ValueError):
+        return max(_NARROWEST, int(os.environ["COLUMNS"]))
+    with contextlib.suppress(OSError, ValueError):
+        return max(_NARROWEST, os.get_terminal_size(stream.fileno()).columns or _USUAL)
+    return _USUAL
 
 
-def columns(header: Sequence[str], rows: Iterable[Sequence[str]], most: int | None = None) -> list[str]:
-    """Return the lines of a table.
+def folded(text: str, width: int | None) -> str:
+    """Wrap the lines of a text that are longer than `width`. A line of `LABEL: COMMAND` stays whole."""
+    lines = []
+    for line in text.split("\n"):
+        if width is None or len(line) <= width:
+            lines.append(line)
+            continue
+        pieces = wrap(line, width, indent=len(line) - len(line.lstrip()) + 2)
+        has_only_a_label = len(pieces) > 1 and len(pieces[0]) <= _LABEL and pieces[0].endswith(":")
+        if has_only_a_label:
+            pieces[:2] = [line[: line.index(pieces[1].strip()) + len(pieces[1].strip())]]
+        lines += pieces
+    return "\n".join(lines)
 
-    Rows that are longer than `most`, by default the width of the terminal, continue below, indented. If not even the
-    header fits, each row is a block with the names of its cells.
+
+def columns(
+    header: Sequence[str],
+    rows: Iterable[Sequence[str]],
+    most: int | None = None,
+    *,
+    optional: Sequence[str] = (),
+    wide: bool = False,
+) -> list[str]:
+    """Return the lines of a table that fits into `most` columns, by default those of the terminal.
+
+    The `optional` columns are dropped in that order until the table fits. If it still does not, the last column is
+    wrapped. With `wide`, and in a pipe, each row is one line with all columns.
     """
     table = [tuple(header), *map(tuple, rows)]
-    widths = [max(len(row[i]) for row in table) for i in range(len(header) - 1)]
-    lines = ["  ".join([*(c.ljust(w) for c, w in zip(row, widths, strict=False)), row[-1]]).rstrip() for row in table]
-    most = most or room()
-    if most is None or max(map(len, lines)) <= most:
-        return lines
-    if len(lines[0]) > most:
-        return [line for row in table[1:] for line in _block(header, row, most)]
-    return [
-        line
-        for row, whole in zip(table, lines, strict=True)
-        for line in ([whole] if len(whole) <= most else _folded(row, widths, most))
-    ]
+    most = None if wide else most or room()
+    droppable = [name for name in optional if name in header]
+    while most is not None and droppable and max(map(len, _aligned(table))) > most:
+        dropped = table[0].index(droppable.pop(0))
+        table = [row[:dropped] + row[dropped + 1 :] for row in table]
+    lines = []
+    widths = _widths(table)
+    for row, whole in zip(table, _aligned(table), strict=True):
+        lines += [whole] if most is None or len(whole) <= most else _folded(row, widths, most)
+    return lines
 
 
-def _block(header: Sequence[str], row: Sequence[str], most: int) -> list[str]:
-    """Return the first cell of a row, and below it the others with their names. Empty ones are left out."""
-    cells = [f"{name.lower()} {cell}" for name, cell in zip(header[1:], row[1:], strict=True) if cell not in ("", "-")]
-    wrapped = textwrap.wrap(", ".join(cells), most - len(_BELOW), break_long_words=False, break_on_hyphens=False)
-    return [row[0], *(_BELOW + line for line in wrapped)]
+def _widths(table: Sequence[Sequence[str]]) -> list[int]:
+    """Return the width of each column but the last."""
+    return [max(len(row[i]) for row in table) for i in range(len(table[0]) - 1)]
+
+
+def _aligned(table: Sequence[Sequence[str]]) -> list[str]:
+    widths = _widths(table)
+    return ["  ".join([*map(str.ljust, row, widths), row[-1]]).rstrip() for row in table]
 
 
 def _folded(row: Sequence[str], widths: Sequence[int], most: int) -> list[str]:
@@ -96,7 +131,7 @@ def _folded(row: Sequence[str], widths: Sequence[int], most: int) -> list[str]:
         lines[-1] += cell.ljust(width) + "  "
     if most - len(lines[-1]) < least:
         lines.append(_BELOW)
-    first, *more = _wrap(row[-1], most - len(lines[-1])) or [""]
+    first, *more = wrap(row[-1], most - len(lines[-1])) or [""]
     indent = " " * len(lines[-1])
     return [
         line.rstrip() for line in (*lines[:-1], lines[-1] + first, *(indent + line for line in more)) if line.strip()
@@ -106,13 +141,7 @@ def _folded(row: Sequence[str], widths: Sequence[int], most: int) -> list[str]:
 def wrapped(text: str, indent: int) -> list[str]:
     """Break text between words into lines of at most WIDTH columns. The lines after the first are indented."""
     width = min(WIDTH, room() or WIDTH)
-    return textwrap.wrap(
-        text, width, subsequent_indent=" " * min(indent, width // 2), break_long_words=False, break_on_hyphens=False
-    )  # fmt: skip
-
-
-def _wrap(text: str, width: int) -> list[str]:
-    return textwrap.wrap(text, width, break_long_words=False, break_on_hyphens=False)
+    return wrap(text, width, min(indent, width // 2))
 
 
 def limited(items: Sequence[str], most: int | None) -> list[str]:

@@ -16,7 +16,7 @@ from orchestrator import child_process
 from orchestrator.child_process import own_command
 from orchestrator.cli import perform, playbooks, run_metrics
 from orchestrator.cli.command_line import STEP_PLACE, options_of, root_command
-from orchestrator.cli.context import application, duration
+from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.metrics_file import MetricsFile
 from orchestrator.cli.options import Common, Quiet
@@ -33,6 +33,7 @@ from orchestrator.errors import (
     OrchestratorError,
     Refused,
 )
+from orchestrator.kube.durations import duration
 from orchestrator.operations import WORK_NEEDED, App, RunOutcome
 from orchestrator.output.text import columns, count
 from orchestrator.playbook import after_failure

@@ -11,7 +11,9 @@ from orchestrator.text import names
 from orchestrator.yaml_file import Mistake
 
 #: Commands that are no steps.
-NOT_STEPS = frozenset({"play", "rehearse", "schedule", "resume", "release", "help", "completion", "config", "version"})
+NOT_STEPS = frozenset(
+    {"play", "rehearse", "schedule", "resume", "undo", "release", "help", "completion", "config", "version"}
+)
 #: Options that hold for the whole playbook.
 OF_PLAY = frozenset(
     {"--yes", "--dry-run", "--kubeconfig", "--context", "--owner", "--config", "--inventory", "--window"}

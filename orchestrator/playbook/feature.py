@@ -11,7 +11,6 @@ def _actions(tools: Tools) -> Actions:
 
 FEATURE = Feature(
     commands=(Command("play", "Run a playbook: several commands as one", "playbook.cli:play"),),
-    pages={"playbooks": "Run several commands as one; schedules; windows"},
     steps={"playbook.command": "run", "playbook.shell": "run", "playbook.release": "release"},
     doing={"playbook.command": "running", "playbook.shell": "running", "playbook.release": "releasing"},
     actions=_actions,

@@ -10,13 +10,14 @@ from typing import Annotated, Any
 import typer
 
 from orchestrator.cli import perform
-from orchestrator.cli.context import application, duration, split
+from orchestrator.cli.context import application, split
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import Common, DryRunChoice, Recipient, complete_nodes
 from orchestrator.cli.output import say, tell, warn
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import Refused
 from orchestrator.etcd.backup.plan import BackupRequest
+from orchestrator.kube.durations import duration
 from orchestrator.operations import App, RunOutcome
 from orchestrator.power import command as power
 from orchestrator.power import order, output

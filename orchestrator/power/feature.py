@@ -32,7 +32,6 @@ FEATURE = Feature(
         Command("cluster stop", "Stop applications, nodes and etcd, in order", "power.cli:stop"),
         Command("cluster start", "Start a stopped cluster, and wait for it", "power.cli:start"),
     ),
-    pages={"cluster": "Stop the whole cluster, and start it again"},
     permissions={
         "cluster": (
             *need.FINDING,

@@ -5,10 +5,6 @@ from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
     commands=(Command("rehearse", "Run an upgrade or a playbook on a copy", "rehearse.cli:rehearse"),),
-    pages={
-        "rehearse": "Try an upgrade or a playbook on a copy first",
-        "ci": "Rehearsals in GitHub Actions and GitLab",
-    },
     permissions={
         "rehearse": (
             *need.FINDING,

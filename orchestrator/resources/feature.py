@@ -5,7 +5,6 @@ from orchestrator.kube.permissions import rules
 
 FEATURE = Feature(
     commands=(Command("resources", "Export all objects as YAML, compare and restore", group=True),),
-    pages={"resources": "Export and restore all objects as YAML files"},
     permissions={
         "resources": (
             *rules("*", "*", "list"),

@@ -40,7 +40,7 @@ class ReportFormat(StrEnum):
 def runs(context: typer.Context, output: OutputOption = Output.TABLE) -> None:
     """List the runs that were started on this machine, newest first."""
     if below := context.invoked_subcommand:
-        if output is not Output.TABLE:
+        if not output.for_people:
             raise BadUsage(f"--output stands before `{below}`", remedy=f"orchestrator runs {below} RUN -o {output}")
         return
     listed = engine_runs.listing()
@@ -75,7 +75,7 @@ def show_run(
 def resume(run: RunId, quiet: Quiet = False, *, common: Common) -> None:
     """Continue a run where it stopped. A restore that fails early is undone."""
     run, state = name_last(run, log=discard if quiet else say)
-    shown = not quiet or common.output is not Output.TABLE
+    shown = not quiet or not common.output.for_people
     if state == "released":
         document = {"kind": "RunResult", "run": run, "command": engine_runs.kind_of(run), "outcome": state}
         if shown:

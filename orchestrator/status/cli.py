@@ -7,13 +7,14 @@ from typing import Annotated
 
 import typer
 
-from orchestrator.cli import perform
-from orchestrator.cli.context import application, duration, sink
+from orchestrator.cli.context import application, sink
 from orchestrator.cli.declare import command
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
+from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import PATIENCE_S, Common, Nodes, Output
 from orchestrator.cli.output import OutputFailed, say, show, write
 from orchestrator.cluster.connection import DryRun
+from orchestrator.kube.durations import duration
 from orchestrator.output.manifests import all_as_json, all_as_yaml
 from orchestrator.paths import replace_file
 from orchestrator.status import attention, metrics
@@ -107,7 +108,7 @@ def unmanaged(nodes: Nodes = None, *, common: Common) -> None:
     node would do. Both drains are those with --ignore-daemonsets.
     """
     app = application(common, patience_s=PATIENCE_S, dry_run=DryRun.CLIENT)
-    names = perform.resolve_nodes(app, nodes, "", allow_empty=False) if nodes else ()
+    names = NodeSelection(nodes=nodes).resolve(app) if nodes else ()
     pods = surveys.unmanaged_pods(app, names)
     show(common.output, tables.unmanaged_pods(pods), tables.unmanaged(pods))
 

@@ -12,7 +12,6 @@ FEATURE = Feature(
         Command("unmanaged", "List pods that no controller would bring back", "status.cli:unmanaged"),
         Command("doctor", "Check what is missing for the commands to work", "status.cli:doctor"),
     ),
-    pages={"status": "What status, unmanaged and doctor answer"},
     permissions={
         "status": (*need.FINDING, *_PODS, *need.EVENTS),
         "unmanaged": (*need.rules("", "nodes", "get list"), *_PODS),

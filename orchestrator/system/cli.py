@@ -8,16 +8,18 @@ from typing import Annotated
 import typer
 
 from orchestrator.cli import perform, run_metrics
-from orchestrator.cli.context import application, duration
+from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
 from orchestrator.cli.machine_flags import Files, HookTimeout, MachineFlags, Strategy, read_machines
 from orchestrator.cli.metrics_file import MetricsFile
+from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import AllowEmpty, Common, Nodes, Quiet, Selector
 from orchestrator.cli.output import discard, say
 from orchestrator.drain.strategy import check_strategy
 from orchestrator.engine import runs
 from orchestrator.errors import BadUsage, Refused
+from orchestrator.kube.durations import duration
 from orchestrator.node.add.command import check_accepted
 from orchestrator.node.replace.machines import NO_MACHINES, Machines
 from orchestrator.node.replace.machines import check as check_machines
@@ -201,7 +203,7 @@ def _carry_out(
 def _names(app: App, nodes: list[str] | None, flags: NodeFlags) -> tuple[str, ...]:
     if flags.all_nodes:
         return tuple(node.name for node in app.reader.nodes())
-    return perform.resolve_nodes(app, nodes, flags.selector, allow_empty=flags.allow_empty)
+    return NodeSelection(nodes=nodes, selector=flags.selector, allow_empty=flags.allow_empty).resolve(app)
 
 
 def _check(nodes: list[str] | None, flags: NodeFlags) -> None:
@@ -210,6 +212,6 @@ def _check(nodes: list[str] | None, flags: NodeFlags) -> None:
     if not flags.all_nodes and not nodes and not flags.selector:
         raise BadUsage("no node is named", remedy="name nodes, select them with -l LABEL=VALUE, or give --all")
     if not flags.all_nodes:
-        perform.check_arguments(nodes, flags.selector)
+        NodeSelection(nodes=nodes, selector=flags.selector).check()
     if flags.soak != "0" and not flags.canary:
         raise BadUsage("--soak is the time after the first nodes", remedy="add --canary 1")

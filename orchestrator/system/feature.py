@@ -16,7 +16,6 @@ FEATURE = Feature(
         Command("os-upgrade", "Update packages of the hosts, reboot if needed", "system.cli:os_upgrade"),
         Command("reboot", "Drain nodes and reboot their hosts", "system.cli:reboot"),
     ),
-    pages={"os-upgrade": "Update packages of the hosts, and reboot them", "k3s-and-rke2": "What works on k3s and RKE2"},
     permissions={"os-upgrade": MAINTENANCE, "reboot": MAINTENANCE},
     steps={
         "system.fetch": "fetch updates",

@@ -9,8 +9,9 @@ from typing import Annotated, Any
 
 import typer
 
+from orchestrator.accepting import accepted_names
 from orchestrator.cli import perform, run_metrics
-from orchestrator.cli.context import application, attended, check_accepted, duration
+from orchestrator.cli.context import application, attended
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
 from orchestrator.cli.machine_flags import Files, HookTimeout, MachineFlags, Strategy, read_machines
@@ -20,6 +21,7 @@ from orchestrator.cli.output import discard, say, show
 from orchestrator.cluster.connection import DryRun
 from orchestrator.engine import runs
 from orchestrator.errors import BadUsage, Refused
+from orchestrator.kube.durations import duration
 from orchestrator.node.replace.machines import check as check_machines
 from orchestrator.operations import App
 from orchestrator.steps.hooks import hook_command
@@ -320,7 +322,7 @@ def rollback(
     are switched back to the programs that the upgrade kept.
     """
     accepted = _accepted(accept)
-    check_accepted(accepted, rollbacks.ACCEPTABLE)
+    accepted_names(accepted, rollbacks.ACCEPTABLE)
     choice = SettingsChoice(keep_settings, accepted, f"orchestrator upgrade rollback {node}".rstrip())
     app = application(common)
     timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None

@@ -1,4 +1,4 @@
-# Close connections to servers that stop on this control plane; their clients reconnect. docs/decisions/0008 has the
+# Close connections to servers that stop on this control plane; their clients reconnect. docs/dev/decisions/0008 has the
 # measurements. Where there is no `ss`, or the kernel cannot close sockets (ss(8), -K), nothing is done.
 . ./cluster/facts/processes.sh
 close_sockets() { ss -K -H -t -n state established "$@" > /dev/null 2>&1; }

@@ -61,12 +61,6 @@ FEATURE = Feature(
         Command("upgrade finish", "End a trial, and upgrade the rest", "upgrade.cli:finish"),
         Command("upgrade rollback", "Take a trial or a host back to its last version", "upgrade.cli:rollback"),
     ),
-    pages={
-        "upgrade": "Upgrade Kubernetes: checks, steps, and the way back",
-        "upgrade-trial": "Upgrades that can be taken back without a loss",
-        "upgrade-try-data": "Have the next version read your data first",
-        "strategies": "Upgrade workers in place, or replace them",
-    },
     permissions={
         "upgrade": (
             *need.MAINTENANCE,

@@ -217,7 +217,7 @@ def compare(forecasts, landed):
         if forecast.refused and all(each.name in landed for each in forecast.applications):
             wrong.append(f"{forecast.nodes}: refused, and all landed")
     for (verdict, lands), number in sorted(counts.items()):
-        print(f"{number:4} {verdict}: {'landed' if lands else 'did not land'}")  # noqa: T201  for docs/forecast.md
+        print(f"{number:4} {verdict}: {'landed' if lands else 'did not land'}")  # noqa: T201  for docs/how-to/unblock-a-drain.md
     assert not wrong, "\n".join(wrong)
     return counts
 

@@ -1,4 +1,4 @@
-"""The commands of both jobs in docs/ci.md, read from that page, on the imitation of kind."""
+"""The commands of both jobs in docs/how-to/ci.md, read from that page, on the imitation of kind."""
 
 import os
 import re
@@ -18,7 +18,7 @@ from tests.lab.real import ROOT
 from tests.lab.upgrading import NEW, PATIENCE_S
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
-PAGE = (ROOT / "docs" / "ci.md").read_text()
+PAGE = (ROOT / "docs" / "how-to/ci.md").read_text()
 GITHUB, GITLAB = (yaml.safe_load(block) for block in re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL))
 [SAVE] = re.findall(r"^    (orchestrator rehearse --save .*)$", PAGE, re.MULTILINE)
 #: These commands download Docker's client and kind from the internet. The test provides both instead.

@@ -1,6 +1,6 @@
 """`cluster stop` and `cluster start` on real nodes, and beside them `poweroff` on all hosts at once.
 
-`pytest -s` prints the figures of docs/cluster.md.
+`pytest -s` prints the figures of docs/how-to/cluster.md.
 """
 
 import json

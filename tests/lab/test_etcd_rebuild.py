@@ -74,7 +74,7 @@ p=/etc/kubernetes/pki/etcd
   --cert=$p/server.crt --key=$p/server.key """
 
 
-# What docs/disaster-recovery.md says to do by hand, once the two files are opened.
+# What docs/how-to/disaster-recovery.md says to do by hand, once the two files are opened.
 BY_HAND = r"""
 tar -x -C / --exclude '*/kubelet.conf' < /root/set.tar
 mkdir /root/manifests && mv /etc/kubernetes/manifests/*.yaml /root/manifests/

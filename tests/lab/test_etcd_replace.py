@@ -292,7 +292,7 @@ def test_certificates_that_are_missing_are_named_with_what_makes_them(site):
 
 
 def test_a_machine_that_is_gone_is_taken_out_and_another_joins_by_the_lines_of_the_page(site):
-    """docs/disaster-recovery.md, “Is the machine gone, too?”; the other machine has the name of the first."""
+    """docs/how-to/disaster-recovery.md, “Is the machine gone, too?”; the other machine has the name of the first."""
     node = site.victim()
     other = next(plane for plane in site.planes if plane != node)
     number = int(site.members()[node]["id"], 16)

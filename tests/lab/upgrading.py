@@ -170,7 +170,7 @@ class Site:
 
 
 def join_anew(access, node, through):
-    """A machine becomes a control plane once more, by the lines of docs/disaster-recovery.md, out of another one."""
+    """A machine becomes a control plane once more, by the lines of docs/how-to/disaster-recovery.md, out of another one."""
     key = access.ssh(through, "kubeadm init phase upload-certs --upload-certs").split()[-1]
     join = access.ssh(through, f"kubeadm token create --print-join-command --certificate-key {key}").strip()
     access.ssh(node, "kubeadm reset --force", timeout_s=300)

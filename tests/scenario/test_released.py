@@ -23,7 +23,7 @@ from tests.fakes.site_world import At, SiteWorld
 from tests.fakes.time import FakeClock, FakeCrew
 
 RELEASED = Path(__file__).parents[1] / "released"
-OUTPUT = Path(__file__).parents[2] / "docs" / "output.md"
+OUTPUT = Path(__file__).parents[2] / "docs" / "reference/output.md"
 OWN, SEALED = "e1-20261218T015824Z-r616", "e1-20261218T015918Z-r717"
 STOPPED = "drain-20261218-0200-a2b7"
 #: As that run left it on its node.
@@ -117,7 +117,7 @@ def test_released_documents_and_events_have_the_fields_that_they_had():
 
 
 def test_the_permissions_that_the_release_asked_for_are_enough():
-    """Roles that were made from its docs/rbac.md: what is not in them may be lacking."""
+    """Roles that were made from its docs/reference/rbac.md: what is not in them may be lacking."""
     released = json.loads((RELEASED / "permissions.json").read_text())
 
     for command, granted in released.items():

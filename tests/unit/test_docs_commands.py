@@ -1,4 +1,4 @@
-"""docs/commands.md is made from the declarations of the commands."""
+"""docs/reference/commands.md is made from the declarations of the commands."""
 
 from lab import commands_page
 

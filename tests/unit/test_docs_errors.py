@@ -1,4 +1,4 @@
-"""docs/errors.md explains messages that the code has."""
+"""docs/how-to/troubleshooting.md explains messages that the code has."""
 
 import ast
 import re
@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-MESSAGES = re.findall(r"^- `(.+?)`: ", (ROOT / "docs" / "errors.md").read_text(), re.MULTILINE)
+MESSAGES = re.findall(r"^- `(.+?)`: ", (ROOT / "docs" / "how-to/troubleshooting.md").read_text(), re.MULTILINE)
 
 
 def shown(node):

@@ -1,4 +1,4 @@
-"""docs/lab.md names every command of the lab and every target of make, and none that there is not."""
+"""docs/dev/lab.md names every command of the lab and every target of make, and none that there is not."""
 
 import argparse
 import re
@@ -9,7 +9,7 @@ import pytest
 from lab import cli, gobuild, network, versions
 
 ROOT = Path(__file__).parents[2]
-LAB = (ROOT / "docs" / "lab.md").read_text()
+LAB = (ROOT / "docs" / "dev/lab.md").read_text()
 PAGES = {path.name: path.read_text() for path in (ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md")))}
 MAKEFILE = (ROOT / "Makefile").read_text()
 COMMAND = re.compile(r"python -m lab ([a-z][a-z-]*)((?: [^\s`#]+)*)")

@@ -1,4 +1,4 @@
-"""docs/output.md is made from the types of the documents, and describes every event of the code."""
+"""docs/reference/output.md is made from the types of the documents, and describes every event of the code."""
 
 import ast
 import functools
@@ -24,7 +24,7 @@ from orchestrator.upgrade.preflight.facts import Severity
 from tests.fakes import steps
 
 ROOT = Path(__file__).parents[2]
-TEXT = (ROOT / "docs" / "output.md").read_text()
+TEXT = (ROOT / "docs" / "reference/output.md").read_text()
 KINDS = output_page.documents()
 #: How a member of etcd runs; see `etcd.hosts`.
 HOW = ("static pod", "service", "process", "stopped")

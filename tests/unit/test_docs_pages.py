@@ -82,7 +82,7 @@ def pod(key, node, **what):
 
 
 def facts():
-    """The cluster of the examples in docs/status.md."""
+    """The cluster of the examples in docs/reference/status.md."""
     common = {"uid": "", "resource_version": "", "ready": True, "ready_since": NOW - 12 * DAY}
     common |= {"kubelet_version": "v1.36.3"}
     tainted = (Taint("node-role.kubernetes.io/control-plane", "", "NoSchedule"),)
@@ -114,8 +114,10 @@ def facts():
 
 
 def example(command):
-    """What docs/status.md shows below a command."""
-    [block] = re.findall(rf"^    \$ {command}\n((?:    .*\n|\n(?=    ))*)", PAGES["docs/status.md"], re.MULTILINE)
+    """What docs/reference/status.md shows below a command."""
+    [block] = re.findall(
+        rf"^    \$ {command}\n((?:    .*\n|\n(?=    ))*)", PAGES["docs/reference/status.md"], re.MULTILINE
+    )
     return [line.removeprefix("    ") for line in block.splitlines()]
 
 
@@ -146,7 +148,7 @@ def test_the_sections_that_the_page_names_are_those_of_the_output():
 
     shown = tables.status(status, everything=False).splitlines()
 
-    answers = "; ".join(re.findall(r"^\| .*\? \| (.*) \|$", PAGES["docs/status.md"], re.MULTILINE))
+    answers = "; ".join(re.findall(r"^\| .*\? \| (.*) \|$", PAGES["docs/reference/status.md"], re.MULTILINE))
     titles = set(re.findall(r"\b[A-Z]{3,}(?: [A-Z]{2,})*\b", answers)) - {"API"}
     assert titles == {line for line in shown if re.fullmatch(r"[A-Z]+(?: [A-Z]+)*", line)}
     labels = set(re.findall(r"`([a-z ]+)`", answers))
@@ -166,12 +168,12 @@ def test_the_lab_has_every_supported_version():
     supported = checkup.SUPPORTED
 
     assert [int(version.split(".")[1]) for version in KUBERNETES] == list(supported)
-    assert f"supported: Kubernetes 1.{supported[0]} to 1.{supported[-1]}" in PAGES["docs/status.md"]
+    assert f"supported: Kubernetes 1.{supported[0]} to 1.{supported[-1]}" in PAGES["docs/reference/status.md"]
 
 
 def test_the_lines_for_the_end_of_a_run_are_settings_and_shell(tmp_path):
     """The page's own YAML, so that what is pasted works."""
-    blocks = re.findall(r"^```yaml\n(on-end: .*?)^```", PAGES["docs/runs.md"], re.MULTILINE | re.DOTALL)
+    blocks = re.findall(r"^```yaml\n(on-end: .*?)^```", PAGES["docs/concepts/runs.md"], re.MULTILINE | re.DOTALL)
     path = tmp_path / "orchestrator.yaml"
 
     assert len(blocks) == 4
@@ -183,7 +185,7 @@ def test_the_lines_for_the_end_of_a_run_are_settings_and_shell(tmp_path):
 
 # ---- the pages about etcd ---------------------------------------------------------------------------------------
 
-ETCD = PAGES["docs/etcd.md"]
+ETCD = PAGES["docs/how-to/backup.md"]
 ABOUT_ETCD = [PAGES[f"docs/{name}.md"] for name in ("etcd", "etcd-snapshots", "etcd-members", "disaster-recovery")]
 
 
@@ -200,7 +202,7 @@ def test_the_pages_name_every_command():
 
 
 def test_the_variables_of_the_page_are_those_of_the_flags():
-    named = set(re.findall(r"\bORCHESTRATOR_[A-Z_]+", ETCD + PAGES["docs/settings.md"]))
+    named = set(re.findall(r"\bORCHESTRATOR_[A-Z_]+", ETCD + PAGES["docs/reference/settings.md"]))
 
     others = {"ORCHESTRATOR_ON_END", "ORCHESTRATOR_MOVE_FIRST", "ORCHESTRATOR_MOVE_FIRST_OF"}  # not of `etcd`
     others |= {"ORCHESTRATOR_WAIT_FOR_JOBS", "ORCHESTRATOR_EVICT_LAST", "ORCHESTRATOR_EVICTION_REQUESTS"}

@@ -1,4 +1,4 @@
-"""docs/rbac.md names the roles of each command, and explains each permission that the code asks for."""
+"""docs/reference/rbac.md names the roles of each command, and explains each permission that the code asks for."""
 
 import re
 from pathlib import Path
@@ -8,7 +8,7 @@ import pytest
 from orchestrator.features import permissions
 from orchestrator.kube.permissions import manifests
 
-TEXT = (Path(__file__).parents[2] / "docs" / "rbac.md").read_text()
+TEXT = (Path(__file__).parents[2] / "docs" / "reference/rbac.md").read_text()
 
 
 def rows(head):

@@ -1,4 +1,4 @@
-"""Which command may run in which unfinished state. Pure. `docs/states.md` has the same table, with the reasons."""
+"""Which command may run in which unfinished state. Pure. `docs/reference/states.md` has the same table, with the reasons."""
 
 from __future__ import annotations
 

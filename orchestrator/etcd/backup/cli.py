@@ -9,7 +9,7 @@ from typing import Annotated, Any
 import typer
 
 from orchestrator.cli import perform
-from orchestrator.cli.context import application, duration
+from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import (
     PATIENCE_S,
@@ -19,7 +19,6 @@ from orchestrator.cli.options import (
     Identity,
     Keep,
     MetricsFile,
-    Output,
     Quiet,
     Recipient,
     Snapshot,
@@ -37,6 +36,7 @@ from orchestrator.etcd.backup.repository import Repository, open_verified
 from orchestrator.etcd.backup.repository import verify as verify_copies
 from orchestrator.etcd.backup.snapshot import contents
 from orchestrator.etcd.backup.snapshot import output as snapshots
+from orchestrator.kube.durations import duration
 
 To = Annotated[
     list[str] | None,
@@ -119,7 +119,7 @@ def backup(
     result = backups.result_of_run(app, urls, outcome.run, plan.nodes()[0])
     if attempt:
         monitoring.write_metrics(app, attempt, outcome.run)
-    if not quiet or common.output is not Output.TABLE:
+    if not quiet or not common.output.for_people:
         document = report.list_document(result.catalogues, (), app.clock.wall())
         show(common.output, document, report.format_backup(result.record, result.copies))
 

@@ -27,10 +27,6 @@ FEATURE = Feature(
         Command("etcd pin", "Keep a snapshot whatever the policy says", "etcd.backup.cli:pin"),
         Command("etcd prune", "Delete snapshots that a policy does not keep", "etcd.backup.cli:prune"),
     ),
-    pages={
-        "etcd": "Take and keep backups of etcd",
-        "etcd-snapshots": "Check snapshots, compare them, get objects back",
-    },
     steps={
         "etcd.snapshot": "snapshot of etcd",
         "etcd.recovery": "collect the recovery set",

@@ -32,7 +32,7 @@ DOWNLOAD_S = 1800.0
 # FILE.part, syncs and renames it. etcd sends as fast as its client reads, and slows down for everybody else: where
 # systemd can start this program, it gets a share of a processor, in slices that are shorter than a request to the API.
 # (SELinux may forbid systemd to start a program of a container.) systemd-run reports success for a unit that SIGTERM
-# ended. Source: etcdctl; measured, docs/benchmarks.md; systemd.resource-control(5); systemd 252, `is_clean_exit`.
+# ended. Source: etcdctl; measured, docs/dev/benchmarks.md; systemd.resource-control(5); systemd 252, `is_clean_exit`.
 _SAVE = script(__file__, "save_snapshot.sh")
 #: The share of one processor. Before a restore etcdctl gets all of it, for time counts then.
 _SHARE = "10%"

@@ -19,7 +19,6 @@ from orchestrator.cli.options import (
     Identity,
     MetricsFile,
     OnNode,
-    Output,
     Programs,
     Quiet,
     Snapshot,
@@ -74,7 +73,7 @@ def drill(
     library = Repository(app, source or (), identities=identity or (), trailer=trailer)
     log = discard if quiet else say
     result = drills.drill(app, library, snapshot, location, log, api_server=api_server, metrics_file=metrics_file)
-    if not quiet or common.output is not Output.TABLE:
+    if not quiet or not common.output.for_people:
         show(common.output, result, report.drill(result))
     drills.check(result)
 

@@ -28,7 +28,6 @@ def _actions(_: Tools) -> Actions:
 
 FEATURE = Feature(
     commands=(Command("etcd restore", "Restore etcd from a snapshot", "etcd.restore.cli:restore"),),
-    pages={"disaster-recovery": "Restore etcd, or rebuild control planes"},
     steps={
         "restore.collect": "collect moved manifests",
         "restore.stage": "restore beside the live data",

@@ -7,10 +7,12 @@ from typing import Annotated
 import typer
 
 from orchestrator.cli import perform
-from orchestrator.cli.context import application, duration
+from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
+from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Common, complete_nodes
 from orchestrator.cli.output import warn
+from orchestrator.kube.durations import duration
 from orchestrator.node.lost import command as losses
 from orchestrator.node.lost import plan as planner
 
@@ -37,7 +39,7 @@ def lost(
     """
     timeout_s = duration(timeout, "--timeout") or None
     app = application(common)
-    (name,) = perform.resolve_nodes(app, [node], "", allow_empty=False)
+    (name,) = NodeSelection(nodes=[node]).resolve(app)
     prepared = losses.prepare(app, name, fenced=fenced, timeout_s=timeout_s)
     for pod in prepared.gone:
         warn(f"{pod.pod.key}: {pod.why}: {pod.lost.text}")
@@ -56,7 +58,7 @@ def found(node: Node, *, common: Common) -> None:
     The node takes pods again as soon as it is Ready and has ended the pods that were deleted meanwhile. A cordon stays.
     """
     app = application(common)
-    (name,) = perform.resolve_nodes(app, [node], "", allow_empty=False)
+    (name,) = NodeSelection(nodes=[node]).resolve(app)
     outcome = perform.run_plan(app, planner.take_back(name))
     perform.finish(
         app, outcome, common.output, "returned", text="" if outcome.exit_code else losses.describe(app, name)

@@ -7,11 +7,13 @@ from typing import Annotated
 import typer
 
 from orchestrator.cli import perform
-from orchestrator.cli.context import application, duration
+from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
+from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Common, Nodes
 from orchestrator.cli.output import say, warn
+from orchestrator.kube.durations import duration
 from orchestrator.node.remove import command as removals
 from orchestrator.node.remove.plan import RemoveRequest
 
@@ -33,9 +35,9 @@ def remove(
 
     You are always asked first. `orchestrator release RUN` uncordons the nodes that are still whole.
     """
-    perform.check_arguments(nodes, "")
+    NodeSelection(nodes=nodes, selector="").check()
     app = application(common)
-    names = perform.resolve_nodes(app, nodes, "", allow_empty=False)
+    names = NodeSelection(nodes=nodes).resolve(app)
     timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None
     request = RemoveRequest(app.owner, drain_params(drains), timeout_s)
     prepared = removals.prepare(app, names, request, say, unreachable=unreachable)

@@ -4,7 +4,7 @@
 # process has to last, $6 the port whose connections are closed when the server stops or "", $7 … tools to switch, too
 #
 # A server that stops closes its port at once, and then waits for watches that never end: the API server for 60 s.
-# Requests in flight get 2 s. Source: docs/decisions/0008.
+# Requests in flight get 2 s. Source: docs/dev/decisions/0008.
 . ./programs/files/switch.sh; . ./upgrade/close_connections.sh
 unit=$1 program=$2 version=$3 before=$4 lasts=$5 port=$6
 shift 6

@@ -95,7 +95,7 @@ def test_a_file_that_became_unwritable_is_a_warning_for_the_run_is_over(desk):
 
 
 def test_the_metrics_of_the_page_are_those_that_are_written():
-    page = (Path(__file__).parents[3] / "docs" / "status.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "reference/status.md").read_text()
     [table] = re.findall(r"\| metric of a run \|.*?\n\n", page, re.DOTALL)
 
     written = run_metrics.render({"command": "drain"}, ended=1.0, duration_s=1.0, exit_code=0)

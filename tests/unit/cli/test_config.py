@@ -204,7 +204,7 @@ def test_the_schema_beside_it_is_that_of_the_code():
 
 
 def test_the_page_lists_each_key_and_no_other():
-    page = (ROOT / "docs" / "settings.md").read_text()
+    page = (ROOT / "docs" / "reference/settings.md").read_text()
     named = set(re.findall(r"^\| `([a-z.-]+)`", page, re.MULTILINE))
     found = settings_file.schema()["$defs"]
     keys = {k for k in found["SettingsFile"]["properties"] if k not in ("backup", "services")}
@@ -213,7 +213,7 @@ def test_the_page_lists_each_key_and_no_other():
 
 
 def test_the_example_of_the_page_is_understood(file):
-    page = (ROOT / "docs" / "settings.md").read_text()
+    page = (ROOT / "docs" / "reference/settings.md").read_text()
     example = re.search(r"```yaml\n(.*?)```", page, re.DOTALL)
 
     assert len(settings_file.settings(file(example[1]))) >= 5

@@ -130,5 +130,5 @@ def test_documented_table_has_every_pair_of_command_and_state():
     rows += [[f"`{command}`", *(cell(command, state) for state in UnfinishedState)] for command in table.REFUSED_IN]
     header, *body = (f"| {' | '.join(row)} |" for row in rows)
 
-    page = (Path(__file__).parents[3] / "docs/states.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/reference/states.md").read_text()
     assert "\n".join([header, "|---" * len(rows[0]) + "|", *body, "", ""]) in page

@@ -10,7 +10,7 @@ from orchestrator.status import output
 from orchestrator.status.attention import FindingKind, findings, hint, summary
 from tests.fakes.statuses import budget, etcd, node, pod, status
 
-PAGE = (Path(__file__).parents[3] / "docs" / "status.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs" / "reference/status.md").read_text()
 CORDONED = node("n2", unschedulable=True)
 SICK = pod("web-2", ready=False)
 

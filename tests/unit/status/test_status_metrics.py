@@ -13,7 +13,7 @@ from orchestrator.status.metrics import render
 from orchestrator.status.overview import NewestBackup
 from tests.fakes.statuses import NOW, node, pod, status
 
-PAGE = (Path(__file__).parents[3] / "docs" / "status.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs" / "reference/status.md").read_text()
 DAY = 86400.0
 KNOWN = {
     "serving_end": NOW + 30 * DAY,

@@ -9,7 +9,7 @@ import typer
 
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
-from orchestrator.cli.options import PATIENCE_S, Common, From, Identity, Output
+from orchestrator.cli.options import PATIENCE_S, Common, From, Identity
 from orchestrator.cli.output import say, show
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.errors import BadUsage, Refused
@@ -53,7 +53,7 @@ def diff(
         raise BadUsage("give either AFTER or --live", remedy=f"orchestrator etcd diff {before} --live")
     app = application(common, patience_s=PATIENCE_S)
     repository = Repository(app, source or (), identities=identity or ())
-    most = None if everything or common.output is not Output.TABLE else report.MOST
+    most = None if everything or not common.output.for_people else report.MOST
     wanted = report.ChangeFilter(namespace, kind, everything, most)
     with contextlib.ExitStack() as stack:
         one = stack.enter_context(open_verified(repository, before))

@@ -58,7 +58,7 @@ class Desk:
         self.app = SimpleNamespace(
             clock=FakeClock(),
             reader=self.world,
-            reader=self.world,
+            read_only=self.world,
             machines=self.world,
             session=SimpleNamespace(authority=AUTHORITY),
         )

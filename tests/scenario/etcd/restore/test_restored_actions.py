@@ -306,7 +306,7 @@ def test_an_api_that_comes_late_is_looked_at_then(app):
 
 
 def forbidden():
-    raise ApiForbidden("this user may not list nodes", remedy="see docs/rbac.md")
+    raise ApiForbidden("this user may not list nodes", remedy="see docs/reference/rbac.md")
 
 
 def test_an_api_that_stays_away_is_one_finding(app):

@@ -1,0 +1,63 @@
+"""The names that `--accept` takes: `NAME`, or `NAME=SUBJECT` to limit it to one object. Pure.
+
+Names are shown in CamelCase, like Kubernetes' reasons. Case and dashes are ignored, so `other-cluster` is
+`OtherCluster`. The code and stored runs may use either spelling.
+"""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Iterable
+
+from orchestrator.errors import BadUsage
+
+FLAG = "--accept"
+
+
+def shown_name(name: str) -> str:
+    """Return a name as users see it."""
+    return "".join(word[:1].upper() + word[1:] for word in name.split("-"))
+
+
+def accept_flag(name: str, subject: str = "") -> str:
+    """Return the flag that overrides a refusal, for `with_flags` and for hints."""
+    return f"{FLAG} {shown_name(name)}={subject}" if subject else f"{FLAG} {shown_name(name)}"
+
+
+def accepted_names(
+    values: Iterable[str] | None, known: Iterable[str], *, limited: Iterable[str] = ()
+) -> tuple[str, ...]:
+    """Return the accepted names, spelled as in `known`. Raise BadUsage for a name that the command does not have.
+
+    `limited` lists the names that take a subject. `accepted_subjects` reads those, and they are not returned.
+    """
+    plain = {_key(name): name for name in known}
+    with_subject = {_key(name): name for name in limited}
+    names = []
+    for name, subject in _parse(values):
+        if _key(name) in plain and not subject:
+            names.append(plain[_key(name)])
+        elif _key(name) not in with_subject:
+            choices = sorted({shown_name(each) for each in (*plain.values(), *with_subject.values())})
+            raise _unknown(f"{name}={subject}" if subject else name, choices)
+    return tuple(dict.fromkeys(names))
+
+
+def accepted_subjects(values: Iterable[str] | None, name: str) -> tuple[str, ...]:
+    """Return each SUBJECT of `NAME=SUBJECT`; "" for the name alone."""
+    return tuple(dict.fromkeys(subject for given, subject in _parse(values) if _key(given) == _key(name)))
+
+
+def _parse(values: Iterable[str] | None) -> list[tuple[str, str]]:
+    items = (item.partition("=") for value in values or () for item in value.split(",") if item.strip())
+    return [(name.strip(), subject.strip()) for name, _, subject in items]
+
+
+def _key(name: str) -> str:
+    return name.replace("-", "").lower()
+
+
+def _unknown(value: str, choices: list[str]) -> BadUsage:
+    close = difflib.get_close_matches(value, choices, n=1)
+    remedy = f"did you mean {close[0]}?" if close else f"use one of: {', '.join(choices)}"
+    return BadUsage(f'invalid {FLAG} "{value}": this command has no such check', remedy=remedy)

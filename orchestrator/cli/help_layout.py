@@ -1,0 +1,119 @@
+"""The layout of a command's `--help`: description, examples, options under headings, exit codes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from typer.core import TyperCommand
+
+from orchestrator.text import wrap
+
+ARGUMENTS, OPTIONS, COMMON = "Arguments", "Options", "Common options"
+#: The column in which the description of an option begins, not counting the indent.
+_NAME_WIDTH = 24
+#: Typer's placeholders for options without a metavar.
+_PLACEHOLDERS = {"<str>": "TEXT", "<int>": "N", "<int range>": "N", "<float>": "N", "<path>": "FILE"}
+#: Typer's note on the range of a number, such as `; 1<=x<=128`. The error for a wrong number states it.
+_RANGE = re.compile(r"; [\d.<>=]*x[\d.<>=]*(?=])")
+_DESCRIBED_DEFAULT = re.compile(r"default: \((.*)\)")
+
+
+@dataclass(frozen=True, slots=True)
+class HelpExtras:
+    """What `--help` shows besides the description and the parameters."""
+
+    examples: tuple[str, ...] = ()
+    exit_codes: Mapping[int, str] = field(default_factory=dict)
+
+
+class LaidOutCommand(TyperCommand):
+    """A command with this layout."""
+
+    extras = HelpExtras()
+
+    def collect_usage_pieces(self, ctx: Any) -> list[str]:
+        """Return what follows the name of the command in its usage line."""
+        pieces = ["[OPTIONS]"]
+        for parameter in self.get_params(ctx):
+            if parameter.param_type_name == "argument":
+                piece = _metavar(parameter) if parameter.required else f"[{_metavar(parameter)}]"
+                pieces.append(f"{piece}..." if parameter.nargs < 0 else piece)
+        return pieces
+
+    def format_help_text(self, ctx: Any, formatter: Any) -> None:
+        """Write the description and the examples."""
+        write_description(self, self.extras, formatter)
+
+    def format_options(self, ctx: Any, formatter: Any) -> None:
+        """Write the arguments, the options and the exit codes."""
+        write_parameters(self, self.extras, ctx, formatter)
+
+
+def write_description(command: Any, extras: HelpExtras, formatter: Any) -> None:
+    """Write the description and the examples. Examples are never wrapped, so that they can be pasted."""
+    for paragraph in filter(None, (command.help or "").split("\n\n")):
+        formatter.write_paragraph()
+        formatter.write("".join(f"  {line}\n" for line in wrap(" ".join(paragraph.split()), formatter.width - 2)))
+    if extras.examples:
+        formatter.write("\nExamples:\n" + "".join(f"  {example}\n" for example in extras.examples))
+
+
+def write_parameters(command: Any, extras: HelpExtras, ctx: Any, formatter: Any) -> None:
+    """Write the arguments, the options under their headings, and the exit codes."""
+    sections = parameter_sections(command, ctx)
+    sections["Exit codes"] = [(str(code), meaning) for code, meaning in extras.exit_codes.items()]
+    for heading, rows in sections.items():
+        if rows:
+            formatter.write(f"\n{heading}:\n" + "".join(f"  {line}\n" for line in rows_of(rows, formatter.width - 2)))
+
+
+def parameter_sections(command: Any, ctx: Any) -> dict[str, list[tuple[str, str]]]:
+    """Return the name and the description of each visible parameter, by heading."""
+    sections: dict[str, list[tuple[str, str]]] = {ARGUMENTS: [], OPTIONS: []}
+    for parameter in command.get_params(ctx):
+        name, text = parameter.get_help_record(ctx) or ("", "")
+        text = _DESCRIBED_DEFAULT.sub(r"default: \1", _RANGE.sub("", " ".join(text.split())))
+        if parameter.param_type_name == "argument":
+            sections[ARGUMENTS].append((_metavar(parameter), text.removesuffix(" [required]")))
+        elif name:
+            heading = parameter.rich_help_panel or (
+                COMMON if parameter.name == "help" and sections.get(COMMON) else OPTIONS
+            )
+            sections.setdefault(heading, []).append((_current_spelling(parameter, name), text))
+    sections[COMMON] = sections.pop(COMMON, [])
+    return sections
+
+
+def rows_of(rows: list[tuple[str, str]], width: int) -> list[str]:
+    """Return names with their descriptions in a second column. A long name gets a line of its own."""
+    column = max((len(name) + 2 for name, _ in rows if len(name) + 2 <= _NAME_WIDTH), default=_NAME_WIDTH)
+    lines = []
+    for name, text in rows:
+        description = wrap(text, width - column)
+        if description and len(name) + 2 <= column:
+            lines.append(name.ljust(column) + description.pop(0))
+        else:
+            lines.append(name)
+        lines += [" " * column + line for line in description]
+    return lines
+
+
+def old_spellings(option: Any) -> list[str]:
+    """Return the long names of an option after its first one. They work, and are not shown anywhere."""
+    long_names = [[name for name in names if name.startswith("--")] for names in (option.opts, option.secondary_opts)]
+    return [name for names in long_names for name in names[1:]]
+
+
+def _current_spelling(option: Any, name: str) -> str:
+    for old in old_spellings(option):
+        name = re.sub(rf", {old}(?![\w-])", "", name)
+    for placeholder, metavar in _PLACEHOLDERS.items():
+        name = name.replace(placeholder, metavar)
+    return name.replace("<", "").replace(">", "").replace(" [=", "[=")
+
+
+def _metavar(argument: Any) -> str:
+    return str(argument.metavar or argument.name.upper())

@@ -1,0 +1,79 @@
+"""The one way to select nodes: names, `-l` or `--all`, and `--skip-node` to leave some out."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import typer
+
+from orchestrator.cli.context import split
+from orchestrator.cli.options import AllNodes, AllowEmpty, Nodes, Selector, SkipNodes
+from orchestrator.cli.output import say
+from orchestrator.errors import ApiNotFound, BadUsage
+from orchestrator.kube.selectors import parse_selector
+from orchestrator.operations import App
+from orchestrator.text import names
+
+_MOST_LISTED = 20
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeSelection:
+    """The arguments and options that select nodes."""
+
+    nodes: Nodes = None
+    selector: Selector = ""
+    all_nodes: AllNodes = False
+    skip_nodes: SkipNodes = None
+    allow_empty: AllowEmpty = False
+
+    @property
+    def by_name(self) -> bool:
+        """Whether the user typed the name of each node."""
+        return bool(self.nodes)
+
+    def check(self, *, required: bool = True) -> None:
+        """Raise BadUsage unless nodes are selected in one valid way. Without `required`, no selection means all."""
+        ways = [bool(self.nodes), bool(self.selector), self.all_nodes].count(True)
+        if ways > 1:
+            raise BadUsage("node names, --selector and --all cannot be combined", remedy="use only one of them")
+        if required and not ways:
+            raise BadUsage("no nodes are selected", remedy="pass node names, -l LABEL=VALUE or --all")
+        parse_selector("--selector", self.selector)
+
+    def resolve(self, app: App) -> tuple[str, ...]:
+        """Return the names of the selected nodes. With `--allow-empty`, exit with code 0 if there are none."""
+        selected = self._named(app) if self.nodes else tuple(node.name for node in app.reader.nodes(self.selector))
+        if self.skip_nodes:
+            skipped = known_nodes(split(self.skip_nodes), [node.name for node in app.reader.nodes()])
+            selected = tuple(name for name in selected if name not in skipped)
+        if selected:
+            return selected
+        problem = f"no node matches the selector {self.selector}" if self.selector else "no node is left to work on"
+        if not self.allow_empty:
+            raise BadUsage(problem, remedy="check the selection, or pass --allow-empty")
+        if not app.settings.quiet:
+            say(f"{problem}: nothing to do")
+        raise typer.Exit
+
+    def _named(self, app: App) -> tuple[str, ...]:
+        try:
+            return tuple(app.reader.node(name).name for name in _without_kind(self.nodes or ()))
+        except ApiNotFound:
+            return known_nodes(self.nodes or (), [node.name for node in app.reader.nodes()])
+
+
+def known_nodes(nodes: Sequence[str], known: Sequence[str]) -> tuple[str, ...]:
+    """Return the names of the nodes, each once. Raise BadUsage for one that is not in `known`."""
+    for name in _without_kind(nodes):
+        if name not in known:
+            close = difflib.get_close_matches(name, known)
+            hint = f"did you mean {' or '.join(close)}?" if close else f"the nodes are {names(known, _MOST_LISTED)}"
+            raise BadUsage(f'node "{name}" not found; nothing was changed', remedy=hint)
+    return _without_kind(nodes)
+
+
+def _without_kind(nodes: Sequence[str]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(name.removeprefix("node/").removeprefix("nodes/") for name in nodes))
