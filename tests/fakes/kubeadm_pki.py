@@ -463,7 +463,7 @@ class PkiApp(App):
     def __init__(self, cluster, *args, **kwargs):
         super().__init__(*args, **kwargs)
         self.clock, self._leases = cluster.clock, cluster.leases
-        self.reader = self.writer = PkiHands(cluster, self)
+        self.read_only = self.writer = PkiHands(cluster, self)
         self.machines = self
 
     def add_nodes(self, nodes):

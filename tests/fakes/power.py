@@ -262,7 +262,7 @@ class PowerApp(App):
         self.clock, self._cluster = cluster.clock, cluster
         choice = SimpleNamespace(context="prod", files=())
         self.session = SimpleNamespace(server="https://cp-1:6443", authority="ca-of-prod", choice=choice)
-        self.reader = self.writer = PowerHands(cluster, life or Life(), self.session)
+        self.read_only = self.writer = PowerHands(cluster, life or Life(), self.session)
         self.machines = SimpleNamespace(add_nodes=lambda _: None, places=dict)
         self.settings = replace(self.settings, owner="ann@laptop")
 
