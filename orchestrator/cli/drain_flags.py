@@ -1,102 +1,115 @@
-"""Options that `drain` shares with the drains of an upgrade, a rollback and other maintenance."""
+"""Options that `drain` shares with the other commands that drain nodes, such as `upgrade apply` and `reboot`."""
 
 from __future__ import annotations
 
 import os
 import re
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
+from orchestrator.accepting import FLAG, accepted_subjects
 from orchestrator.cli.context import split
+from orchestrator.cli.options import Accept
 from orchestrator.drain.eviction_requests import RequestMode
-from orchestrator.drain.params import NO_WAIT, DrainParams, MoveFirst, parse_exceptions
+from orchestrator.drain.params import AT_RISK, NO_WAIT, DrainParams, MoveFirst, parse_exceptions
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
 
-Force = Annotated[bool, typer.Option("--force", help="Drains also evict pods without a controller.")]
-EmptyDir = Annotated[bool, typer.Option("--delete-emptydir-data", help="Drains also evict pods with emptyDir data.")]
-Grace = Annotated[int, typer.Option("--grace-period", help="For drains, as in `orchestrator drain`.")]
-DrainTimeout = Annotated[
-    str, typer.Option("--drain-timeout", metavar="DURATION", help="Time for each node's drain; 0 is no limit.")
-]
+#: The heading of these options in the help.
+DRAIN = "Drain"
+#: What `--accept ApplicationsAtRisk=` takes besides workloads, and the value that runs store for each.
+_VERDICTS = {"blocked": "never", "data-loss": "lost", "never": "never", "lost": "lost"}
 
+
+def drain_option(*names: str, **settings: Any) -> Any:
+    """Return an option that the help lists under the heading Drain."""
+    return typer.Option(*names, rich_help_panel=DRAIN, **settings)
+
+
+Force = Annotated[
+    bool, drain_option("--force", help="Also evict pods that have no controller. They are deleted permanently.")
+]
+EmptyDir = Annotated[
+    bool, drain_option("--delete-emptydir-data", help="Also evict pods with emptyDir volumes, which deletes that data.")
+]
+Grace = Annotated[
+    int,
+    drain_option(
+        "--grace-period", metavar="SECONDS", show_default="each pod's own", help="Time for each pod to terminate."
+    ),
+]
+DrainTimeout = Annotated[
+    str, drain_option("--drain-timeout", metavar="DURATION", help="Time limit for each node's drain; 0 means no limit.")
+]
 ReplacementTimeout = Annotated[
     str,
-    typer.Option(
-        "--replacement-timeout",
-        metavar="DURATION",
-        help="Time to wait for replacements of the last ready pods of an application without a budget.",
+    drain_option(
+        "--replacement-timeout", metavar="DURATION",
+        help="How long to wait for a new pod to become Ready before evicting the last pod of a workload without a PDB.",
     ),
-]
+]  # fmt: skip
 MoveFirstOption = Annotated[
     MoveFirst,
-    typer.Option(
-        "--move-first",
-        envvar="ORCHESTRATOR_MOVE_FIRST",
-        help="Start a pod's replacement before evicting it. auto: where needed and safe. always: or refuse the drain.",
+    drain_option(
+        "--move-first", metavar="WHEN", envvar="ORCHESTRATOR_MOVE_FIRST",
+        help="Start a pod's replacement before evicting the pod. auto: when that avoids downtime and is safe. "
+        "always: refuse to drain if a pod cannot be replaced first. never: only evict.",
     ),
-]
+]  # fmt: skip
 MoveFirstOf = Annotated[
     list[str] | None,
-    typer.Option(
-        "--move-first-of",
-        metavar="NAMESPACE/NAME=WHEN",
-        envvar="ORCHESTRATOR_MOVE_FIRST_OF",
-        help="The same for a single Deployment. Can be repeated.",
+    drain_option(
+        "--move-first-of", metavar="NAMESPACE/NAME=WHEN", envvar="ORCHESTRATOR_MOVE_FIRST_OF",
+        help="Override --move-first for one Deployment. Can be repeated.",
     ),
-]
+]  # fmt: skip
 WaitForJobs = Annotated[
     str,
-    typer.Option(
-        "--wait-for-jobs",
-        metavar="DURATION",
-        envvar="ORCHESTRATOR_WAIT_FOR_JOBS",
-        help="Time for the running Jobs of each node to end, before any of its pods is evicted. 0: evict them.",
+    drain_option(
+        "--wait-for-jobs", metavar="DURATION", envvar="ORCHESTRATOR_WAIT_FOR_JOBS",
+        help="Wait this long for a node's running Jobs to finish before evicting any pod. With 0, Jobs are evicted.",
     ),
-]
+]  # fmt: skip
 EvictLast = Annotated[
     list[str] | None,
-    typer.Option(
-        "--evict-last",
-        metavar="SELECTOR",
-        envvar="ORCHESTRATOR_EVICT_LAST",
-        help="Evict pods with these labels when the other pods of the node are gone. Repeat it for groups in order.",
+    drain_option(
+        "--evict-last", metavar="LABELS", envvar="ORCHESTRATOR_EVICT_LAST",
+        help="Evict pods with these labels after all others. Repeat it to evict several groups in order.",
     ),
-]
+]  # fmt: skip
 MaxUnavailable = Annotated[
     str,
-    typer.Option(
-        "--max-unavailable",
-        metavar="NUMBER",
-        help="Nodes that are drained at the same time: a number, or a share of the named nodes, such as 10%.",
+    drain_option(
+        "--max-unavailable", metavar="N",
+        help="How many nodes to drain at a time: a number, or a percentage of the selected nodes, such as 10%.",
     ),
-]
+]  # fmt: skip
 EvictionRequests = Annotated[
     RequestMode,
-    typer.Option(
-        "--eviction-requests",
-        envvar="ORCHESTRATOR_EVICTION_REQUESTS",
-        help="auto: ask the responders of pods by EvictionRequests, if the API server serves them (alpha).",
+    drain_option(
+        "--eviction-requests", metavar="MODE", envvar="ORCHESTRATOR_EVICTION_REQUESTS",
+        help="auto: use the alpha EvictionRequest API if the cluster has it. off: always use the Eviction API.",
     ),
-]
+]  # fmt: skip
 Despite = Annotated[
     list[str] | None,
-    typer.Option(
-        "--despite",
-        metavar="NAMESPACE/NAME",
-        envvar="ORCHESTRATOR_DESPITE",
-        help="Continue even if the forecast for this workload is never or lost, or its replacement fails. `never` or "
-        "`lost` stands for all such workloads. Can be repeated.",
+    drain_option(
+        "--despite", metavar="NAMESPACE/NAME", envvar="ORCHESTRATOR_DESPITE", hidden=True,
+        help=f"The old spelling of --accept {AT_RISK}=NAMESPACE/NAME.",
     ),
-]
+]  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrainFlags:
-    """The options of drains that are a part of a longer command."""
+    """The drain options of a command that does more than drain.
+
+    Only `ApplicationsAtRisk` is read from `accept`. The command must reject unknown names itself, with
+    `accepted_names(drains.accept, ITS_OWN_NAMES, limited=[AT_RISK])`.
+    """
 
     force: Force = False
     delete_emptydir_data: EmptyDir = False
@@ -108,11 +121,12 @@ class DrainFlags:
     wait_for_jobs: WaitForJobs = "0"
     evict_last: EvictLast = None
     eviction_requests: EvictionRequests = RequestMode.OFF
+    accept: Accept = None
     despite: Despite = None
 
 
 def drain_params(drains: DrainFlags) -> DrainParams:
-    """Return the parameters of the drains. Pods of DaemonSets stay."""
+    """Return the parameters of the drains. DaemonSet pods are always ignored."""
     return DrainParams(
         force=drains.force,
         ignore_daemonsets=True,
@@ -129,12 +143,12 @@ def drain_params(drains: DrainFlags) -> DrainParams:
         wait_for_jobs_s=jobs_wait_s(drains.wait_for_jobs),
         evict_last=last_groups(drains.evict_last),
         eviction_requests=drains.eviction_requests is RequestMode.AUTO,
-        despite=accepted(drains.despite),
+        despite=accepted_risks(drains.accept, drains.despite),
     )
 
 
 def exceptions(texts: list[str] | None) -> tuple[str, ...]:
-    """Return the values of `--move-first-of`, once they are checked."""
+    """Return the values of `--move-first-of`. Raise BadUsage for an invalid one."""
     parse_exceptions(texts or ())
     return tuple(texts or ())
 
@@ -145,23 +159,32 @@ def jobs_wait_s(text: str) -> float:
 
 
 def last_groups(texts: list[str] | None) -> tuple[str, ...]:
-    """Return the values of `--evict-last`, once they are checked. A comma is a part of a selector."""
+    """Return the values of `--evict-last`. They are not split at commas, which are part of a selector."""
     for text in texts or ():
         if not parse_selector("--evict-last", text).expressions:
-            raise BadUsage("--evict-last is empty", remedy="give a label selector, such as --evict-last=app=db")
+            raise BadUsage("--evict-last is empty", remedy="pass a label selector, such as --evict-last=app=db")
     return tuple(texts or ())
 
 
-def accepted(texts: list[str] | None) -> tuple[str, ...]:
-    """Return the values of `--despite`, once they are checked."""
-    for text in split(texts):
-        if not re.fullmatch(r"never|lost|[^/\s]+/[^/\s]+", text):
-            remedy = "name an application as in shop/db, or use never or lost"
-            raise BadUsage(f'invalid --despite "{text}"', remedy=remedy)
-    return split(texts)
+def accepted_risks(accept: list[str] | None, despite: list[str] | None) -> tuple[str, ...]:
+    """Return the workloads and verdicts that `--accept ApplicationsAtRisk` and `--despite` accept, as runs store them."""
+    given = [("--despite ", subject) for subject in split(despite)]
+    given += [(f"{FLAG} {AT_RISK}=", subject) for subject in accepted_subjects(accept, AT_RISK)]
+    risks: list[str] = []
+    for flag, subject in given:
+        if not subject:
+            risks += _VERDICTS.values()
+        elif subject in _VERDICTS:
+            risks.append(_VERDICTS[subject])
+        elif re.fullmatch(r"[^/\s]+/[^/\s]+", subject):
+            risks.append(subject)
+        else:
+            remedy = "pass a workload such as shop/db, or blocked or data-loss for all workloads with that impact"
+            raise BadUsage(f'invalid {flag}"{subject}"', remedy=remedy)
+    return tuple(dict.fromkeys(risks))
 
 
 def node_conditions() -> bool:
-    """Return whether drains set the conditions `DrainInProgress` and `Drained` of nodes."""
+    """Return whether drains set the node conditions `DrainInProgress` and `Drained`."""
     # Source: k8s.io/kubectl 0.38, `pkg/cmd/util/helpers.go`, `DrainNodeConditions` and `IsEnabled`.
     return os.environ.get("KUBECTL_DRAIN_NODE_CONDITIONS", "").lower() == "true"

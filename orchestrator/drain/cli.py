@@ -18,7 +18,7 @@ from orchestrator.cli.drain_flags import (
     MoveFirstOption,
     ReplacementTimeout,
     WaitForJobs,
-    accepted,
+    accepted_risks,
     exceptions,
     jobs_wait_s,
     last_groups,
@@ -26,7 +26,7 @@ from orchestrator.cli.drain_flags import (
 )
 from orchestrator.cli.metrics_file import MetricsFile
 from orchestrator.cli.node_selection import NodeSelection
-from orchestrator.cli.options import Common, Quiet
+from orchestrator.cli.options import Accept, Common, Quiet
 from orchestrator.drain import plan as planners
 from orchestrator.drain.eviction_requests import RequestMode
 from orchestrator.drain.moves.give_back import moving_pods
@@ -125,6 +125,7 @@ def drain(
     wait_for_jobs: WaitForJobs = "0",
     evict_last: EvictLast = None,
     eviction_requests: EvictionRequests = RequestMode.OFF,
+    accept: Accept = None,
     despite: Despite = None,
     max_unavailable: MaxUnavailable = "1",
     chunk_size: ChunkSize = 500,
@@ -166,7 +167,7 @@ def drain(
         wait_for_jobs_s=jobs_wait_s(wait_for_jobs),
         evict_last=last_groups(evict_last),
         eviction_requests=eviction_requests is RequestMode.AUTO,
-        despite=accepted(despite),
+        despite=accepted_risks(accept, despite),
     )
     names = selection.resolve(app)
     groups = waves(names, size, app.reader.pods() if size.of(len(names)) > 1 else ())

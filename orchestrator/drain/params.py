@@ -12,6 +12,8 @@ from orchestrator.errors import BadUsage
 
 #: For `wait_for_jobs_s`. msgspec leaves a default out of a plan only if the value is this very object.
 NO_WAIT = 0.0
+#: The name by which `--accept` overrides the refusal to drain workloads that are blocked or would lose data.
+AT_RISK = "ApplicationsAtRisk"
 
 
 class MoveFirst(StrEnum):

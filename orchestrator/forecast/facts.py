@@ -79,8 +79,22 @@ class Verdict(StrEnum):
         """The place in this order."""
         return _RANKS[self]
 
+    @property
+    def shown(self) -> str:
+        """The word for people. The values are those of `-o json`, and never change."""
+        return _SHOWN[self]
+
 
 _RANKS = {verdict: rank for rank, verdict in enumerate(Verdict)}
+_SHOWN = {
+    Verdict.LOST: "data loss",
+    Verdict.NEVER: "blocked",
+    Verdict.UNKNOWN: "unknown",
+    Verdict.WAITS: "delayed",
+    Verdict.DOWN: "downtime",
+    Verdict.MOVES: "rescheduled",
+    Verdict.STAYS: "stays",
+}
 
 
 @dataclass(frozen=True, slots=True)
