@@ -22,7 +22,7 @@ BY_MODULE := --dist loadscope --no-loadscope-reorder
 PRIVILEGED := lab or root or compiled
 WITHOUT_ROOT := not ($(PRIVILEGED) or lab_full)
 NEWEST = $$($(BIN)/python -c 'from lab.versions import NEWEST; print(NEWEST)')
-.PHONY: help setup demo demo-upgrade test test-nodes lab-full check lint types unit api lab lab-down bench screens docs image lock clean
+.PHONY: help setup demo demo-upgrade test test-nodes lab-full check lint types unit api lab lab-down bench screens picture docs image lock clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  \1\t\2/' | expand -t 16
@@ -113,6 +113,9 @@ bench: $(READY) ## drains beside kubectl's, as ratios (docs/dev/benchmarks.md)
 
 screens: $(READY) ## regenerate the snapshots of all screens; then review the diff
 	$(BIN)/pytest -q tests/unit tests/scenario -m screen --snapshot-update
+
+picture: $(READY) ## record a drain on real nodes as the picture in the README; needs root on Debian
+	$(BIN)/python -m lab.picture
 
 docs: $(READY) ## docs/reference/commands.md, docs/reference/output.md, its JSON Schema and the README's support table, from the code
 	@$(BIN)/python -m lab.commands_page

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import typer
 
+from orchestrator.cli.help_layout import ARGUMENTS, parameter_sections
 from orchestrator.cli.main import app
 
 if TYPE_CHECKING:
@@ -26,12 +27,12 @@ _IMPLIED = ("[OPTIONS]", "COMMAND [ARGS]...")
 _HEAD = """\
 # Commands
 
-Every command with its options. `orchestrator COMMAND --help` has examples, too.
-A [playbook](playbooks.md) has the same options as keys.
+Every command with its options. `orchestrator COMMAND --help` adds examples and
+exit codes. In a [playbook](../how-to/playbooks.md), the options are keys.
 
 ## Common options
 
-The section of a command names those that it has.
+Each command lists which of these it accepts.
 """
 
 
@@ -46,7 +47,7 @@ def page() -> str:
 
 def _commands(group: Any, context: typer.Context) -> Iterator[typer.Context]:
     """Return the context of each command below a group. A group counts if it does something alone."""
-    for name in group.commands:
+    for name in group.list_commands(context):
         command = group.commands[name]
         own = typer.Context(command, info_name=name, parent=context)
         below = getattr(command, "commands", None)
@@ -61,11 +62,7 @@ def _section(context: typer.Context, common: Iterable[tuple[str, str]]) -> str:
     command, options = context.command, _options(context)
     pieces = (piece for piece in command.collect_usage_pieces(context) if piece not in _IMPLIED)
     usage = " ".join([context.command_path, *pieces])
-    arguments = [
-        (p.metavar or str(p.name).upper(), str(getattr(p, "help", "") or ""))
-        for p in command.get_params(context)
-        if p.param_type_name == "argument"
-    ]
+    arguments = parameter_sections(command, context)[ARGUMENTS]
     title = context.command_path.partition(" ")[2]
     parts = [f"## {title}\n", _folded(str(command.help).partition("\n")[0]), f"    {usage}\n"]
     if rows := [*arguments, *(option for option in options if option not in common)]:
@@ -77,13 +74,14 @@ def _section(context: typer.Context, common: Iterable[tuple[str, str]]) -> str:
 
 def _options(context: typer.Context) -> list[tuple[str, str]]:
     """Return the name and the meaning of each option, as `--help` shows them."""
-    found = [p.get_help_record(context) for p in context.command.get_params(context) if p.param_type_name == "option"]
-    return [(name, " ".join(text.split())) for name, text in filter(None, found) if "--help" not in name]
+    sections = parameter_sections(context.command, context)
+    del sections[ARGUMENTS]
+    return [(name, text) for rows in sections.values() for name, text in rows if "--help" not in name]
 
 
 def _long(name: str) -> str:
-    """Return `--output` of `-o, --output <table|json|yaml>`."""
-    return next(word for word in name.replace(",", "").split() if word.startswith("--"))
+    """Return `--output` of `-o, --output FORMAT`."""
+    return next(word for word in name.replace(",", "").replace("[", " ").split() if word.startswith("--"))
 
 
 def _rows(entries: Iterable[tuple[str, str]]) -> str:

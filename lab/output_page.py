@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 ROOT = Path(__file__).parents[1]
-PAGE = ROOT / "docs" / "reference/output.md"
-SCHEMA = ROOT / "docs" / "reference/output.schema.json"
+PAGE = ROOT / "docs" / "reference" / "output.md"
+SCHEMA = ROOT / "docs" / "reference" / "output.schema.json"
 _NAMES = {str: "string", int: "integer", float: "number", bool: "boolean"}
 
 

@@ -39,7 +39,7 @@ def _collect_garbage_less_often() -> None:
 
 
 def complete_for_kubectl() -> None:
-    """Print what may stand next on the command line, for `kubectl orchestrator <TAB>`."""
+    """Print what can come next on the command line, for `kubectl orchestrator <TAB>`."""
     # Source: kubectl, pkg/cmd/plugin/plugin_completion.go: it starts `kubectl_complete-NAME` with the arguments of the
     # plugin. The last one is the word that is being typed, or "". It reads one completion a line.
     words = ["orchestrator", *sys.argv[1:]]
@@ -50,14 +50,14 @@ def complete_for_kubectl() -> None:
 
 
 def guard() -> None:
-    """Never show the message of an unexpected error, whichever thread it ends: a library's may quote a token."""
+    """Never show the message of an unexpected error, in any thread: a library's may quote a token."""
     sys.excepthook = _show
     threading.excepthook = lambda args: _show(args.exc_type, args.exc_value, args.exc_traceback)
     sys.unraisablehook = lambda args: _show(args.exc_type, args.exc_value, args.exc_traceback)
 
 
 def _show(kind: type[BaseException], err: BaseException | None, trace: TracebackType | None) -> None:
-    """Print the kind of an error and its place in our code; keep the way to it in a file, for a bug report."""
+    """Print the kind of an error and its place in our code; save the stack in a file, for a bug report."""
     # Source: Python prints the whole error if this function raises one, so it must not.
     err = err or kind()
     if isinstance(err, _USUAL):
@@ -74,9 +74,9 @@ def _show(kind: type[BaseException], err: BaseException | None, trace: Traceback
             file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             file.write_text(report, encoding="utf-8")
         except (OSError, RuntimeError):
-            sys.stderr.write(f"hint: report this bug with these lines, which hold no secrets:\n{report}")
+            sys.stderr.write(f"hint: please report this bug with these lines, which contain no secrets:\n{report}")
         else:
-            sys.stderr.write(f"hint: report this bug with {file}, which holds no secrets\n")
+            sys.stderr.write(f"hint: please report this bug and attach {file}, which contains no secrets\n")
 
 
 def _report(err: BaseException | None) -> Iterator[str]:

@@ -49,8 +49,13 @@ def accepted_subjects(values: Iterable[str] | None, name: str) -> tuple[str, ...
 
 
 def _parse(values: Iterable[str] | None) -> list[tuple[str, str]]:
-    items = (item.partition("=") for value in values or () for item in value.split(",") if item.strip())
-    return [(name.strip(), subject.strip()) for name, _, subject in items]
+    """Return each name with its subject. In `NAME=shop/db,shop/web`, both subjects belong to the name."""
+    pairs: list[tuple[str, str]] = []
+    for item in (item for value in values or () for item in value.split(",") if item.strip()):
+        name, equals, subject = (part.strip() for part in item.partition("="))
+        continues_a_list = "/" in name and not equals and pairs and pairs[-1][1]
+        pairs.append((pairs[-1][0], name) if continues_a_list else (name, subject))
+    return pairs
 
 
 def _key(name: str) -> str:

@@ -55,20 +55,20 @@ class Story:
         self._orchestrator("status", codes=(0,))
         self._say(f"What would a drain of {node} do to each application?")
         self._orchestrator("forecast", node, codes=(REFUSED,))
-        self._say("So a drain is refused, before anything changes:")
+        self._say("The drain is refused before anything changes:")
         self._orchestrator("drain", node, "--ignore-daemonsets", codes=(REFUSED,))
         self._say(f"To unblock the drain, let the PDB of {SEARCH} allow one disruption:")
         self._open_budget()
-        self._say(f"--force accepts the loss of {SHELL}. First only the plan. Exit code 3: there is something to do.")
+        self._say(f"--force deletes {SHELL} permanently. First, a dry run:")
         drain = ("drain", node, "--ignore-daemonsets", "--force", "--timeout", "2m")
         self._orchestrator(*drain, "--dry-run", codes=(WORK_NEEDED,))
-        self._say("Now for real. In the middle of it, the command is killed with kill -9:")
+        self._say("Now the real drain. Halfway through, it is killed with kill -9:")
         self._killed(node, *drain)
         self._say("The run continues where it stopped, and still respects the PDBs:")
         self._orchestrator("resume", "last", codes=(0,))
         self._orchestrator("status", codes=(0,))
         self._say("Undo the run, which uncordons the node:")
-        self._orchestrator("release", "last", codes=(0,))
+        self._orchestrator("undo", "last", codes=(0,))
         if self._place.upgrade:
             self._upgrade(self._place.upgrade)
         self._end(node, others[0])
@@ -91,7 +91,7 @@ class Story:
         print(self._kubectl("get", "nodes"), end="", flush=True)
 
     def _end(self, node: str, other: str) -> None:
-        self._say("The cluster stays up. To try next, in this directory:")
+        self._say("The cluster is still running. To try next, in this directory:")
         print(f"  export KUBECONFIG={self._place.kubeconfig} PATH=$PWD/.venv/bin:$PATH")
         if self._place.docker:
             print(f"  export DOCKER_HOST={self._place.docker}")
@@ -197,6 +197,6 @@ def _numbers(version: str) -> list[int]:
 def _insist(words: Sequence[str], code: int, codes: Sequence[int]) -> None:
     if code not in codes:
         raise LabError(
-            f"`orchestrator {' '.join(words)}` ended with exit code {code}, expected {codes[0]}",
-            remedy="this is a defect: see the output above",
+            f"`orchestrator {' '.join(words)}` exited with code {code}, expected {codes[0]}",
+            remedy="this is a bug: see the output above",
         )

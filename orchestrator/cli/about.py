@@ -16,7 +16,7 @@ from orchestrator.cli.output import write
 
 
 class Shell(StrEnum):
-    """A shell that completes commands."""
+    """A shell for which there is a completion script."""
 
     BASH = "bash"
     ZSH = "zsh"
@@ -36,9 +36,9 @@ def version() -> None:
     settings=False,
 )
 def completion(context: typer.Context, shell: Annotated[Shell, typer.Argument(metavar="bash|zsh|fish")]) -> None:
-    """Print the script that completes commands in a shell.
+    """Print a shell completion script.
 
-    `kubectl orchestrator` is completed by kubectl's own script, without this one.
+    `kubectl orchestrator` uses kubectl's own completion, and does not need this script.
     """
     # typer prints the script, and exits, if it is started with this variable.
     os.environ["_ORCHESTRATOR_COMPLETE"] = f"source_{shell}"

@@ -26,12 +26,12 @@ if TYPE_CHECKING:
 
 #: Options that lead to the cluster, its hosts and backups. They are added to each command that has them.
 CONNECTION = ("--kubeconfig", "--context", "--ssh", "--config", "--inventory", "--owner", "--from")
-#: Options that select nodes. They are left out where a text names nodes.
-_SELECTING = frozenset({"--selector", "--allow-empty"})
+#: Options that select nodes. They are dropped if a suggestion lists its own nodes.
+_SELECTING = frozenset({"--selector", "--allow-empty", "--all", "--skip-node"})
 
 #: Errors of an unreadable kubeconfig or home directory. They must not hide the error that is being reported.
 _UNREADABLE = (OrchestratorError, OSError, RuntimeError)
-#: Tells the dry run of a playbook's step where the step stands: the file and its line.
+#: For the dry run of a playbook step: the file and line of the step.
 STEP_PLACE = "ORCHESTRATOR_STEP_PLACE"
 
 
@@ -155,9 +155,9 @@ class CommandLine:
     words: tuple[str, ...] = ()  # the words after the name of the program
     app: App | None = None  # the application of the command, as soon as there is one
     make_app: Callable[..., App] | None = None  # creates the application; None for `App`
-    #: The values of the settings file, by the environment variables that set the same.
+    #: The values of the settings file, keyed by the equivalent environment variables.
     settings: dict[str, Any] = field(default_factory=dict)
-    metrics: dict[str, Any] | None = None  # where `run_metrics` writes how the command ended, or None
+    metrics: dict[str, Any] | None = None  # where `run_metrics` writes the result, or None
     typed: ParsedCommand | None = field(init=False)
 
     def __post_init__(self) -> None:
@@ -243,7 +243,7 @@ class CommandLine:
         return [a for a in ordered if a.option in command.options]
 
     def _program(self, command: ParsedCommand, program: str = "") -> str:
-        """Return the program, with KUBECONFIG in front if that names several files: no flag takes several."""
+        """Return the program, with KUBECONFIG in front if it lists several files, which no flag accepts."""
         choice = self._choice() if "--kubeconfig" in command.options else None
         if choice is None or len(choice.files) < 2 or not _unusual(choice):
             return program or self.program
@@ -253,12 +253,12 @@ class CommandLine:
         return self.typed.value_of(option) if self.typed else ""
 
     def _choice(self) -> Choice | None:
-        """Return the kubeconfig and context in force. Those of an open connection win: the files may have changed."""
+        """Return the kubeconfig and context in use. An open connection takes precedence: the files may have changed."""
         return self.app.session.choice if self.app and self.app.connected else self._chosen
 
     @cached_property
     def _chosen(self) -> Choice | None:
-        from orchestrator.kube import kubeconfig  # noqa: PLC0415  only for commands in texts
+        from orchestrator.kube import kubeconfig  # noqa: PLC0415  only for suggested commands
 
         if self.typed is None or "--context" not in self.typed.options:
             return None
@@ -269,7 +269,7 @@ class CommandLine:
     @cached_property
     def _ambiguous(self) -> bool:
         """Whether the kubeconfig has other contexts, so that the default may change."""
-        from orchestrator.kube import kubeconfig  # noqa: PLC0415  only for commands in texts
+        from orchestrator.kube import kubeconfig  # noqa: PLC0415  only for suggested commands
 
         with contextlib.suppress(*_UNREADABLE):
             return len(kubeconfig.contexts(self._value_of("--kubeconfig") or None)) > 1

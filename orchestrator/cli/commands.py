@@ -12,8 +12,9 @@ from typer.main import get_command
 from orchestrator.cli.help_layout import HelpExtras, rows_of, write_description, write_parameters
 from orchestrator.features import Command, features, load
 
-#: typer's own flags. If one has no default, typer imports pydantic to read it, which doubles the time of a help text.
+#: Typer's own flags. If one has no default, typer imports pydantic to read it, which doubles the time of a help text.
 _FLAGS = {"help": False, "install_completion": False, "show_completion": False}
+#: The top-level help, with the most used commands first.
 _HEADINGS = {
     "Everyday commands": ("status", "drain", "cordon", "uncordon", "upgrade", "os-upgrade", "reboot"),
     "Backup and recovery": ("etcd", "resources", "certificates"),
@@ -26,7 +27,7 @@ _EXAMPLES = ("orchestrator status", "orchestrator drain node-1 --ignore-daemonse
 
 
 class Group(TyperGroup):
-    """A group that imports a command when the command is used. Alone, the group shows its help.
+    """A group that imports a command when the command is used. Without a subcommand, it shows its help.
 
     `group` is its name, such as `etcd`; "" for the program.
 
@@ -50,11 +51,12 @@ class Group(TyperGroup):
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
         """Write the commands under their headings, then the options."""
-        listed = [command for command in _below(self._group) if not command.hidden]
-        for heading, names in (_HEADINGS if not self._group else {"Commands": map(_last_word, listed)}).items():
-            summaries = {_last_word(command): command.summary for command in listed}
-            rows = [(name.ljust(max(map(len, summaries))), summaries[name]) for name in names]
-            formatter.write(f"\n{heading}:\n" + "".join(f"  {line}\n" for line in rows_of(rows, formatter.width - 2)))
+        summaries = {_last_word(command): command.summary for command in _below(self._group) if not command.hidden}
+        longest = max(map(len, summaries))
+        headings = {"Commands": tuple(summaries)} if self._group else _HEADINGS
+        for heading, names in headings.items():
+            rows = rows_of([(name.ljust(longest), summaries[name]) for name in names], formatter.width - 2)
+            formatter.write(f"\n{heading}:\n" + "".join(f"  {row}\n" for row in rows))
         write_parameters(self, self.extras, ctx, formatter)
 
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
@@ -68,7 +70,7 @@ class Group(TyperGroup):
         return name, self.commands[name] if name else None, rest
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Parse the arguments of the group. Without any, its help is asked for, unless it does something alone."""
+        """Parse the arguments of the group. Without any, it shows its help, unless it is also a command."""
         complete = args or ctx.resilient_parsing or self.invoke_without_command
         return super().parse_args(ctx, args if complete else ["--help"])
 
@@ -87,8 +89,8 @@ class _Commands(Mapping[str, Any]):
         if not command.group:
             return own
         return Group(
-            name=name, group=command.name, help=own.help, extras=getattr(own, "extras", None), params=own.params, callback=own.callback,
-            invoke_without_command=bool(command.function), rich_markup_mode=None,
+            name=name, group=command.name, help=own.help, extras=getattr(own, "extras", None), params=own.params,
+            callback=own.callback, invoke_without_command=bool(command.function), rich_markup_mode=None,
         )  # fmt: skip
 
     def __contains__(self, name: object) -> bool:

@@ -1,4 +1,4 @@
-"""Complete names for the shell. Errors are silent, for they would disturb the line that is being typed."""
+"""Shell completion of names. Errors are ignored, because they would garble the line that is being typed."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from orchestrator.engine.events import NullSink
 from orchestrator.kube import kubeconfig as files
 from orchestrator.operations import App
 
-#: A slower completion is worse than none.
+#: A completion that takes longer is worse than none.
 PATIENCE_S = 2.0
 
 
@@ -28,7 +28,7 @@ def contexts(kubeconfig: Path | None, incomplete: str) -> list[str]:
 
 
 def run_ids(incomplete: str) -> list[str]:
-    """List the runs whose ids begin with `incomplete`, newest first."""
+    """List the runs whose IDs begin with `incomplete`, newest first."""
     return _beginning(incomplete, lambda: (run.id for run in runs.listing()))
 
 

@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from orchestrator import suggest
 from orchestrator.cli import settings_file
 from orchestrator.cli.declare import command, settings_path
 from orchestrator.cli.output import write
@@ -18,14 +19,14 @@ from orchestrator.text import without_passwords
 File = Annotated[
     Path | None,
     typer.Argument(
-        metavar="FILE", help="Instead of $ORCHESTRATOR_CONFIG or the file of this user.", show_default=False
+        metavar="FILE", help="Default: $ORCHESTRATOR_CONFIG, or your own settings file.", show_default=False
     ),
 ]
 
 
-@command("orchestrator config init", settings=False)
+@command("orchestrator config init", settings=False, exits={20: "The file already exists"})
 def init(file: File = None) -> None:
-    """Write a settings file with commented examples. A file that exists is never changed."""
+    """Create a settings file with commented examples. An existing file is never overwritten."""
     path = file or settings_path()
     text = (Path(__file__).parent / "settings.example.yaml").read_text(encoding="utf-8")
     try:
@@ -34,36 +35,40 @@ def init(file: File = None) -> None:
             new.write(text)
     except FileExistsError as err:
         raise Refused(
-            f"{path} exists; it was not changed", remedy=f"edit it, then: orchestrator config check {path}"
+            f"{path} already exists; it was not changed",
+            remedy=f"edit it, then check it: {suggest.orchestrator('config check', path)}",
         ) from err
     except OSError as err:
         raise BadUsage(
-            f"cannot write {path}: {err.strerror}", remedy="name another file: orchestrator config init FILE"
+            f"cannot write {path}: {err.strerror}",
+            remedy=f"choose another path: {suggest.orchestrator('config init FILE')}",
         ) from err
     write(f"wrote {path}\n")
 
 
-@command("orchestrator config check", "orchestrator config check /etc/orchestrator/prod.yaml", settings=False)
+@command(
+    "orchestrator config check",
+    "orchestrator config check /etc/orchestrator/prod.yaml",
+    settings=False,
+    exits={2: "The file has errors"},
+)
 def check(file: File = None) -> None:
-    """Check the settings file, and name each mistake with its line.
-
-    Exits with 2 if there are mistakes.
-    """
+    """Check the settings file, and list each error with its line number."""
     path = file or settings_path()
     mistakes = settings_file.mistakes(path)
     if mistakes:
         raise BadUsage(
-            "\n".join([f"{path}: {count(len(mistakes), 'mistake')}", *(f"  {m}" for m in mistakes)]),
-            remedy="orchestrator help settings",
+            "\n".join([f"{path}: {count(len(mistakes), 'error')}", *(f"  {m}" for m in mistakes)]),
+            remedy=suggest.orchestrator("help settings"),
         )
-    write(f"{path}: no mistakes\n")
+    write(f"{path}: no errors\n")
 
 
 @command("orchestrator config show", settings=False)
 def show(file: File = None) -> None:
-    """Show the settings in force, and where each comes from.
+    """Show the effective settings, and where each one comes from.
 
-    Flags of a command win over all of them. Passwords in URLs are not shown.
+    Flags override all of these. Passwords in URLs are hidden.
     """
     path = file or settings_path()
     known = settings_file.settings(path) if file or path.exists() else {}
@@ -72,19 +77,14 @@ def show(file: File = None) -> None:
         if variable in os.environ:
             rows.append((key, f"${variable}", os.environ[variable]))
         elif variable in known:
-            value = known[variable]
-            rows.append(
-                (
-                    key,
-                    str(path),
-                    " ".join(value)
-                    if isinstance(value, list)
-                    else str(value).lower()
-                    if isinstance(value, bool)
-                    else " ".join(value.split()),  # `on-end` may have several lines
-                )
-            )
+            rows.append((key, str(path), _on_one_line(known[variable])))
         else:
             rows.append((key, "default", ""))
     table = "\n".join(columns(("SETTING", "FROM", "VALUE"), rows))
     write(f"{without_passwords(table)}\n")
+
+
+def _on_one_line(value: bool | str | list[str]) -> str:  # noqa: FBT001  a value, not a switch
+    if isinstance(value, bool):
+        return str(value).lower()
+    return " ".join(value if isinstance(value, list) else value.split())

@@ -85,19 +85,19 @@ def _set_parameters(function: Callable[..., None], parameters: list[inspect.Para
 
 
 def settings_path() -> Path:
-    """Return the settings file in force without `--config`. The file may be missing."""
+    """Return the settings file that is used without `--config`. The file may be missing."""
     named = os.environ.get("ORCHESTRATOR_CONFIG") or os.environ.get("ORCHESTRATOR_INVENTORY")
     return Path(named) if named else user_directory("XDG_CONFIG_HOME", ".config") / "orchestrator.yaml"
 
 
 def named_settings(context: typer.Context) -> Path | None:
-    """Return the settings file that the command line or the environment names."""
+    """Return the settings file from the command line or the environment."""
     path: Path | None = context.meta.get(__name__)
     return path
 
 
 def _read_settings(context: typer.Context, value: str | None) -> None:
-    """Make the values of a settings file the defaults. Flags and environment variables win over the file."""
+    """Make the values of a settings file the defaults. Flags and environment variables override the file."""
     if context.resilient_parsing or context.meta.get(__name__):
         return
     path = Path(value) if value else None
@@ -118,7 +118,7 @@ def _use(context: typer.Context, path: Path) -> None:
     from orchestrator.cli import settings_file  # noqa: PLC0415  slow to import; most users have no such file
 
     values = settings_file.settings(path)
-    if command_line.process.line and context.parent:  # without a parent, it is the step of a playbook that is checked
+    if command_line.process.line and context.parent:  # without a parent, it is a playbook step being checked
         command_line.process.line.settings = values
     names = {str(p.envvar): str(p.name) for p in context.command.params if p.envvar}
     context.default_map = {names[variable]: value for variable, value in values.items() if variable in names}

@@ -1,15 +1,15 @@
-"""The commands that are about the program itself."""
+"""Commands about the program itself."""
 
 from orchestrator.features import Command, Feature
 
 FEATURE = Feature(
     commands=(
-        Command("config", "Write, check and show the settings file", group=True),
-        Command("config init", "Write a settings file with examples", "cli.config:init"),
-        Command("config check", "Name each mistake of the settings file", "cli.config:check"),
-        Command("config show", "Show the settings in force", "cli.config:show"),
-        Command("completion", "Print the completion script of a shell", "cli.about:completion"),
+        Command("config", "Create, check and show the settings file", group=True),
+        Command("config init", "Create a settings file with examples", "cli.config:init"),
+        Command("config check", "Check the settings file for errors", "cli.config:check"),
+        Command("config show", "Show the effective settings", "cli.config:show"),
+        Command("completion", "Print a shell completion script", "cli.about:completion"),
         Command("version", "Show the version", "cli.about:version"),
-        Command("help", "Show a page of the documentation", "cli.help:show_help"),
+        Command("help", "Read or search the manual", "cli.help:show_help"),
     ),
 )

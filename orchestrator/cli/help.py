@@ -1,94 +1,101 @@
-"""`help`: the pages of the documentation that are installed with the program."""
+"""`help`: read and search the manual."""
 
 from __future__ import annotations
 
-import difflib
 import pydoc
-import re
 import sys
-from collections.abc import Mapping
-from pathlib import Path
+from collections.abc import Iterable
 from typing import Annotated, Any
 
 import typer
 
+from orchestrator import suggest
+from orchestrator.cli import manual
 from orchestrator.cli.command_line import find_command
 from orchestrator.cli.declare import command
+from orchestrator.cli.help_layout import rows_of
 from orchestrator.cli.output import write
 from orchestrator.errors import BadUsage
-from orchestrator.output.text import columns
+from orchestrator.output.markdown import render_markdown
+from orchestrator.output.text import WIDTH, room
 
-#: Page of `docs` -> what it answers.
-TOPICS = {
-    "install": "Install, update and remove; what is left where",
-    "commands": "Every command with all options",
-    "errors": "Error messages, and what to do",
-    "security": "Root, secrets, host keys; what is sent where",
-    "kubeconfig": "Which cluster, as which user, through which proxy",
-    "settings": "The settings file",
-    "rbac": "Permissions that each command needs",
-    "output": "Results and events for programs",
-    "exit-codes": "What each exit code means",
-    "kubectl-differences": "Where drain and cordon differ from kubectl",
-    "performance": "How long each command takes",
-}
-_LINK = re.compile(r"\[([^\]\n]+)\]\(([a-z-]+)\.md(?:#[^)]*)?\)")
+_WIDTH_IN_A_PIPE = 80
 
 
 def complete_topics(incomplete: str) -> list[str]:
-    """List topics, for the shell."""
-    return [topic for topic in TOPICS if topic.startswith(incomplete)]
+    """List topics, for shell completion."""
+    return [topic for topic in manual.pages() if topic.startswith(incomplete)]
 
 
-@command("orchestrator help", "orchestrator help disaster-recovery", "orchestrator help etcd backup", settings=False)
+@command(
+    "orchestrator help",
+    "orchestrator help disaster-recovery",
+    "orchestrator help pdb",
+    "orchestrator help etcd backup",
+    settings=False,
+    exits={2: "Nothing matches"},
+)
 def show_help(
     context: typer.Context,
     topic: Annotated[
-        list[str] | None, typer.Argument(metavar="TOPIC", help="A topic, or a command.", autocompletion=complete_topics)
+        list[str] | None,
+        typer.Argument(metavar="TOPIC", help="A topic, a command, or search words.", autocompletion=complete_topics),
     ] = None,
 ) -> None:
-    """Show a page of the documentation, or list all pages.
+    """Show a page of the manual, search the manual, or list its pages.
 
-    For a command without a page of its own, its --help is shown.
+    For a command without a page of its own, this shows its --help.
     """
-    words = topic or []
+    words, root = topic or [], context.find_root()
+    query = " ".join(words)
     if not words:
-        rows = "\n".join(columns(("TOPIC", "WHAT"), TOPICS.items()))
-        write(f"{rows}\n\nShow a page: orchestrator help TOPIC\n")
-    elif len(words) == 1 and words[0] in TOPICS:
-        text = page(words[0])
-        if sys.stdout.isatty():
-            pydoc.pager(text)
-        else:
-            write(text)
-    else:
-        root = context.find_root()
-        if find_command(root.command, words)[1] != tuple(words):
-            name = " ".join(words)
-            commands = root.command.commands  # type: ignore[attr-defined]  # the root is a group
-            close = _about(name, commands) or difflib.get_close_matches(name, {**TOPICS, **dict.fromkeys(commands)})
-            hint = f"did you mean {' or '.join(close)}? " if close else ""
-            raise BadUsage(f"no help topic {name!r}", remedy=f"{hint}`orchestrator help` lists the topics")
+        write(_contents())
+    elif page := manual.find_page(query):
+        _show(page)
+    elif find_command(root.command, words)[1] == tuple(words):
         root.command.main([*words, "--help"], prog_name=root.info_name, standalone_mode=False)
+    else:
+        write(_search_results(query, root.command))
 
 
-def _about(word: str, commands: Mapping[str, Any]) -> list[str]:
-    """List the commands of groups that have this name, and the topics whose description has the word."""
-    named = [f"{group} {word}" for group in commands if word in getattr(commands[group], "commands", ())]
-    return named + [topic for topic, text in TOPICS.items() if word.lower() in re.findall(r"\w+", text.lower())]
+def _width() -> int:
+    return min(room() or _WIDTH_IN_A_PIPE, WIDTH)
 
 
-def page(topic: str) -> str:
-    """Read a page. Links to other pages become commands that show them."""
-    package = Path(__file__).parents[1]
-    installed = package / "docs"
-    directory = installed if installed.exists() else package.parent / "docs"  # the checkout
-    return _LINK.sub(_as_command, (directory / f"{topic}.md").read_text(encoding="utf-8"))
+def _show(page: manual.ManualPage) -> None:
+    text = render_markdown(page.with_help_commands(), _width())
+    if sys.stdout.isatty():
+        pydoc.pager(text)
+    else:
+        write(text)
 
 
-def _as_command(link: re.Match[str]) -> str:
-    text, topic = link[1], link[2]
-    if topic not in TOPICS:
-        return text
-    shown = f"`orchestrator help {topic}`"
-    return shown if text == f"{topic}.md" else f"{text} ({shown})"
+def _contents() -> str:
+    lines = []
+    for part in manual.PARTS.values():
+        lines += [f"{part}:", *_listed(page for page in manual.pages().values() if page.part == part), ""]
+    return "\n".join([*lines, f"To read or search: {suggest.orchestrator('help TOPIC')}", ""])
+
+
+def _search_results(query: str, root: Any) -> str:
+    """Return the pages and the subcommands that match. Raise BadUsage if there are none."""
+    pages = manual.search(query)
+    commands = [f"{group} {query}" for group in root.commands if query in _subcommands(root, group)]
+    if not pages and not commands:
+        raise BadUsage(
+            f'nothing in the manual matches "{query}"', remedy=f"to list the topics: {suggest.orchestrator('help')}"
+        )
+    lines = [f'Pages about "{query}":', *_listed(pages), ""] if pages else []
+    lines += ["Commands:", *(f"  {name}" for name in commands), ""] if commands else []
+    best = pages[0].topic if pages else commands[0]
+    return "\n".join([*lines, f"To read one: {suggest.orchestrator(f'help {best}')}", ""])
+
+
+def _subcommands(root: Any, group: str) -> Iterable[str]:
+    subcommands: Iterable[str] = getattr(root.commands[group], "commands", ())
+    return subcommands
+
+
+def _listed(pages: Iterable[manual.ManualPage]) -> list[str]:
+    longest = max(map(len, manual.pages()))
+    return [f"  {line}" for line in rows_of([(page.topic.ljust(longest), page.title) for page in pages], _width() - 2)]

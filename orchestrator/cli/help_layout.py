@@ -79,9 +79,8 @@ def parameter_sections(command: Any, ctx: Any) -> dict[str, list[tuple[str, str]
         if parameter.param_type_name == "argument":
             sections[ARGUMENTS].append((_metavar(parameter), text.removesuffix(" [required]")))
         elif name:
-            heading = parameter.rich_help_panel or (
-                COMMON if parameter.name == "help" and sections.get(COMMON) else OPTIONS
-            )
+            is_common = parameter.name == "help" and COMMON in sections
+            heading = COMMON if is_common else parameter.rich_help_panel or OPTIONS
             sections.setdefault(heading, []).append((_current_spelling(parameter, name), text))
     sections[COMMON] = sections.pop(COMMON, [])
     return sections

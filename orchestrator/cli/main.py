@@ -24,20 +24,20 @@ if TYPE_CHECKING:
 app = typer.Typer(
     name="orchestrator",
     cls=Group,
-    help="Take Kubernetes clusters through maintenance without surprises.",
+    help="Drain, upgrade, back up and restore Kubernetes clusters.",
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
 )
-#: Ctrl-C where no run was under way.
+#: Ctrl-C while no run was in progress.
 INTERRUPTED = 130
-#: stdout was closed: the code that shells give to a command ended by SIGPIPE.
+#: stdout was closed: the code that shells report for a command killed by SIGPIPE.
 READER_GONE = 141
 #: The result could not be written.
 UNWRITTEN = 1
 
 
-def _version(value: bool) -> None:  # noqa: FBT001  typer calls it so
+def _version(value: bool) -> None:  # noqa: FBT001  typer passes it by position
     if value:
         typer.echo(f"orchestrator {__version__}")
         raise typer.Exit
@@ -49,24 +49,24 @@ def root(
         bool, typer.Option("--version", help="Show the version.", callback=_version, is_eager=True)
     ] = False,
 ) -> None:
-    """Take Kubernetes clusters through maintenance without surprises."""
+    """Drain, upgrade, back up and restore Kubernetes clusters."""
 
 
 def main(argv: Sequence[str] | None = None, *, make_app: Callable[..., App] | None = None) -> None:
-    """Run the command line and exit with its code; see `docs/reference/exit-codes.md`. `make_app` is called instead of `App`."""
+    """Run the command line and exit with its code. Tests pass `make_app`, which is called instead of `App`."""
     prepare()
     try:
         code, error = _run(list(sys.argv[1:] if argv is None else argv), make_app)
     except Exception as err:
-        _tell_of_end(1, describe_error(err))
+        _report_exit(1, describe_error(err))
         raise
-    _tell_of_end(code, error)
+    _report_exit(code, error)
     settle()
     sys.exit(code)
 
 
-def _tell_of_end(code: int, error: str) -> None:
-    """Tell monitoring and GitHub Actions of the end of a command, and run the operator's line if a run has ended."""
+def _report_exit(code: int, error: str) -> None:
+    """Report the exit to monitoring and GitHub Actions, and run the `on-end` hook if there was a run."""
     line = command_line.process.line
     run = line.app.begun if line and line.app else None
     if line and (line.metrics or run):
@@ -106,7 +106,7 @@ def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int
         tell(f"error: {unwritten}\nhint: free some disk space, or write it somewhere else\n")
         return UNWRITTEN, unwritten
     if code == INTERRUPTED:
-        tell("stopped\n")
+        tell("interrupted\n")
         return code, "stopped"
     return code if arguments else BadUsage.exit_code, ""
 
@@ -122,16 +122,16 @@ def _explain_outage(err: OrchestratorError) -> None:
 
 
 def _as_bad_usage(err: typer.TyperException, name: str) -> BadUsage:
-    """Convert an error of typer. `name` is that of the command, for errors that do not know theirs."""
+    """Convert an error of typer. `name` is the command, for errors that do not include it."""
     context = getattr(err, "ctx", None)
     command = context.command_path if context else name
     message = err.format_message().rstrip(".")
     message = message.replace(": Value error, ", ": ", 1)  # pydantic, which typer uses, writes this
-    return BadUsage(message[:1].lower() + message[1:], remedy=f"{command} --help")
+    return BadUsage(message[:1].lower() + message[1:], remedy=f"for usage: {command} --help")
 
 
 def usage_mistake(words: Sequence[str]) -> str:
-    """Return why a command line would be refused, or "". Nothing is carried out."""
+    """Return why a command line would be refused, or "". Nothing is run."""
     command, path = command_line.find_command(_command(), words)
     try:
         command.make_context(path[-1], list(words[len(path) :]))
@@ -144,7 +144,7 @@ def usage_mistake(words: Sequence[str]) -> str:
 
 @functools.cache
 def _command() -> Any:
-    """Build the tree of commands, once a process: tests run hundreds of command lines."""
+    """Build the tree of commands, once per process: tests run hundreds of command lines."""
     return get_command(app)
 
 

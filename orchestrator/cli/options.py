@@ -15,14 +15,14 @@ from orchestrator.cli.help_layout import COMMON
 NODES = "Node selection"
 #: Read-only commands use a short timeout. The others must survive a restart of the API server.
 PATIENCE_S = 10.0
-#: Exit code if hosts could not be reached, as of `HostError`.
+#: Exit code if hosts could not be reached, the same as for `HostError`.
 UNREACHED = 11
 #: Exit code if some objects could not be exported or restored, and the others were.
 PARTIAL = 13
 
 
 class Output(StrEnum):
-    """The form of the result."""
+    """The format of the result."""
 
     TABLE = "table"
     WIDE = "wide"  # tables with all of their columns
@@ -36,7 +36,7 @@ class Output(StrEnum):
 
 
 class LogFormat(StrEnum):
-    """The form of the progress."""
+    """The format of progress messages."""
 
     TEXT = "text"
     JSON = "json"
@@ -51,28 +51,28 @@ class DryRunChoice(StrEnum):
 
 
 def complete_nodes(ctx: typer.Context, incomplete: str) -> list[str]:
-    """List names of nodes, for the shell."""
+    """List node names, for shell completion."""
     from orchestrator.cli import completion  # noqa: PLC0415
 
     return completion.nodes(ctx.params.get("kubeconfig"), ctx.params.get("context"), incomplete)
 
 
 def complete_contexts(ctx: typer.Context, incomplete: str) -> list[str]:
-    """List names of contexts, for the shell."""
+    """List context names, for shell completion."""
     from orchestrator.cli import completion  # noqa: PLC0415
 
     return completion.contexts(ctx.params.get("kubeconfig"), incomplete)
 
 
 def complete_runs(incomplete: str) -> list[str]:
-    """List ids of runs, for the shell."""
+    """List run IDs, for shell completion."""
     from orchestrator.cli import completion  # noqa: PLC0415
 
     return completion.run_ids(incomplete)
 
 
 def check_window(hours: str) -> str:
-    """Refuse a maintenance window that is not understood."""
+    """Reject an invalid maintenance window."""
     if hours:
         from orchestrator.engine.window import parse  # noqa: PLC0415
 

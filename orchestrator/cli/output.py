@@ -29,7 +29,7 @@ class OutputFailed(Exception):
 
 
 def prepare() -> None:
-    """Make sure that all standard streams are open and take any text.
+    """Make sure that all standard streams are open and can encode any text.
 
     If a stream was closed at the start (`>&-`), the next file that is opened, such as a journal, would get its number.
     """
@@ -43,7 +43,7 @@ def prepare() -> None:
     if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.isatty():
         sys.stdout.reconfigure(errors="backslashreplace")  # characters that the terminal lacks become escapes
     elif isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(encoding="utf-8")  # as kubectl's documents, whatever the locale
+        sys.stdout.reconfigure(encoding="utf-8")  # like kubectl, whatever the locale
 
 
 def settle() -> None:
@@ -99,7 +99,7 @@ def show(output: Output, document: Shape | dict[str, Any], table: str, *, verbat
 
 
 def write(text: str) -> None:
-    """Write text to stdout. Raise OutputClosed if stdout is closed, and OutputFailed if there is no room."""
+    """Write text to stdout. Raise OutputClosed if stdout is closed, and OutputFailed if the disk is full."""
     try:
         sys.stdout.write(text)
         sys.stdout.flush()

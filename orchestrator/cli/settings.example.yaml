@@ -1,51 +1,51 @@
-## Settings of orchestrator. To use a setting, remove the "#" in front of it, and in front of the key that it stands below.
-## Flags and environment variables win over this file. `orchestrator config check` finds mistakes.
+## orchestrator settings. To use a setting, uncomment it and its parent key.
+## Flags and environment variables override this file. To check it, run `orchestrator config check`.
 
-## Reach every node by SSH, those of kind and minikube, too.
+## Connect to nodes over SSH, even on kind and minikube.
 #ssh: true
 
-## Who cordons and locks; user@host by default.
+## Your name, recorded on cordons and on the cluster's lock. Default: user@host.
 #owner: platform
 
-## A line for the shell of this machine, after each run. `orchestrator help runs` has examples.
+## A shell command to run on this machine after each run. See `orchestrator help runs`.
 #on-end: /usr/local/bin/notify "$ORCHESTRATOR_TITLE" "$ORCHESTRATOR_OUTCOME" "$ORCHESTRATOR_ERROR"
 
-## Whether drains start new pods elsewhere before the old ones end: never, auto or always.
+## Whether drains start a pod's replacement before evicting it: never, auto or always.
 #move-first: auto
-## The same for single Deployments: NAMESPACE/NAME=WHEN.
+## The same for individual Deployments: NAMESPACE/NAME=WHEN.
 #move-first-of: [shop/db=never]
-## How long the running Jobs of a node may take to end before any of its pods is evicted.
+## How long to wait for a node's running Jobs before evicting any of its pods.
 #wait-for-jobs: 2h
-## Label selectors of the pods that go after all others of their node, in this order.
+## Evict the pods that match these label selectors last, in this order.
 #evict-last: [app=cache, app=db]
-## Whether drains ask by EvictionRequests where the API server serves them: auto or "off", in quotes.
+## Whether drains use EvictionRequests if the API server serves them: auto or "off", in quotes.
 #eviction-requests: auto
 
 #backup:
-## Where `etcd backup` stores snapshots, and where the other commands look for them. Put no passwords here.
+## Where `etcd backup` stores snapshots, and where the other commands look for them. Do not put passwords here.
 #  to:
 #    - /srv/etcd-backups
 #    - sftp://store/srv/etcd
 #    - s3://backups/prod
 
-## Public keys of age or SSH. "@/PATH" names a file with keys.
+## age or SSH public keys to encrypt with. "@/PATH" reads them from a file.
 #  recipients:
 #    - "@/etc/orchestrator/recipients"
 
-## Snapshots to keep. The others are deleted after a backup.
+## Retention policy. Other snapshots are deleted after each backup.
 #  keep: hourly=24,daily=7,weekly=4,min=3
 
 ## Compress snapshots with zstd.
 #  compress: true
 
-## Store certificates, keys and settings of control planes, too. They are always encrypted.
+## Also back up the control plane's certificates, keys and configuration. They are always encrypted.
 #  recovery-set: true
 
 ## Metrics for the textfile collector of node_exporter.
 #  metrics-file: /var/lib/node_exporter/etcd.prom
 
 #services:
-## Hosts of etcd or API servers that are no nodes and are not found by their addresses, as [USER@]HOST[:PORT].
+## etcd or API server hosts that are not nodes and cannot be reached at their own address, as [USER@]HOST[:PORT].
 #  hosts: [server, admin@etcd-1]
-## Units of systemd that are not recognised, as [HOST/]COMPONENT=UNIT.
+## systemd units that are not detected, as [HOST/]COMPONENT=UNIT.
 #  units: [etcd=etcd-main.service]

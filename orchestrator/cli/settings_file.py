@@ -1,6 +1,6 @@
 """The settings file, `orchestrator.yaml`: defaults for flags.
 
-Flags and environment variables win over the file. The kubeconfig, not this file, says which cluster is meant.
+Flags and environment variables override the file. The cluster is chosen by the kubeconfig, not by this file.
 `docs/reference/settings.md` lists the keys; `settings.schema.json` of the package is for editors.
 """
 
@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 import yaml
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.services import parse_unit
 from orchestrator.cluster.services import check_destination
 from orchestrator.drain.eviction_requests import RequestMode
@@ -45,7 +46,7 @@ class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="ke
 
 
 class Services(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="kebab"):
-    """Corrections to what is recognised of components that run as services of systemd."""
+    """Overrides for the detection of components that run as systemd services."""
 
     hosts: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     units: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
@@ -66,7 +67,7 @@ class SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rena
     services: Services = Services()
 
 
-#: Key of the file -> the environment variable that sets the same.
+#: Key in the file -> the equivalent environment variable.
 VARIABLES = {
     "ssh": "ORCHESTRATOR_SSH",
     "owner": "ORCHESTRATOR_OWNER",
@@ -88,14 +89,14 @@ VARIABLES = {
 
 
 def settings(path: Path) -> dict[str, Any]:
-    """Read a settings file. Return its values by the environment variables that set the same.
+    """Read a settings file. Return its values, keyed by the equivalent environment variables.
 
-    An error names the file and the line.
+    An error includes the file and the line number.
     """
     read, wrong = _parse(path)
     if wrong:
         line, what = wrong[0]
-        raise BadUsage(f"{path}:{line + 1}: {what}", remedy="orchestrator help settings")
+        raise BadUsage(f"{path}:{line + 1}: {what}", remedy=suggest.orchestrator("help settings"))
     values = {variable: attrgetter(key.replace("-", "_"))(read) for key, variable in VARIABLES.items()}
     return {
         variable: list(value) if isinstance(value, tuple) else value
@@ -118,7 +119,7 @@ def schema() -> dict[str, Any]:
 def _parse(path: Path) -> tuple[SettingsFile, list[Mistake]]:
     """Return what a file says, and its mistakes in the order in which they are found."""
     text = read_text(
-        path, kind="settings file", remedy="name another file, or write this one: orchestrator config init"
+        path, kind="settings file", remedy=f"check the path, or create it: {suggest.orchestrator('config init', path)}"
     )
     root, data, mistakes = load(text)
     read, wrong = _convert(root, {} if data is None else data)
@@ -139,7 +140,7 @@ def _convert(root: yaml.Node | None, data: Any) -> tuple[SettingsFile, list[Mist
 
 
 def _leave_out(data: Any, steps: list[str | int]) -> bool:
-    """Take the value at this place away. Return False if there is none."""
+    """Remove the value at this place. Return False if there is none."""
     for step in steps[:-1]:
         data = data[step]
     if isinstance(data, dict) and steps and steps[-1] in data:
@@ -152,17 +153,17 @@ def _leave_out(data: Any, steps: list[str | int]) -> bool:
 
 
 def _unusable_values(root: yaml.Node | None, read: SettingsFile) -> Iterator[Mistake]:
-    """Find values that commands would refuse later, without a line to name."""
+    """Find values that commands would refuse later, when the line number is no longer known."""
     yield from _unparsable(root, read)
     backup = read.backup
     for at, destination in enumerate(backup.to or ()):
         if not (_REMOTE.match(destination) or destination.startswith("/")):
-            yield _line(root, ["backup", "to", at]), f"`{destination}` is not a whole path, nor a URL"
+            yield _line(root, ["backup", "to", at]), f"`{destination}` is not an absolute path or a URL"
     for at, recipient in enumerate(backup.recipients or ()):
         if recipient.startswith("@") and not recipient.startswith("@/"):
-            yield _line(root, ["backup", "recipients", at]), f"`{recipient}` is not a whole path"
+            yield _line(root, ["backup", "recipients", at]), f"`{recipient}` is not an absolute path"
     if backup.metrics_file and not backup.metrics_file.startswith("/"):
-        yield _line(root, ["backup", "metrics-file"]), f"`{backup.metrics_file}` is not a whole path"
+        yield _line(root, ["backup", "metrics-file"]), f"`{backup.metrics_file}` is not an absolute path"
     try:
         if backup.keep:
             retention.parse(backup.keep)
@@ -198,7 +199,7 @@ def _explain(message: str) -> tuple[str, list[str | int]]:
         near = unknown[1].strip().lower().replace("_", "-")
         known = {k for kind in (SettingsFile, Backup, Services) for k in kind.__struct_encode_fields__}
         meant = f": did you mean `{near}`?" if near in known and near != unknown[1] else ""
-        return f"`{unknown[1]}` is no setting{meant}", [*steps, unknown[1]]
+        return f"`{unknown[1]}` is not a setting{meant}", [*steps, unknown[1]]
     if types := re.fullmatch(r"Expected `(\w+)`, got `(\w+)`", what):
         advice = "it has no value" if types[2] == "null" else _TYPES.get(types[1], "")
         what += f": {advice}" if advice else ""

@@ -36,7 +36,7 @@ def test_it_says_that_its_nodes_are_simulated_and_tells_the_whole_story(told):
     commands = re.findall(r"^\$ orchestrator (\w+)", told.stdout, re.MULTILINE)
 
     assert "its 3 nodes are simulated" in told.stderr
-    assert commands == ["status", "forecast", "drain", "drain", "drain", "resume", "status", "release"]
+    assert commands == ["status", "forecast", "drain", "drain", "drain", "resume", "status", "undo"]
     assert "make demo-upgrade" in told.stdout.split("\n\n")[-1]
 
 
@@ -44,12 +44,11 @@ def test_it_writes_nothing_into_the_home_directory(told, home):
     assert list(home.iterdir()) == []
 
 
-def test_one_application_would_never_get_through_until_the_printed_remedy_is_applied(told):
+def test_one_application_blocks_the_drain_until_its_pdb_is_relaxed(told):
     before, _, after = told.stdout.partition("$ kubectl -n orchestrator-demo patch pdb search")
 
-    assert re.findall(r"^never +(\S+)", before, re.MULTILINE) == ["orchestrator-demo/search"]
-    assert "let it allow one of its pods to be away" in before
-    assert "--despite" not in after
+    assert re.search(r"blocked +orchestrator-demo/search|orchestrator-demo/search +blocked", before)
+    assert "ApplicationsAtRisk" not in after
 
 
 def test_every_line_to_paste_works_there(told, tmp_path):

@@ -99,6 +99,19 @@ def test_released_commands_take_what_they_took():
         assert not any(now.required for now in arguments[len(then["arguments"]) :]), path
 
 
+def test_every_flag_of_the_last_release_still_works():
+    commands, released = tree(get_command(app)), json.loads((RELEASED / "commands-0dfe122.json").read_text())
+
+    for path, flags in released.items():
+        options = {name: p for p in commands[path].params for name in (*p.opts, *p.secondary_opts)}
+        for flag in flags:
+            for name in flag["names"]:
+                option = options[name]
+                assert (bool(getattr(option, "multiple", None)), option.envvar) == (flag["repeatable"], flag["env"]), (
+                    f"{path} {name}"
+                )
+
+
 def test_released_documents_and_events_have_the_fields_that_they_had():
     """`test_docs_output.py` holds the page to the code."""
     parts = re.split(r"^#{2,3} (.*)\n", OUTPUT.read_text(), flags=re.MULTILINE)

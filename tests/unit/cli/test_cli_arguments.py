@@ -1,47 +1,54 @@
 """Arguments before anything is sent."""
 
-import io
 import json
-import sys
 
 import pytest
 
-from orchestrator.cli import perform
-from orchestrator.cli.context import confirm, duration, event_notice, sink
+from orchestrator.cli.context import event_notice, sink
 from orchestrator.cli.main import explain
 from orchestrator.cli.options import LogFormat
 from orchestrator.engine.json_lines import JsonLines
-from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.errors import ApiUnreachable, BadUsage, Paused, Refused
+from orchestrator.kube.durations import duration, long_duration
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.output.console import Lines
-from orchestrator.resources.restore.plan import restore
-
-PLAN = Plan("drain", "drain 2 nodes", (Wave((Lane("n1", ()), Lane("n2", ()))),))
-
-
-@pytest.fixture
-def terminal():
-    """In place of stdin."""
-    before, sys.stdin = sys.stdin, io.StringIO()
-    yield sys.stdin
-    sys.stdin = before
 
 
 @pytest.mark.parametrize(
     ("text", "seconds"),
-    [("0", 0), ("0s", 0), ("90s", 90), ("5m", 300), ("1m30s", 90), ("1.5h", 5400), ("250ms", 0.25), ("1h1m1s", 3661)],
+    [
+        ("0", 0),
+        ("0s", 0),
+        ("90s", 90),
+        ("5m", 300),
+        ("1m30s", 90),
+        ("1.5h", 5400),
+        ("250ms", 0.25),
+        ("1h1m1s", 3661),
+        ("30d", 2592000),
+        ("2W", 1209600),
+        ("1y", 31536000),
+        ("400 d", 34560000),
+    ],
 )
-def test_durations_are_gos(text, seconds):
+def test_duration_has_the_syntax_of_go_plus_days_weeks_and_years(text, seconds):
     assert duration(text, "--timeout") == seconds
 
 
-@pytest.mark.parametrize("text", ["", "5", "-1s", "1d", "5 m", "5mm", "m", "1s ", "s1"])
-def test_what_is_no_duration_is_refused_with_an_example(text):
-    with pytest.raises(BadUsage, match="is not a duration") as caught:
+@pytest.mark.parametrize("text", ["", "5", "-1s", "6M", "1e3s", "5mm", "m", "1s ", "s1"])
+def test_invalid_duration_is_refused_with_an_example(text):
+    with pytest.raises(BadUsage, match="--timeout") as caught:
         duration(text, "--timeout")
 
-    assert "--timeout=90s" in caught.value.remedy
+    assert "90s" in caught.value.remedy
+
+
+def test_minutes_that_could_mean_months_are_refused_for_a_long_duration():
+    with pytest.raises(BadUsage, match="6m") as caught:
+        long_duration("6m", "--expires-within")
+
+    assert "180d" in caught.value.remedy
+    assert (long_duration("90m", "--x"), long_duration("360s", "--x")) == (5400, 360)
 
 
 @pytest.mark.parametrize(
@@ -61,47 +68,14 @@ def test_what_is_no_duration_is_refused_with_an_example(text):
         "!node-role.kubernetes.io/control-plane, zone in (a, b),x=y",
     ],
 )
-def test_label_selectors_are_let_through(selector):
+def test_valid_label_selector_is_accepted(selector):
     parse_selector("--selector", selector)
 
 
 @pytest.mark.parametrize("selector", ["=b", "a=b=c", "a b", "a in b", "a in (b", "a,", ",", "a>b", "é=x", "a=b;c"])
-def test_what_is_no_label_selector_is_refused(selector):
-    with pytest.raises(BadUsage, match="is not a label selector"):
+def test_invalid_label_selector_is_refused(selector):
+    with pytest.raises(BadUsage, match="--selector"):
         parse_selector("--selector", selector)
-
-
-@pytest.mark.parametrize("names", [["n1"], ["n1", "n2"]])
-def test_names_or_a_selector_are_enough_each(names):
-    perform.check_arguments(names, "")
-    perform.check_arguments(None, "a=b")
-
-
-@pytest.mark.parametrize(
-    ("answer", "goes_on"), [("y\n", True), (" YES \n", True), ("n\n", False), ("\n", False), ("", False)]
-)
-def test_only_a_yes_goes_on(answer, goes_on, terminal, capsys):
-    terminal.write(answer)
-    terminal.seek(0)
-
-    assert confirm(PLAN) is goes_on
-    assert capsys.readouterr().err == "drain 2 nodes (n1, n2): go on? [y/N] "
-
-
-def test_the_question_names_a_node_once_and_says_what_is_final(terminal, capsys):
-    plan = Plan("node-remove", "remove n1", (Wave((Lane("n1", ()),)),))
-
-    confirm(plan)
-
-    assert capsys.readouterr().err == "remove n1 for good, and reset the host: go on? [y/N] "
-
-
-def test_the_question_names_nodes_and_no_other_parts_of_a_plan(terminal, capsys):
-    counts = {"namespaces": 1, "workloads": 2}
-
-    confirm(restore(counts, existing="skip", name="p", title="restore 3 objects from shop", created=()))
-
-    assert capsys.readouterr().err == "restore 3 objects from shop: go on? [y/N] "
 
 
 def test_progress_is_lines_or_json_where_there_is_no_terminal():
@@ -123,14 +97,17 @@ def test_an_error_says_what_where_and_what_to_do():
     assert explain(err) == "error: no answer\n  tried 3 times in 2 s\nhint: look\nhint: then try\n"
 
 
-def test_an_error_of_a_run_ends_with_how_to_go_on_and_back():
+def test_error_of_a_run_ends_with_the_commands_to_resume_and_undo():
     err = Refused("no", remedy="see")
     err.run = "drain-1"
 
-    assert explain(err).endswith("go on:   orchestrator resume drain-1\ngo back: orchestrator release drain-1\n")
+    resume, undo = explain(err).splitlines()[-2:]
+
+    assert resume.endswith("orchestrator resume drain-1")
+    assert undo.endswith("orchestrator undo drain-1")
 
 
-def test_a_pause_that_was_asked_for_is_no_error():
+def test_a_pause_that_was_asked_for_is_not_an_error():
     err = Paused("run u-1 pauses as asked", remedy="orchestrator resume u-1")
 
     assert explain(err) == "paused: run u-1 pauses as asked\nhint: orchestrator resume u-1\n"

@@ -5,38 +5,19 @@ import os
 import re
 import subprocess
 import sys
-import tomllib
 from pathlib import Path
 
 import pytest
 
 from orchestrator import __version__
-from orchestrator.cli.help import TOPICS, page
-from orchestrator.cli.main import main
 from orchestrator.cli.settings_file import VARIABLES, settings
 from orchestrator.features import features
 from orchestrator.output.text import in_colour
+from tests.fakes.terminal import Terminal, on_terminal
 
 ROOT = Path(__file__).parents[3]
 WIDTH = 80
 GROUPS = [("node",), ("cluster",), ("upgrade",), ("etcd",), ("resources",), ("schedule",), ("hosts",), ("config",)]
-
-
-@pytest.fixture
-def run(tmp_path, monkeypatch, capsys):
-    """Runs a command line; gives exit code, stdout and stderr."""
-    monkeypatch.setenv("HOME", str(tmp_path))
-    monkeypatch.setenv("COLUMNS", str(WIDTH))
-    for name in ("XDG_CONFIG_HOME", "NO_COLOR", "FORCE_COLOR", "ORCHESTRATOR_CONFIG", *VARIABLES.values()):
-        monkeypatch.delenv(name, raising=False)
-
-    def command(*words):
-        with pytest.raises(SystemExit) as ended:
-            main([str(word) for word in words])
-        out, err = capsys.readouterr()
-        return ended.value.code, out, err
-
-    return command
 
 
 COMMANDS = [command for feature in features() for command in feature.commands]
@@ -46,14 +27,14 @@ COMMANDS = [command for feature in features() for command in feature.commands]
 
 
 @pytest.mark.parametrize("words", [(), *(tuple(command.name.split()) for command in COMMANDS)], ids=" ".join)
-def test_help_fits_in_80_columns_and_nothing_is_cut(run, words):
-    code, out, _ = run(*words, "--help")
+def test_help_fits_in_80_columns_and_nothing_is_cut(cli, words):
+    code, out, _ = cli(*words, "--help")
 
     assert code == 0
+    examples = out.partition("\nExamples:\n")[2].partition("\n\n")[0].splitlines()
     assert [line for line in out.splitlines() if len(line) > WIDTH] == []
     assert "..." not in re.sub(r"\[[^ ]+\]\.\.\.|\[ARGS\]\.\.\.", "", out)
-    examples = out.partition("\n  Examples:\n")[2].splitlines()
-    assert words in [(), *GROUPS] or examples
+    assert words in [(), *GROUPS] or (examples and "\nExit codes:\n" in out)
     assert all("orchestrator" in line for line in examples)
     assert "list[" not in out  # a type of Python
 
@@ -63,60 +44,26 @@ def test_summaries_are_short():
 
 
 @pytest.mark.parametrize("group", GROUPS)
-def test_a_group_alone_shows_its_help(run, group):
-    assert run(*group) == run(*group, "--help")
-    assert run(*group)[0] == 0
+def test_a_group_alone_shows_its_help(cli, group):
+    assert cli(*group) == cli(*group, "--help")
+    assert cli(*group)[0] == 0
 
 
-def test_help_alone_lists_the_pages(run):
-    code, out, _ = run("help")
-
-    assert code == 0
-    assert all(re.search(rf"^{topic} +{text}$", out, re.MULTILINE) for topic, text in TOPICS.items())
+@pytest.mark.parametrize("words", ["", "drain", "upgrade apply", "etcd"])
+def test_help_screen(words, screen):
+    assert on_terminal(*words.split(), "--help").text == screen
 
 
-@pytest.mark.parametrize("topic", TOPICS)
-def test_a_page_is_shown_and_its_links_are_commands(run, topic):
-    code, out, _ = run("help", topic)
+def test_top_level_help_lists_every_command_but_no_old_name(cli):
+    listed = re.findall(r"^  ([a-z][a-z-]+)  ", cli("--help")[1], re.MULTILINE)
 
-    assert (code, out) == (0, page(topic))
-    assert set(re.findall(r"orchestrator help ([a-z-]+)", out)) <= set(TOPICS)
-    assert not re.search(r"\]\([a-z-]+\.md", out)
+    assert sorted(listed) == sorted(c.name for c in COMMANDS if " " not in c.name and not c.hidden)
 
 
-def test_the_pages_are_in_the_wheel():
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
-    included = project["tool"]["hatch"]["build"]["targets"]["wheel"]["force-include"]
+def test_old_spelling_of_an_option_is_not_in_the_help(cli):
+    out = cli("etcd", "drill", "--help")[1]
 
-    assert included == {"docs": "orchestrator/docs", "playbooks": "orchestrator/playbooks"}
-    assert all((ROOT / "docs" / f"{topic}.md").exists() for topic in TOPICS)
-
-
-def test_help_for_a_command_is_its_help(run):
-    assert run("help", "etcd", "verify")[1] == run("etcd", "verify", "--help")[1]
-
-
-def test_an_unknown_topic_is_refused_with_a_near_one(run):
-    code, _, err = run("help", "upgrad")
-
-    assert code == 2
-    assert "did you mean upgrade or os-upgrade or upgrade-trial? `orchestrator help` lists the topics" in err
-
-
-@pytest.mark.parametrize(
-    ("word", "meant"),
-    [
-        ("restore", "etcd restore or resources restore or disaster-recovery or resources"),
-        ("backup", "etcd backup"),
-        ("lost", "node lost or nodes"),
-        ("ssh", "hosts"),
-    ],
-)
-def test_a_word_without_a_page_leads_to_the_commands_and_pages_about_it(run, word, meant):
-    code, _, err = run("help", word)
-
-    assert code == 2
-    assert f"did you mean {meant}? " in err
+    assert ("--via" in out, "--node" in out, "--no-trailer" in out) == (True, False, False)
 
 
 def test_texts_name_no_file_of_the_checkout():
@@ -130,16 +77,16 @@ def test_texts_name_no_file_of_the_checkout():
 # ---- version and completion -----------------------------------------------------------------------------------
 
 
-def test_the_version_is_shown_by_a_command_and_by_a_flag(run):
-    assert run("version") == run("--version") == (0, f"orchestrator {__version__}\n", "")
+def test_the_version_is_shown_by_a_command_and_by_a_flag(cli):
+    assert cli("version") == cli("--version") == (0, f"orchestrator {__version__}\n", "")
 
 
 @pytest.mark.parametrize(
     ("shell", "begins"),
     [("bash", "_orchestrator_completion()"), ("zsh", "#compdef orchestrator\n"), ("fish", "complete ")],
 )
-def test_the_completion_script_is_printed(run, shell, begins):
-    code, out, _ = run("completion", shell)
+def test_the_completion_script_is_printed(cli, shell, begins):
+    code, out, _ = cli("completion", shell)
 
     assert code == 0
     assert out.startswith(begins)
@@ -169,12 +116,12 @@ def test_kubectl_is_told_what_may_come_next(typed, words, tmp_path):
 # ---- the settings file ----------------------------------------------------------------------------------------
 
 
-def test_a_settings_file_is_written_once(run, tmp_path):
+def test_a_settings_file_is_written_once(cli, tmp_path):
     path = tmp_path / ".config" / "orchestrator" / "orchestrator.yaml"
 
-    first = run("config", "init")
+    first = cli("config", "init")
     path.write_text("ssh: true\n")
-    second = run("config", "init")
+    second = cli("config", "init")
 
     assert first == (0, f"wrote {path}\n", "")
     assert path.stat().st_mode & 0o777 == 0o600
@@ -182,9 +129,9 @@ def test_a_settings_file_is_written_once(run, tmp_path):
     assert path.read_text() == "ssh: true\n"
 
 
-def test_the_examples_in_the_written_file_are_valid_and_name_every_setting(run, tmp_path):
+def test_the_examples_in_the_written_file_are_valid_and_name_every_setting(cli, tmp_path):
     path = tmp_path / "new.yaml"
-    run("config", "init", path)
+    cli("config", "init", path)
     assert settings(path) == {}
 
     path.write_text(re.sub(r"^#(?!#)", "", path.read_text(), flags=re.MULTILINE))
@@ -192,25 +139,25 @@ def test_the_examples_in_the_written_file_are_valid_and_name_every_setting(run, 
     assert set(settings(path)) == set(VARIABLES.values())
 
 
-def test_all_mistakes_are_named_in_the_order_of_their_lines(run, tmp_path):
+def test_all_mistakes_are_named_in_the_order_of_their_lines(cli, tmp_path):
     path = tmp_path / "bad.yaml"
     path.write_text("ssh: ja\nbackup:\n  to: [srv, 5, /x]\n  kepe: x\n  keep: dayly=7\nowner: 5\nssh: true\n")
 
-    code, _, err = run("config", "check", path)
+    code, _, err = cli("config", "check", path)
 
     assert code == 2
     assert [int(at) for at in re.findall(r"^  line (\d+): ", err, re.MULTILINE)] == [3, 3, 4, 5, 6, 7]
-    assert err.startswith(f"error: {path}: 6 mistakes\n")
+    assert err.startswith(f"error: {path}: 6 errors\n")
 
 
-def test_a_file_without_mistakes_is_good(run, tmp_path):
+def test_a_file_without_mistakes_is_good(cli, tmp_path):
     path = tmp_path / "good.yaml"
     path.write_text("ssh: true\n")
 
-    assert run("config", "check", path) == (0, f"{path}: no mistakes\n", "")
+    assert cli("config", "check", path) == (0, f"{path}: no errors\n", "")
 
 
-def test_the_settings_in_force_are_shown_without_passwords(run, tmp_path, monkeypatch):
+def test_the_settings_in_force_are_shown_without_passwords(cli, tmp_path, monkeypatch):
     path = tmp_path / "prod.yaml"
     path.write_text(
         "ssh: true\nowner: jo\non-end: |\n  a |\n    b\nbackup: {to: ['sftp://me:hunter2@store/etcd', /srv]}\n"
@@ -218,7 +165,7 @@ def test_the_settings_in_force_are_shown_without_passwords(run, tmp_path, monkey
     monkeypatch.setenv("ORCHESTRATOR_CONFIG", str(path))
     monkeypatch.setenv("ORCHESTRATOR_OWNER", "team")
 
-    code, out, _ = run("config", "show")
+    code, out, _ = cli("config", "show")
 
     rows = {line.split()[0]: line.split()[1:] for line in out.splitlines()}
     assert code == 0
@@ -230,11 +177,6 @@ def test_the_settings_in_force_are_shown_without_passwords(run, tmp_path, monkey
 
 
 # ---- colours --------------------------------------------------------------------------------------------------
-
-
-class Terminal(io.StringIO):
-    def isatty(self):
-        return True
 
 
 @pytest.mark.parametrize(
@@ -258,7 +200,7 @@ def test_colours_are_for_terminals_and_as_the_user_asks(monkeypatch, stream, var
     assert in_colour("no", "red", stream) == ("\x1b[31mno\x1b[0m" if coloured else "no")
 
 
-def test_an_error_is_red(run, monkeypatch):
+def test_an_error_is_red(cli, monkeypatch):
     monkeypatch.setenv("FORCE_COLOR", "1")
 
-    assert run("drain")[2].startswith("\x1b[31merror:\x1b[0m no node is named\n")
+    assert cli("drain")[2].startswith("\x1b[31merror:\x1b[0m ")

@@ -1,0 +1,45 @@
+import pytest
+
+from tests.fakes import wire
+from tests.fakes.api import Api
+
+
+@pytest.fixture
+def cordon(cli, tmp_path):
+    """Runs `cordon --dry-run` on three nodes. Returns the exit code, the nodes in the result, and stderr."""
+    with Api(nodes=[wire.node(name) for name in ("n1", "n2", "n3")]) as api:
+
+        def run(*words):
+            code, out, err = cli("cordon", *words, "--dry-run", "--kubeconfig", api.kubeconfig(tmp_path))
+            return code, [name for name in ("n1", "n2", "n3") if name in out], err
+
+        yield run
+
+
+@pytest.mark.parametrize(
+    ("words", "nodes"),
+    [
+        ("node/n2", ["n2"]),
+        ("--all", ["n1", "n2", "n3"]),
+        ("--all --skip-node n2", ["n1", "n3"]),
+        ("--all --skip-node n1,node/n3", ["n2"]),
+    ],
+)
+def test_nodes_are_selected(cordon, words, nodes):
+    assert cordon(*words.split())[:2] == (3, nodes)
+
+
+@pytest.mark.parametrize(
+    ("words", "mentioned"),
+    [("", "--all"), ("n1 --all", "--all"), ("n1 -l a=b", "--selector"), ("--all --skip-node n9", "n9"),
+     ("n1 --skip-node n1", "--allow-empty")],
+)  # fmt: skip
+def test_wrong_selection_is_refused(cordon, words, mentioned):
+    code, nodes, err = cordon(*words.split())
+
+    assert (code, nodes) == (2, [])
+    assert mentioned in err
+
+
+def test_empty_selection_succeeds_with_allow_empty(cordon):
+    assert cordon("n1", "--skip-node", "n1", "--allow-empty")[:2] == (0, [])
