@@ -1,4 +1,4 @@
-"""Run, resume and release plans, for all commands that change a cluster."""
+"""Run, resume and undo plans, for all commands that change a cluster."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from orchestrator.engine.event_log import EventLog
 from orchestrator.engine.events import Event, Sink
 from orchestrator.engine.journal import Journal, read
 from orchestrator.engine.lease import Lease, LeaseStore
-from orchestrator.engine.plan import Blocked, Decision, Done, Lane, Plan
+from orchestrator.engine.plan import Blocked, Decision, Done, Lane, Plan, display_title
 from orchestrator.engine.runner import Action, Preview, execute, preview, with_typed_params
 from orchestrator.engine.stopping import stopping
 from orchestrator.errors import Interrupted, OrchestratorError, Refused
@@ -40,30 +40,39 @@ class RunOutcome:
     plan: Plan
     run: str  # the ID of the run; "" if there was nothing to do
     previews: tuple[Preview, ...]  # the decision about each step before the run
-    kept_open: str = ""  # the run that a release left as it was, because there was nothing that it could undo
+    kept_open: str = ""  # the run that `undo` left open, because none of its changes can be undone
+    took_s: float = 0.0  # from the confirmation to the end of the run
 
 
 class App(Connection):
     """A cluster, and the runs that change it."""
 
     begun: Journal | None = None  # the first run that this process worked on. A second one may undo it
-    _dead_run: str | None = None  # a run that this process releases, and whose own process has ended
+    _dead_run: str | None = None  # a run that this process undoes, and whose own process has exited
 
     @cached_property
     def actions(self) -> Mapping[str, Action[ClusterReader, ClusterWriter]]:
         """Return every action by its name."""
         return registry.actions(self.clock, quiet=self.settings.quiet)
 
+    @property
+    def cluster_label(self) -> str:
+        """The cluster's name on screen: the kubeconfig context, or else the server's URL."""
+        choice = self.session.choice
+        return (choice.context if choice else "") or self.session.server
+
     def perform(
         self,
         plan: Plan,
         *,
         on_preview: Callable[[tuple[Preview, ...]], None],
+        on_ready: Callable[[], None] = lambda: None,
         metadata: Mapping[str, Any] | None = None,
     ) -> RunOutcome:
         """Run a plan, or only preview the plan in a dry run.
 
-        All blocked steps are reported before the first step starts. `metadata` is stored with the run.
+        All blocked steps are reported before the first step starts. `on_ready` is called if there is work to do and
+        nothing blocks it, right before the confirmation. `metadata` is stored with the run.
         """
         dry = self.settings.dry_run is not DryRun.NONE
         previews = preview(plan, self.reader, self.actions)
@@ -78,7 +87,14 @@ class App(Connection):
                 fields = {"node": step.node, "step": step.id, "action": step.action}
                 self.sink.emit(Event("step.skipped", {**fields, "outcome": "skipped", "took_s": 0.0, "why": done.why}))
             return RunOutcome(DONE, plan, "", previews)
+        on_ready()
         self._ask(plan)
+        began = self.clock.now()
+        run = self._start(plan, metadata)
+        return RunOutcome(DONE, plan, run, previews, took_s=self.clock.now() - began)
+
+    def _start(self, plan: Plan, metadata: Mapping[str, Any] | None) -> str:
+        """Carry out a confirmed plan as a new run, and return the run's ID."""
         run = runs.id_for(plan, self.clock.wall())
         meta = {
             "owner": self.owner,
@@ -97,9 +113,9 @@ class App(Connection):
         with Journal.create(runs.directory(run), run, plan, meta=meta, wall=self.clock.wall) as journal:
             self._execute(journal, resumed=False)
         runs.retain()
-        return RunOutcome(DONE, plan, run, previews)
+        return run
 
-    def rehearse(self, previews: tuple[Preview, ...]) -> tuple[tuple[str, EvictionAnswer], ...]:
+    def server_dry_run(self, previews: tuple[Preview, ...]) -> tuple[tuple[str, EvictionAnswer], ...]:
         """Ask the API server to check every change, without making the changes.
 
         Return the key of each pod to evict, and the answer. Raise ApiError if a cordon or uncordon would be refused.
@@ -114,7 +130,8 @@ class App(Connection):
         place = runs.directory(runs.resolve(name))
         known = read(place)
         if known.last == "released":
-            raise Refused(f"run {known.run} was released", remedy="start a new run")
+            raise Refused(f"run {known.run} cannot be resumed: it was undone", remedy="start a new run")
+        began = self.clock.now()
         if not known.ended:
             self.use_cluster_of_run(known)
             with runs.open_journal(known.run, self.clock.wall) as journal:
@@ -122,14 +139,19 @@ class App(Connection):
             if undone := known.plan.of_run:
                 with Journal.open(runs.directory(undone), self.clock.wall) as journal:
                     journal.mark("released")
-        return RunOutcome(DONE, known.plan, known.run, ())
+        return RunOutcome(DONE, known.plan, known.run, (), took_s=self.clock.now() - began)
 
     def release(
-        self, name: str, *, on_preview: Callable[[tuple[Preview, ...]], None], abandon: bool = False
+        self,
+        name: str,
+        *,
+        on_preview: Callable[[tuple[Preview, ...]], None],
+        on_ready: Callable[[Plan], None] = lambda _: None,
+        abandon: bool = False,
     ) -> RunOutcome:
-        """Undo a run. A release that stopped before its end continues.
+        """Undo a run. An earlier undo that stopped halfway is continued.
 
-        If the run's changes stay and nothing is undone, the run can still be resumed, unless it is to be abandoned.
+        If none of the run's changes can be undone, the run stays open so that it can be resumed, unless `abandon`.
         """
         place = runs.directory(runs.resolve(name))
         known = read(place)
@@ -139,10 +161,10 @@ class App(Connection):
         plan = make_plan(known.run, known.plan, known.previous)
         if self.settings.dry_run is DryRun.NONE and (begun := runs.unfinished(plan)):
             return self.resume(begun)
-        dead = runs.owner_process_dead(known.run)  # cannot be told while this process has the journal
+        dead = runs.owner_process_dead(known.run)  # must be checked before this process opens the journal
         with runs.open_journal(known.run, self.clock.wall) as journal:
             self._dead_run = known.run if dead else None
-            outcome = self.perform(plan, on_preview=on_preview)
+            outcome = self.perform(plan, on_preview=on_preview, on_ready=lambda: on_ready(plan))
             idle = all(isinstance(each.decision, Done) for each in outcome.previews)
             changes_stay = bool(known.previous) and not undoes_everything(known.plan.kind, plan)
             if idle and changes_stay and not known.ended and not abandon:
@@ -178,24 +200,25 @@ class App(Connection):
                         closed=self._closed(plan, journal),
                         unattended=lambda run: run == self._dead_run or runs.owner_process_dead(run),
                         would_undo=would_undo,
+                        cluster=self.cluster_label,
                     )
             except OrchestratorError as err:
-                way_back = run_kind(plan.kind).way_back
-                if way_back and (way := load(way_back)(plan, journal.previous, err)):
-                    err.remedy = f"{err.remedy}\n{way}"
+                rollback_hint = run_kind(plan.kind).way_back
+                if rollback_hint and (hint := load(rollback_hint)(plan, journal.previous, err)):
+                    err.remedy = f"{err.remedy}\n{hint}"
                 raise
         if stop.soft:
             late = Interrupted(
-                f"run {journal.run}: stopped as asked; its last step was finished before",
+                f"run {journal.run} was asked to stop, but had already finished its last step",
                 remedy="nothing is left to do",
             )
             late.run = journal.run
             raise late
 
     def _record_availability(self, plan: Plan, sink: Sink) -> contextlib.AbstractContextManager[object]:
-        """Record which applications fall below their replicas while nodes are taken out of service one after another.
+        """Record which workloads drop below their replica count while nodes are taken out of service.
 
-        A plain drain does without: it stays fast, and needs no permission to read applications.
+        A plain drain skips this, so it stays fast and needs no permission to read workloads.
         """
         if not run_kind(plan.kind).maintenance or any(step.params.without_api for step in plan.steps()):
             return contextlib.nullcontext()
@@ -211,13 +234,13 @@ class App(Connection):
         return NodeLock(self.host(node), self.clock)
 
     def _api_lock(self) -> LeaseStore:
-        """Return the cluster's Lease; within a playbook that of the playbook's run."""
+        """Return the cluster's Lease; in a playbook, the one that the playbook's run holds."""
         store = KubeLeases(self.session, self.clock)
         run, _ = runs.playbook_step()
         return PlaybookLock(store, run) if run else store
 
     def _closed(self, plan: Plan, journal: Journal) -> Callable[[Lane], str]:
-        """Return what tells why the maintenance window lets no work start on a node."""
+        """Return a function that says why the maintenance window keeps work from starting on a node, if it does."""
         if not self.settings.window:
             return lambda _: ""
         from orchestrator.engine import window  # noqa: PLC0415  slow to import, and few runs have a window
@@ -233,7 +256,7 @@ class App(Connection):
         return closed
 
     def _hold_api_lock_too(self, plan: Plan, run: str) -> contextlib.AbstractContextManager[None]:
-        """Hold the Lease, too, if the API server answers, because other runs check the Lease."""
+        """Also hold the Lease if the API server responds, because other runs only check the Lease."""
         if _lock_place(plan) != "both":
             return contextlib.nullcontext()
 
@@ -243,20 +266,24 @@ class App(Connection):
         lease = Lease(store, self.owner, run, self.clock, sink, turns_back=not backup, unattended=known)
         return hold_api_lock_too(store, lease, run, self.sink, binding=not plan.of_run)
 
+    def needs_confirmation(self, plan: Plan) -> bool:
+        """Return whether the user must confirm the plan: it changes several nodes, or can lose data."""
+        risky = any(s.params.cluster_name or s.params.CONFIRMED for s in plan.steps()) or _ignores_budgets(plan)
+        return not self.settings.yes and (risky or len(plan.nodes()) > 1)
+
     def _ask(self, plan: Plan) -> None:
-        always = any(s.params.cluster_name or s.params.CONFIRMED for s in plan.steps()) or _ignores_budgets(plan)
-        if self.settings.yes or (len(plan.nodes()) < 2 and not always):
+        if not self.needs_confirmation(plan):
             return
+        title = display_title(plan.title)
         if self._confirm is None:
-            what = "it" if always else "a plan of several nodes"
             raise Refused(
-                f"{plan.title}: {what} has to be confirmed, and there is no terminal to ask on",
-                remedy="pass --yes; --dry-run shows what it would do",
+                f"{title}: confirmation is required, but there is no terminal to ask on",
+                remedy="pass --yes, or --dry-run to see what would be done",
             )
         if not self._confirm(plan):
             name = next((name for s in plan.steps() if (name := s.params.cluster_name)), "")
-            remedy = f"repeat the command, and type the cluster's name: {name}" if name else "answer y, or pass --yes"
-            raise Refused(f"{plan.title}: not confirmed; nothing was changed", remedy=remedy)
+            remedy = f"run the command again and type the cluster's name: {name}" if name else "answer y, or pass --yes"
+            raise Refused(f"{title}: not confirmed; nothing was changed", remedy=remedy)
 
 
 def _lock_place(plan: Plan) -> str:
@@ -271,14 +298,14 @@ def _lock_place(plan: Plan) -> str:
 
 
 def _ignores_budgets(plan: Plan) -> bool:
-    """Whether the plan is maintenance that ignores budgets, so that applications may be down."""
+    """Return whether the plan is maintenance that ignores PDBs, and can therefore cause downtime."""
     return run_kind(plan.kind).maintenance and any(
         getattr(step.params, "disable_eviction", False) for step in plan.steps()
     )
 
 
 def _refuse_blocked(decisions: Iterable[Decision]) -> None:
-    """Raise one error for all that is blocked."""
+    """Raise one error for all blocked steps."""
     blocked = [decision for decision in decisions if isinstance(decision, Blocked)]
     if not blocked:
         return

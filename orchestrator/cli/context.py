@@ -16,16 +16,15 @@ from orchestrator.cluster.connection import ConnectionSettings, DryRun
 from orchestrator.engine.events import NullSink, Sink
 from orchestrator.engine.json_lines import JsonLines
 from orchestrator.engine.plan import Plan
-from orchestrator.features import run_kind
 from orchestrator.operations import App
 from orchestrator.output.console import Lines, notice
 
 
 def application(common: Common, *, quiet: bool = False, live: bool = True, **settings: Any) -> App:
-    """Return the application for these options, `settings` of the connection added.
+    """Return the application for these options and additional connection `settings`.
 
-    `quiet` hides the progress, and the result of a success. `live` allows a table that moves the cursor: not beside
-    programs that write to the same terminal.
+    `quiet` hides the progress, and the result on success. `live` allows a table that is redrawn in place: turn it off
+    if other programs write to the same terminal.
     """
     values: dict[str, Any] = {
         "ssh": common.ssh,
@@ -41,7 +40,7 @@ def application(common: Common, *, quiet: bool = False, live: bool = True, **set
     kubeconfig = str(common.kubeconfig) if common.kubeconfig else None
     known = ConnectionSettings(kubeconfig, common.context, **(values | settings))
     asks, line = attended(), command_line.process.line
-    progress = NullSink() if quiet else sink(common.log_format, live=live)
+    progress = NullSink() if quiet else sink(common.log_format, live=live, verbose=common.verbose)
     make_app = line.make_app if line and line.make_app is not None else App
     app = make_app(
         known,
@@ -57,7 +56,7 @@ def application(common: Common, *, quiet: bool = False, live: bool = True, **set
 
 
 def _listed(variable: str) -> tuple[str, ...]:
-    """Return a list of the settings file that has no flag. The environment variable wins over the file."""
+    """Return a list setting that has no flag. The environment variable wins over the file."""
     if variable in os.environ:
         return tuple(os.environ[variable].replace(",", " ").split())
     line = command_line.process.line
@@ -74,38 +73,33 @@ def secret(prompt: str) -> str:
     return getpass(f"{prompt}: ")
 
 
-def sink(log_format: LogFormat, *, live: bool = True) -> Sink:
+def sink(log_format: LogFormat, *, live: bool = True, verbose: bool = False) -> Sink:
     """Return the sink for progress: JSON lines, a live table on a terminal, or plain lines."""
     if log_format is LogFormat.JSON:
         return JsonLines(sys.stderr)
     if live and sys.stderr.isatty():
         from orchestrator.output.live import LiveTable  # noqa: PLC0415  only for terminals
 
-        return LiveTable(sys.stderr)
-    return Lines(sys.stderr)
+        return LiveTable(sys.stderr, verbose=verbose)
+    return Lines(sys.stderr, verbose=verbose)
 
 
 def event_notice(text: str) -> None:
-    """Write a notice as a JSON event. `console.notice` says why the sink is not used."""
+    """Write a notice as a JSON event. It bypasses the sink for the same reason as `console.notice`."""
     event = {"event": "run.stopping", "level": "warning", "at": datetime.now(UTC).isoformat(), "why": text}
     with contextlib.suppress(OSError):  # stderr is closed
         os.write(2, json.dumps(event).encode() + b"\n")
 
 
 def confirm(plan: Plan) -> bool:
-    """Ask on the terminal. A plan that takes a whole cluster back is confirmed by the name of the cluster."""
+    """Ask on the terminal. A plan that affects a whole cluster is confirmed by typing the cluster's name."""
     name = next((name for s in plan.steps() if (name := s.params.cluster_name)), "")
-    if name:
-        sys.stderr.write(f"{plan.title} ({', '.join(plan.nodes())}): type the cluster's name, {name}, to go on: ")
-        sys.stderr.flush()
-        return sys.stdin.readline().strip() == name
-    named = all(node in plan.title.split() for node in plan.nodes())
-    nodes = f" ({', '.join(plan.nodes())})" if not named and all(s.params.ON_NODE for s in plan.steps()) else ""
-    sys.stderr.write(f"{plan.title}{nodes}{run_kind(plan.kind).question}: go on? [y/N] ")
+    sys.stderr.write(f"To proceed, type the cluster's name ({name}): " if name else "Proceed? [y/N] ")
     sys.stderr.flush()
-    return sys.stdin.readline().strip().lower() in ("y", "yes")
+    answer = sys.stdin.readline().strip()
+    return answer == name if name else answer.lower() in ("y", "yes")
 
 
 def split(values: list[str] | None) -> tuple[str, ...]:
-    """Return the values of an option that can be repeated, or have several after commas, as in kubectl."""
+    """Return the values of an option that can be repeated or given as a comma-separated list, as in kubectl."""
     return tuple(dict.fromkeys(value for text in values or () for value in text.split(",") if value))

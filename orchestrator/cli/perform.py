@@ -1,4 +1,4 @@
-"""What commands that change something share: find the nodes, run the plan, show the result."""
+"""What all commands that make changes share: show the plan, run it, and show the result."""
 
 from __future__ import annotations
 
@@ -8,58 +8,69 @@ from typing import Any
 
 import typer
 
+from orchestrator import suggest
 from orchestrator.cli.context import attended
 from orchestrator.cli.options import Output
-from orchestrator.cli.output import show, tell
+from orchestrator.cli.output import say, show, tell
 from orchestrator.cluster.connection import DryRun
-from orchestrator.engine import runs
-from orchestrator.engine.plan import Done, Plan
+from orchestrator.engine import journal, runs
+from orchestrator.engine.plan import Done, Plan, display_title
 from orchestrator.engine.runner import Preview
 from orchestrator.errors import OrchestratorError, Refused
-from orchestrator.features import load, run_kind
+from orchestrator.features import features, load, run_kind
 from orchestrator.kube.protocols import Denied, EvictionAnswer
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output import previews as plans
 from orchestrator.output.text import count
 from orchestrator.steps.release import aligned, next_commands
+from orchestrator.text import elapsed, names
 
 #: Results that read well after "would be", such as `drained`.
 _PARTICIPLE = re.compile(r"\w+(ed|built)\b")
+#: A longer list of steps needs -v, so that the confirmation fits on one screen.
+_MOST_STEPS = 12
+_DRAIN, _RESTORE_SCHEDULING = "node.drain", "node.restore_scheduling"
 
 
 def carry_out(
-    app: App, plan: Plan, output: Output, done: str, *, short: str = "", metadata: Mapping[str, Any] | None = None
+    app: App,
+    plan: Plan,
+    output: Output,
+    done: str,
+    *,
+    summary: str = "",
+    short: str = "",
+    shown: str = "",
+    metadata: Mapping[str, Any] | None = None,
 ) -> None:
-    """Run the plan, show the result, and exit with its code.
+    """Run the plan, show the result, and exit with its code. See `run_plan` and `finish` for the parameters."""
+    finish(app, run_plan(app, plan, summary=summary or short, metadata=metadata), output, done, shown=shown)
 
-    `done` is what a node is afterwards, such as `drained`. `short` is a shorter text of the plan; dry runs show each
-    step instead.
+
+def run_plan(
+    app: App, plan: Plan, *, summary: str = "", short: str = "", metadata: Mapping[str, Any] | None = None
+) -> RunOutcome:
+    """Show the plan, ask for confirmation if it needs one, and run it.
+
+    `summary` is shown right before the question, instead of the steps. A dry run lists the steps, and -v shows both.
+    `metadata` is stored with the run.
     """
-    finish(app, run_plan(app, plan, short=short, metadata=metadata), output, done)
-
-
-def run_plan(app: App, plan: Plan, *, short: str = "", metadata: Mapping[str, Any] | None = None) -> RunOutcome:
-    """Show the plan, and run it. `short` and `metadata` are as in `carry_out`."""
-
-    def show_plan(previews: tuple[Preview, ...]) -> None:
-        if not short or app.settings.dry_run is not DryRun.NONE:
-            _show_plan(app, previews)
-        elif not _hides_plan(app):
-            tell(short)
-            if stopped := runs.resumable(plan.kind, app.session.server):
-                tell(f"run {stopped} has not finished. A new run leaves the cordons of that run in place\n")
-                tell("".join(f"{line}\n" for line in aligned(next_commands(stopped))))
-
-    return app.perform(plan, on_preview=show_plan, metadata=metadata)
+    summary = summary or short
+    return app.perform(
+        plan,
+        on_preview=lambda previews: _show_steps(app, previews, summarized=bool(summary)),
+        on_ready=lambda: _introduce(app, plan, summary),
+        metadata=metadata,
+    )
 
 
 def run_plan_or_clean_up(
-    app: App, plan: Plan, *, clear: Callable[[], None], failed: Callable[[OrchestratorError], None]
+    app: App, plan: Plan, *, clear: Callable[[], None], failed: Callable[[OrchestratorError], None], summary: str = ""
 ) -> RunOutcome:
     """Run the plan. Call `clear` if the run did not start, and `failed` if it started and failed."""
     started = False
     try:
-        outcome = run_plan(app, plan)
+        outcome = run_plan(app, plan, summary=summary)
         started = bool(outcome.run)
     except OrchestratorError as err:
         started = bool(err.run)
@@ -72,31 +83,89 @@ def run_plan_or_clean_up(
     return outcome
 
 
-def release_run(app: App, run: str, output: Output, *, abandon: bool = False) -> None:
-    """Release a run, show the result, and exit with its code."""
-    outcome = app.release(run, on_preview=lambda previews: _show_plan(app, previews), abandon=abandon)
+def undo_run(app: App, run: str, output: Output, *, abandon: bool = False) -> None:
+    """Undo a run, show the result, and exit with its code."""
+    outcome = app.release(
+        run,
+        on_preview=lambda previews: _show_steps(app, previews),
+        on_ready=lambda plan: _introduce(app, plan),
+        abandon=abandon,
+    )
     if kept := outcome.kept_open:
-        lines = [
-            f"nothing was undone: `release` cannot take back what run {kept} changed",
-            f"go on:   orchestrator resume {kept}",
-            f"give up: orchestrator release {kept} --abandon",
+        commands = [
+            ("To continue", str(suggest.orchestrator("resume", kept))),
+            ("To give up", str(suggest.orchestrator("undo", kept, "--abandon"))),
         ]
+        lines = [f"Nothing was undone: the changes of run {kept} cannot be reverted.", *aligned(commands)]
         finish(app, outcome, output, "not released", table="\n".join(lines))
         return
     released = run_kind(runs.kind_of(outcome.plan.of_run)).released
-    done, table = load(released)(app, outcome) if released else ("as it was found", "")
+    done, table = load(released)(app, outcome) if released else ("as it was found", _undo_table(app, outcome))
     finish(app, outcome, output, done, table=table)
 
 
+def _undo_table(app: App, outcome: RunOutcome) -> str:
+    """Return what an undo did to each node's cordon, and a last line if it did more than that."""
+    plan, end = outcome.plan, suffix(app)
+    if not plan.of_run:
+        return f"{display_title(plan.title)}: nothing to do{end}"
+    original = journal.read(runs.directory(plan.of_run))
+    drained = {step.node for step in original.plan.steps() if step.action == _DRAIN and step.id in original.previous}
+    lines = []
+    for preview in outcome.previews:
+        node = preview.step.node
+        if preview.step.action != _RESTORE_SCHEDULING:
+            continue
+        if isinstance(preview.decision, Done):
+            lines.append(f"node/{node}: {preview.decision.why}{end}")
+        else:
+            pods = "; evicted pods are not moved back" if node in drained else ""
+            lines.append(f"node/{node} {_would_be('uncordoned', end)}{pods}{end}")
+    if lines and len(lines) == len(outcome.previews):
+        return "\n".join(lines)
+    run = f"run {original.run} ({display_title(original.plan.title)})"
+    if outcome.exit_code:
+        lines.append(f"Would undo {run}{end}")
+    elif outcome.run:
+        lines.append(f"Undid {run} in {elapsed(outcome.took_s)}.")
+    else:
+        lines.append(f"Nothing is left to undo for {run}{end}.")
+    return "\n".join(lines)
+
+
 def _hides_plan(app: App) -> bool:
-    """Return whether `--quiet` hides the plan. Who is asked to confirm it sees it."""
+    """Return whether `--quiet` hides the plan. The plan is always shown before a confirmation."""
     return app.settings.quiet and (app.settings.yes or not attended())
 
 
-def _show_plan(app: App, previews: tuple[Preview, ...]) -> None:
-    several = len({p.step.node for p in previews}) > 1
-    if app.settings.dry_run is not DryRun.NONE or (several and not _hides_plan(app)):
+def _show_steps(app: App, previews: tuple[Preview, ...], *, summarized: bool = False) -> None:
+    """List the steps in a dry run, with -v, and for a short plan on several nodes that has no summary."""
+    several_nodes = len({p.step.node for p in previews}) > 1
+    wanted = app.settings.verbose or (several_nodes and not summarized and len(previews) <= _MOST_STEPS)
+    if app.settings.dry_run is not DryRun.NONE or (wanted and not _hides_plan(app)):
         tell(plans.text(previews))
+
+
+def _introduce(app: App, plan: Plan, summary: str = "") -> None:
+    """Say what is about to happen, and on which cluster."""
+    if _hides_plan(app):
+        return
+    if summary:
+        if stopped := runs.resumable(plan.kind, app.session.server):
+            say(f"Run {stopped} has not finished. A new run leaves its cordons in place.")
+            say("\n".join(aligned(next_commands(stopped))))
+        say(summary.rstrip("\n"))
+    elif app.needs_confirmation(plan):
+        say(describe_plan(plan, app.cluster_label))
+
+
+def describe_plan(plan: Plan, cluster: str) -> str:
+    """Return a line with the cluster, the plan's title, and the nodes unless the title already has them."""
+    title = display_title(plan.title)
+    in_title = set(plan.nodes()) <= set(title.replace(",", "").split())
+    if not in_title and all(step.params.ON_NODE for step in plan.steps()):
+        title += f" ({names(plan.nodes(), plans.NAMES)})"
+    return f"Cluster {cluster}: {title}{run_kind(plan.kind).question}"
 
 
 def finish(
@@ -108,20 +177,41 @@ def finish(
     more: Mapping[str, Any] | None = None,
     table: str = "",
     text: str = "",
+    shown: str = "",
 ) -> None:
     """Show the result, and exit with its code.
 
-    `table` stands in place of a line for each node, and `text` follows it. `more` has more fields of the document.
+    `done` is the JSON outcome, and the word after each node's name unless `shown` gives another. `table` replaces the
+    line for each node and the line with the duration. `text` follows the table. `more` adds fields to the document.
     """
-    answers = app.rehearse(outcome.previews) if app.settings.dry_run is DryRun.SERVER else ()
+    answers = app.server_dry_run(outcome.previews) if app.settings.dry_run is DryRun.SERVER else ()
     if answers:
         tell(plans.answers_text(answers))
         _refuse_denied(answers)
     if outcome.exit_code or not app.settings.quiet or not output.for_people:
-        table = table or _table(app, outcome, done)
-        show(output, {**_document(app, outcome, done), **(more or {})}, f"{table}\n{text}" if text else table)
+        result = table or _table(app, outcome, shown or done)
+        show(output, {**_document(app, outcome, done), **(more or {})}, f"{result}\n{text}" if text else result)
+        if output.for_people and not table:
+            _say_duration(outcome)
     if outcome.exit_code:
         raise typer.Exit(outcome.exit_code)
+
+
+def report_command(outcome: RunOutcome) -> suggest.Suggestion:
+    """Return the command that shows the report of a run."""
+    return suggest.orchestrator("runs show", outcome.run)
+
+
+def undo_command(outcome: RunOutcome) -> suggest.Suggestion:
+    """Return the command that undoes a run."""
+    return suggest.orchestrator("undo", outcome.run)
+
+
+def _say_duration(outcome: RunOutcome) -> None:
+    """Say how long a run took, unless it only had instant steps such as a cordon."""
+    quick = {action for feature in features() for action in feature.quick}
+    if outcome.run and any(step.action not in quick for step in outcome.plan.steps()):
+        say(f"Finished in {elapsed(outcome.took_s)}. Report: {report_command(outcome)}")
 
 
 def _refuse_denied(answers: Sequence[tuple[str, EvictionAnswer]]) -> None:
@@ -130,22 +220,22 @@ def _refuse_denied(answers: Sequence[tuple[str, EvictionAnswer]]) -> None:
     if denied:
         lines = [f"  {key}: {answer.why}" for key, answer in denied]
         raise Refused(
-            "\n".join([f"this would be refused: the API server does not evict {count(len(denied), 'pod')}", *lines]),
+            "\n".join([f"the API server would refuse to evict {count(len(denied), 'pod')}", *lines]),
             remedy="\n".join(dict.fromkeys(answer.remedy for _, answer in denied)),
         )
 
 
 def suffix(app: App) -> str:
-    """Return what follows a result to say that it is one of a dry run."""
+    """Return the suffix that marks the result of a dry run."""
     return {DryRun.NONE: "", DryRun.CLIENT: " (dry run)", DryRun.SERVER: " (server dry run)"}[app.settings.dry_run]
 
 
 def _table(app: App, outcome: RunOutcome, done: str) -> str:
     """Return a line for each node, or one for the plan if its steps are not on nodes."""
-    previews, end = outcome.previews, suffix(app)
+    previews, end, title = outcome.previews, suffix(app), display_title(outcome.plan.title)
     if previews and not any(p.step.params.ON_NODE for p in previews):
         idle = all(isinstance(p.decision, Done) for p in previews)
-        return f"{outcome.plan.title}: {'nothing to do' if idle else _would_be(done, end)}{end}"
+        return f"{title}: {'nothing to do' if idle else _would_be(done, end)}{end}"
     lines = []
     for node in outcome.plan.nodes():
         steps = [p for p in previews if p.step.node == node]
@@ -155,7 +245,7 @@ def _table(app: App, outcome: RunOutcome, done: str) -> str:
         result = next((p.step.params.RESULT for p in reversed(steps) if p.step.params.RESULT), done)
         already = all(isinstance(p.decision, Done) for p in steps)
         lines.append(f"node/{node} {f'already {result}' if already else _would_be(result, end)}{end}")
-    return "\n".join(lines) or f"{outcome.plan.title}: nothing to do"
+    return "\n".join(lines) or f"{title}: nothing to do"
 
 
 def _would_be(result: str, end: str) -> str:

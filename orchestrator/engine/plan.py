@@ -1,7 +1,7 @@
 """A plan: the steps of one run, as data that can be printed, stored and resumed. No I/O, no clock.
 
 A plan has waves, which run one after another. A wave has lanes, which run in parallel. A lane has the steps of one
-node, which run in order. `docs/dev/architecture.md` has the way of a plan from the command to the cluster.
+node, which run in order. `docs/dev/architecture.md` follows a plan from the command to the cluster.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import msgspec
 
 from orchestrator.errors import FactUnreadable
 
-#: What `probe` of an action read, as JSON values, so that the journal can store them.
+#: What an action's `probe` read, as JSON values, so that the journal can store them.
 Facts = Mapping[str, Any]
 #: Step id -> the facts before this run first applied the step.
 Past = Mapping[str, Facts]
@@ -29,40 +29,40 @@ class Params(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The parameters of one kind of step, as the journal stores them.
 
     Fields with their default value are left out of the JSON form, so a later version can add fields. A default must be
-    None, a boolean, "" or (): msgspec recognises no others.
+    None, a boolean, "" or (): msgspec recognizes no others.
     """
 
     #: The name of the step, as `noun.verb`. Never change a name: it is in journals on users' disks.
     ACTION: ClassVar[str]
-    #: Where the run's lock is: `api`, `host` (a control plane's disk, for runs that stop the API server or make it
-    #: read-only) or `both`.
+    #: Where the run's lock is: `api`, `host` (the disk of a control plane node, for runs that stop the API server or
+    #: make it read-only) or `both`.
     LOCK: ClassVar[str] = "api"
     #: The step can lose data, so the operator confirms the plan even if it changes only one node.
     CONFIRMED: ClassVar[bool] = False
     #: `Step.node` is a node. Otherwise it is the name of another part of the plan, such as a step of a playbook.
     ON_NODE: ClassVar[bool] = True
-    #: What the node is after this step, whatever the command does to other nodes, such as `added`.
+    #: The node's result after this step, such as `added`, if it differs from the command's result for other nodes.
     RESULT: ClassVar[str] = ""
     #: If there is nothing to do, the reason is the result for the node.
     EXPLAINS: ClassVar[bool] = False
 
     plan: str = ""  # the name of the plan; files and jobs on hosts carry it
-    of_run: str = ""  # the run that a release undoes
+    of_run: str = ""  # the run that this plan undoes
     takes_out: bool = False  # from this step to the end of its lane, the node is out of service
-    turns_back: bool = False  # the step takes etcd back to an earlier state, and the run's lease with it
+    turns_back: bool = False  # the step reverts etcd to an earlier state, including the run's Lease
     without_api: bool = False  # the API server is down before the run starts
     lock: str = ""  # the node whose disk has the run's lock, if several runs have to use the same one
     cluster_name: str = ""  # the cluster's name, which the operator types to confirm
     address: str = ""  # the node's address and provider id, for a resume while the API server is down
     provider: str = ""
-    control_planes: tuple[str, ...] = ()  # the names of all control planes
+    control_planes: tuple[str, ...] = ()  # the names of all control plane nodes
     #: The id of an earlier step of the lane. This step is skipped if that one recorded the fact `needed` as false.
     only_if: str = ""
-    #: The same, if that one recorded it as true.
+    #: Like `only_if`, but this step is skipped if `needed` is true.
     unless: str = ""
 
     def skipped(self, previous: Past) -> bool:
-        """Return whether the facts that an earlier step recorded make this step needless."""
+        """Return whether the facts that an earlier step recorded make this step unnecessary."""
         if self.unless and previous.get(self.unless, {}).get("needed", False):
             return True
         return bool(self.only_if) and not previous.get(self.only_if, {}).get("needed", True)
@@ -108,6 +108,11 @@ class Wave:
     lanes: tuple[Lane, ...]
 
 
+def display_title(title: str) -> str:
+    """Return a plan's title for the screen. Journals and JSON call an undo `release`."""
+    return f"undo {title.removeprefix('release ')}" if title.startswith("release ") else title
+
+
 @dataclass(frozen=True, slots=True)
 class Plan:
     """All steps of one run. `kind` is the command, such as `drain`; `title` is for people, such as `drain node-1`."""
@@ -124,12 +129,12 @@ class Plan:
 
     @property
     def of_run(self) -> str:
-        """The run that this plan undoes; "" if the plan is no release."""
+        """The run that this plan undoes; "" if the plan is not an undo."""
         return next((run for step in self.steps() if (run := step.read(Params).params.of_run)), "")
 
     @property
     def control_planes(self) -> tuple[str, ...]:
-        """The names of all control planes, if a step has them."""
+        """The names of all control plane nodes, if a step recorded them."""
         return next((names for step in self.steps() if (names := step.read(Params).params.control_planes)), ())
 
     def steps_of(self, kind: type[P]) -> Iterator[Step[P]]:
@@ -178,7 +183,9 @@ class Plan:
             )
             return cls(raw["kind"], raw["title"], waves)
         except (ValueError, KeyError, TypeError) as err:
-            raise FactUnreadable(f"not a plan: {err}", remedy="the journal is damaged; start a new run") from err
+            raise FactUnreadable(
+                f"the stored plan is invalid: {err}", remedy="the journal is damaged; start a new run"
+            ) from err
 
 
 class PlanBuilder:
@@ -190,7 +197,7 @@ class PlanBuilder:
         self._latest: dict[tuple[str, str], str] = {}  # node and action -> the id of the latest step
 
     def step(self, node: str, params: P, timeout_s: float | None, mark: str = "") -> Step[P]:
-        """Return a step for the next wave. `mark` keeps the ids of equal actions on one node apart."""
+        """Return a step for the next wave. `mark` makes the ID unique if a node has the same action twice."""
         common = {name: value for name, value in self._common.items() if name in params.__struct_fields__}
         action = params.ACTION
         step_id = self._latest[node, action] = f"{len(self.waves)}/{node}/{action}{mark}"

@@ -13,37 +13,40 @@ A resumed run does the same with the steps that are not finished. `apply` may th
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Generic, Protocol, TypeVar
 
+from orchestrator import suggest
 from orchestrator.engine import retry, runs
 from orchestrator.engine.clock import Clock
-from orchestrator.engine.events import Event, Sink
+from orchestrator.engine.events import Event, Sink, failure_fields
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.lease import Lease, LeaseStore, in_thread
 from orchestrator.engine.parallel import Workers, run_all
 from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Lane, Needed, Params, Past, Plan, Step, Wave
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import GoalNotReached, Interrupted, OrchestratorError, Paused, Refused, describe_error
+from orchestrator.text import elapsed
 
 V = TypeVar("V")
 H = TypeVar("H")
 V_contra = TypeVar("V_contra", contravariant=True)
 H_contra = TypeVar("H_contra", contravariant=True)
 
-#: Most lanes of a wave that run at once. Each has its own connection to the API server.
+#: The most lanes that run in parallel. Each has its own connection to the API server.
 LANES = 16
 #: Longest pause without a check for requests to stop and for a lost lock.
 CHECK_S = 0.5
 #: A step that only waits reports the same reason again after this long. The console drops a reason that follows
 #: another too closely, and would otherwise show the outdated one for the rest of the wait.
 REPEAT_S = 10.0
+_POSITIONED = frozenset({"step.started", "step.finished", "step.skipped"})
 
-
-#: Why a step may run that an earlier step decides about.
+#: The reason shown for a step that depends on what an earlier step finds.
 IF_NEEDED = "only if it turns out to be needed"
 
 
@@ -66,7 +69,7 @@ class StepContext:
     #: Returns whether the operator asked to stop. A step with many changes then starts no more of them, waits for those
     #: that have begun, and calls `waiting`.
     stopping: Callable[[], bool] = lambda: False
-    #: Returns whether SIGTERM asked to stop. Programs on this machine may not have got it, as they get Ctrl-C.
+    #: Returns whether SIGTERM asked to stop. Unlike Ctrl-C, it may not have reached child processes.
     terminated: Callable[[], bool] = lambda: False
 
 
@@ -82,13 +85,13 @@ class Tools:
 class Action(Protocol[V_contra, H_contra]):
     """The implementation of one kind of step.
 
-    An action that only waits, and changes nothing, can have an attribute `only_waits = True`. Such a step ends at the
+    An action that only waits, and changes nothing, can have an attribute `only_waits = True`. Such a step stops at the
     first request to stop. In a preview it decides without facts, because what it waits for does not exist yet.
 
     An action that creates the host of its node can have an attribute `creates_host = True`. If such a step is needed, a
-    preview cannot probe the later steps of the node, and takes them for needed.
+    preview cannot probe the later steps of the node, and assumes that they are needed.
 
-    An action whose outcome depends on the other steps can have a method `probe_in_plan(view, step, plan)`. A preview
+    An action whose outcome depends on the other steps can have a method `probe_in_plan(reader, step, plan)`. A preview
     calls it instead of `probe`.
     """
 
@@ -137,7 +140,7 @@ def preview(plan: Plan, reader: V, actions: Mapping[str, Action[V, Any]]) -> tup
         if step.params.only_if:
             previews.append(Preview(step, Needed(IF_NEEDED)))
             continue
-        decision: Decision = Needed("once its machine is there")
+        decision: Decision = Needed("once its machine exists")
         if step.id in facts[step.node]:
             decision = actions[step.action].decide(facts[step.node][step.id], step, {})
         if isinstance(decision, Blocked) and decision.until in needed:
@@ -176,20 +179,23 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
     closed: Callable[[Lane], str] = lambda _: "",
     unattended: Callable[[str], bool] = runs.owner_process_dead,
     would_undo: Callable[[str], bool] = lambda _: True,
+    cluster: str = "",
 ) -> None:
     """Carry out the steps of `plan` that the journal does not mark as finished.
 
-    `closed` returns why no work may start on a node now, or "". Work on nodes that are out of service goes on.
-    `unattended` returns whether the process of a run is known to have ended: its lock is taken over at once.
-    `would_undo` returns whether the release of a run is worth suggesting. The first failure is raised. Its notes name
-    the step, and the failures of other steps.
+    `closed` returns why no work may start on a node now, or "". Work on nodes that are out of service continues.
+    `unattended` returns whether the process of a run is known to have exited: its lock is taken over immediately.
+    `would_undo` returns whether undoing a run would change anything. `cluster` is the cluster's name on screen.
+
+    The first failure is raised. Its notes list the step and the failures of other steps.
     """
     plan = with_typed_params(plan, actions)
-    run = _Run(plan, writer, actions, journal, clock, sink, stop, resumed, closed, would_undo)
+    run = _Run(plan, writer, actions, journal, clock, sink, stop, resumed, closed, would_undo, _positions(plan))
     began, refused = clock.now(), resumed
     run.emit(
         "run.started", title=plan.title, nodes=list(plan.nodes()), resumed=resumed, waves=len(plan.waves),
-        steps=_count_steps(plan, journal.done),
+        steps=_count_steps(plan, journal.done), cluster=cluster, node_count=len(_nodes_taken_out(plan)),
+        stops_api=any(step.params.LOCK != "api" or step.params.without_api for step in plan.steps()),
     )  # fmt: skip
     turns_back = any(step.params.turns_back for step in plan.steps())
     try:
@@ -215,6 +221,28 @@ def _count_steps(plan: Plan, done: Collection[str]) -> dict[str, dict[str, int]]
         counts[step.node]["all"] += 1
         counts[step.node]["left"] += step.id not in done
     return counts
+
+
+def _nodes_taken_out(plan: Plan) -> dict[str, int]:
+    """Return the nodes that the plan takes out of service, numbered from 1 in that order."""
+    nodes = dict.fromkeys(step.node for step in plan.steps() if step.params.takes_out)
+    return {node: number for number, node in enumerate(nodes, start=1)}
+
+
+def _positions(plan: Plan) -> dict[str, dict[str, int]]:
+    """Return step ID -> the event fields that say where the step is in the plan."""
+    totals, node_numbers = Counter(step.node for step in plan.steps()), _nodes_taken_out(plan)
+    seen: Counter[str] = Counter()
+    positions = {}
+    for lane in (lane for wave in plan.waves for lane in wave.lanes):
+        out_of_service = False
+        for step in lane.steps:
+            seen[step.node] += 1
+            positions[step.id] = {"step_number": seen[step.node], "step_count": totals[step.node]}
+            out_of_service |= step.params.takes_out
+            if out_of_service and step.node in node_numbers:
+                positions[step.id]["node_number"] = node_numbers[step.node]
+    return positions
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,6 +272,7 @@ class _Run(Generic[H]):
     resumed: bool
     closed: Callable[[Lane], str]
     would_undo: Callable[[str], bool]
+    positions: Mapping[str, Mapping[str, int]]
     lease: Lease = field(init=False)
     failures: list[_Failure] = field(default_factory=list)
 
@@ -251,6 +280,8 @@ class _Run(Generic[H]):
         self.sink.emit(Event(name, {"run": self.journal.run, **fields}, level))
 
     def emit_step(self, step: Step[Any], name: str, *, level: str = "info", **fields: Any) -> None:
+        if name in _POSITIONED:
+            fields |= self.positions[step.id]
         self.emit(name, level=level, node=step.node, step=step.id, action=step.action, **fields)
 
     def record_stop(self, err: Exception, *, refused: bool) -> None:
@@ -272,12 +303,13 @@ class _Run(Generic[H]):
                 self.journal.failed(err, step.id if step else None)
         except Refused as unwritten:
             err.add_note(str(unwritten))
+        commands = ["resume", "release"] if self.would_undo(run) else ["resume"]
         self.emit(
             "run.stopped",
             level="warning" if interrupted else "error",
             **({"node": step.node, "step": step.id} if step else {}),
             why=describe_error(err),
-            remedies=[f"orchestrator resume {run}", *([f"orchestrator release {run}"] if self.would_undo(run) else [])],
+            remedies=[suggest.orchestrator(command, run).plain() for command in commands],
         )
 
     # ---- waves and lanes --------------------------------------------------------------------------------------
@@ -292,7 +324,7 @@ class _Run(Generic[H]):
             self._run_lanes(number, wave)
             self._raise_failure()
             if not steps <= self.journal.done:
-                raise self._interrupted("stopped as asked, between two steps")
+                raise self._interrupted("stopped on request between two steps")
             self.emit("wave.finished", wave=number)
 
     def _run_lanes(self, number: int, wave: Wave) -> None:
@@ -324,7 +356,7 @@ class _Run(Generic[H]):
             step = todo.pop(0)
             try:
                 if not self._out_of_service(lane) and (why := self.closed(lane)):
-                    raise Paused(why, remedy=f"orchestrator resume {self.journal.run}    # when the window is open")
+                    raise Paused(why, remedy=self._resume_hint("resume the run when the window is open"))
                 if blocked := self._run_step(step):
                     todo = self._steps_to_repeat(lane, step, blocked) if may_repeat else []
                     if not todo:
@@ -372,17 +404,17 @@ class _Run(Generic[H]):
             self.emit_step(step, "step.skipped", outcome="skipped", took_s=0.0, why="not needed")
             return None
         action = self.actions[step.action]
-        now = action.probe(self.writer, step)
-        decision = action.decide(now, step, self.journal.previous)
+        facts = action.probe(self.writer, step)
+        decision = action.decide(facts, step, self.journal.previous)
         if isinstance(decision, Blocked):
             return decision
         interrupted = step.id in self.journal.previous and step.id not in self.journal.done
-        self.journal.started(step.id, now)
+        self.journal.started(step.id, facts)
         if isinstance(decision, Needed):
             self.emit_step(step, "step.started", why=decision.why)
             self.stop.running[step.id] = step
             try:
-                decision = self._reach_goal(step, action, now, began)
+                decision = self._reach_goal(step, action, facts, began)
             finally:
                 del self.stop.running[step.id]
             outcome = "changed"
@@ -393,7 +425,7 @@ class _Run(Generic[H]):
         self.emit_step(step, name, outcome=outcome, took_s=round(self.clock.now() - began, 3), why=decision.why)
         return None
 
-    def _reach_goal(self, step: Step[Any], action: Action[H, H], now: Facts, began: float) -> Decision:
+    def _reach_goal(self, step: Step[Any], action: Action[H, H], facts: Facts, began: float) -> Decision:
         """Apply the step, then probe until the step is Done. Apply again if `decide` says so."""
         deadline = None if step.timeout_s is None else began + step.timeout_s
         only_waits = getattr(action, "only_waits", False)
@@ -405,14 +437,14 @@ class _Run(Generic[H]):
             stopping=lambda: self.stop.soft,
             terminated=lambda: self.stop.terminated,
         )  # fmt: skip
-        self._apply(action, now, context)
+        self._apply(action, facts, context)
         last_why, reported_at = "", began
 
         def check() -> Decision:
             nonlocal last_why, reported_at
             guard()
-            now = action.probe(self.writer, step)
-            decision = action.decide(now, step, self.journal.previous)
+            latest = action.probe(self.writer, step)
+            decision = action.decide(latest, step, self.journal.previous)
             if isinstance(decision, Blocked):
                 raise Refused(decision.why, remedy=decision.remedy)
             overdue = only_waits and self.clock.now() - reported_at >= REPEAT_S
@@ -420,7 +452,7 @@ class _Run(Generic[H]):
                 last_why, reported_at = decision.why, self.clock.now()
                 self.emit_step(step, "step.waiting", why=last_why)
             if isinstance(decision, Needed) and decision.again and (deadline is None or self.clock.now() < deadline):
-                self._apply(action, now, context)
+                self._apply(action, latest, context)
             return decision
 
         try:
@@ -430,7 +462,7 @@ class _Run(Generic[H]):
                 until=lambda decision: isinstance(decision, Done),
                 clock=_InterruptibleClock(self.clock, guard),
                 deadline=deadline,
-                scheduled=lambda err, _: self.emit_step(step, "step.waiting", level="warning", why=str(err)),
+                scheduled=lambda err, _: self.emit_step(step, "step.waiting", level="warning", **failure_fields(err)),
             )
         except Interrupted as err:
             if last_why:
@@ -438,8 +470,8 @@ class _Run(Generic[H]):
             raise
         if not isinstance(decision, Done):
             raise GoalNotReached(
-                f"{step.node}: {step.action} has not reached its goal in {step.timeout_s:g} s: {decision.why}",
-                remedy=f"fix the cause, then `orchestrator resume {self.journal.run}`, which gives it as long again",
+                f"{step.node}: step {step.action} timed out after {elapsed(step.timeout_s or 0)}: {decision.why}",
+                remedy="fix the cause, then resume the run; the timeout starts again",
             )
         return decision
 
@@ -450,26 +482,29 @@ class _Run(Generic[H]):
 
     def _guard(self, deadline: float | None = None, *, finish_first: bool = True) -> None:
         """Raise an error if the run must not change anything more."""
-        # Wait until `deadline` for an API server that does not answer. `finish_first` ignores the first request to
+        # Wait until `deadline` for an API server that does not respond. `finish_first` ignores the first request to
         # stop.
         if self.stop.soft and not finish_first:
-            raise self._interrupted("stopped as asked, while it waited")
+            raise self._interrupted("stopped on request while waiting")
         self._check_hard_stop()
         self.lease.guard(deadline, _InterruptibleClock(self.clock, self._check_hard_stop))
 
     def _check_hard_stop(self) -> None:
         if self.stop.hard:
-            raise self._interrupted("stopped at once, as asked")
+            raise self._interrupted("stopped immediately on request")
 
     def _interrupted(self, why: str) -> Interrupted:
-        run = self.journal.run
-        undo = f", or undo: `orchestrator release {run}`" if self.would_undo(run) else ""
-        return Interrupted(f"run {run}: {why}", remedy=f"continue with `orchestrator resume {run}`{undo}")
+        remedy = self._resume_hint("resume the run when you are ready; finished steps are not repeated")
+        return Interrupted(f"run {self.journal.run} {why}", remedy=remedy)
+
+    def _resume_hint(self, advice: str) -> str:
+        """Return a hint. Once a step has started, the command line prints how to resume and undo the run itself."""
+        return advice if self.journal.previous else f"{advice}: {suggest.orchestrator('resume', self.journal.run)}"
 
 
 @dataclass(frozen=True, slots=True)
 class _InterruptibleClock:
-    """A clock that calls `guard` during pauses. An error of `guard` ends the pause."""
+    """A clock that calls `guard` during pauses. An error from `guard` cuts the pause short."""
 
     clock: Clock
     guard: Callable[[], None]

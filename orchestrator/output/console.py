@@ -1,4 +1,4 @@
-"""Progress for people on stderr: one line for each event."""
+"""Progress on stderr as plain lines: one for each step, plus warnings and long waits."""
 
 from __future__ import annotations
 
@@ -14,115 +14,132 @@ from orchestrator.engine.events import Event
 from orchestrator.engine.stopping import Stop
 from orchestrator.features import features
 from orchestrator.output.pace import Pace
-from orchestrator.output.text import count, in_colour, room, wrapped
-from orchestrator.text import shorten
+from orchestrator.output.progress import API_DOWN, Progress, position
+from orchestrator.output.text import count, folded, in_colour, room
+from orchestrator.text import elapsed, shorten
 
 _PLACE = re.compile(r"^wave \d+, (?P<node>.+), step \d+/(?P=node)/(?P<action>[a-z]+\.[a-z_]+)[^\s:]*")
 
-
-#: What a drain can do without.
+#: What a drain can continue without.
 _WITHOUT = {
-    "watch.budgets": "watching the budgets",
-    "watch.replacements": "watching for replacements",
-    "explain": "knowing which pods of a budget are not ready",
+    "watch.budgets": "watching PDBs",
+    "watch.replacements": "watching for replacement pods",
+    "explain": "finding out which pods of a PDB are not Ready",
 }
 
-
-#: Names in a line of progress. The JSON events have all of them.
+#: How many names a line of progress lists. The JSON events have all of them.
 NAMES = 2
+#: Events that are shown only with -v.
+DETAILS = frozenset({"step.finished", "step.skipped", "step.progress", "kubeadm.said"})
 
 
-def progress_line(f: Mapping[str, Any]) -> str:
-    """Describe the progress of a drain: `37 of 50 pods gone, 8 terminating (22 s of grace left)`."""
-    head = f"{f['total'] - f['left']} of {f['total']} {'pod' if f['total'] == 1 else 'pods'} gone"
-    if f["leaving"]:
-        grace = "" if f["grace_left_s"] is None else f" ({f['grace_left_s']} s of grace left)"
-        head += f", {f['leaving']} terminating{grace}"
-    return "; ".join([head, *(waiting_line(w) for w in f["waiting"])])
+def progress_line(drain: Mapping[str, Any]) -> str:
+    """Describe the progress of a drain: `37 of 50 pods gone, 8 terminating (22s of grace left)`."""
+    line = f"{drain['total'] - drain['left']} of {count(drain['total'], 'pod')} gone"
+    if drain["leaving"]:
+        line += f", {drain['leaving']} terminating"
+        if drain["grace_left_s"] is not None:
+            line += f" ({elapsed(drain['grace_left_s'])} of grace left)"
+    return line
 
 
-def waiting_line(w: Mapping[str, Any]) -> str:
-    """Describe what some of the pods wait for: `13 wait for 24 s: budget default/web allows 0 …`."""
-    since = f" for {w['for_s']} s" if w["for_s"] >= 2 else ""
-    verb_ = "waits" if w["count"] == 1 else "wait"
-    names = w["pods"][:NAMES]
-    more = f" and {w['count'] - len(names)} more" if w["count"] > len(names) else ""
-    named = f" ({', '.join(names)}{more})" if w["budget"] else ""
-    return f"{w['count']} {verb_}{since}: {w['why']}{named}"
+def waiting_line(wait: Mapping[str, Any], timeout_s: float | None = None) -> str:
+    """Describe what some pods are waiting for: `Waiting for a new web pod to become Ready (41s of 5m)`."""
+    line = f"Waiting for {wait['waiting_for']}" if wait.get("waiting_for") else f"Waiting: {wait['why']}"
+    notes = []
+    if wait["budget"]:
+        notes.append(wait["pods"][0] if wait["count"] == 1 else count(wait["count"], "pod"))
+    if wait["for_s"] >= 2:
+        limit_s = wait.get("limit_s") or timeout_s
+        notes.append(f"{elapsed(wait['for_s'])} of {elapsed(limit_s)}" if limit_s else elapsed(wait["for_s"]))
+    return f"{line} ({', '.join(notes)})" if notes else line
 
 
-def cause_lines(w: Mapping[str, Any]) -> list[str]:
-    """Return what Kubernetes says about the pods that are waited for, each on a line of at most 80 columns."""
-    return [f"    {shorten(cause['says'], 76)}" for cause in w.get("causes", ())[:NAMES]]
+def waiting_lines(drain: Mapping[str, Any]) -> list[str]:
+    """Return an indented line for each thing that a drain is waiting for, with the causes that Kubernetes reports."""
+    lines = []
+    for wait in drain["waiting"]:
+        lines.append(f"  {waiting_line(wait, drain.get('timeout_s'))}")
+        lines += [f"    {shorten(cause['says'], 76)}" for cause in wait.get("causes", ())[:NAMES]]
+    return lines
 
 
-def _step_started(f: Mapping[str, Any]) -> str:
-    quick = any(f["action"] in feature.quick for feature in features())
-    return "" if quick else f"{f['node']}: {verb(f['action'], f.get('step', ''))}"
+def _step_started(fields: Mapping[str, Any]) -> str:
+    return ": ".join(filter(None, [fields["node"], position(fields), verb(fields["action"], fields.get("step", ""))]))
 
 
-def _drain_progress(f: Mapping[str, Any]) -> str:
-    return "\n".join([f"{f['node']}: {progress_line(f)}", *(line for w in f["waiting"] for line in cause_lines(w))])
+def _step_skipped(fields: Mapping[str, Any]) -> str:
+    return f"{_step_started(fields)}: skipped ({fields['why']})"
 
 
-def _drain_starting(f: Mapping[str, Any]) -> str:
-    workloads = ", ".join(f"{each['workload']} {each['ready']}/{each['before']}" for each in f["workloads"])
-    return _fitted(f"{f['node']}: new pods are not ready yet: {workloads}")
+def _step_finished(fields: Mapping[str, Any]) -> str:
+    took_s = fields["took_s"]
+    return f"{_step_started(fields)}: done in {f'{took_s:.1f}s' if took_s < 10 else elapsed(took_s)}"
 
 
-def _fitted(line: str) -> str:
-    """Break a line between words for a terminal. In a pipe it stays one line."""
-    return "\n".join(wrapped(line, 2)) if room() else line
+def _drain_progress(fields: Mapping[str, Any]) -> str:
+    return "\n".join([f"{fields['node']}: {progress_line(fields)}", *waiting_lines(fields)])
 
 
-def _defragmented(f: Mapping[str, Any]) -> str:
-    after = "it does not answer yet" if f["after_bytes"] is None else f"{f['after_bytes'] / 1e6:.1f} MB"
-    return f"{f['node']}: database of {f['before_bytes'] / 1e6:.1f} MB rewritten: {after}"
+def _drain_starting(fields: Mapping[str, Any]) -> str:
+    workloads = ", ".join(f"{each['workload']} {each['ready']}/{each['before']}" for each in fields["workloads"])
+    return f"{fields['node']}: new pods are not Ready yet: {workloads}"
 
 
-#: Event -> its line, or a function that makes it. Besides the fields, a line can have `action_name` and `size_mb`.
+def _defragmented(fields: Mapping[str, Any]) -> str:
+    before = f"{fields['node']}: defragmented the database from {fields['before_bytes'] / 1e6:.1f} MB"
+    if fields["after_bytes"] is None:
+        return f"{before}; the member is not responding yet"
+    return f"{before} to {fields['after_bytes'] / 1e6:.1f} MB"
+
+
+#: Event -> its line, or a function that returns it. A line can use the event's fields and `size_mb`.
 LINES: Mapping[str, str | Callable[[Mapping[str, Any]], str]] = {
     "step.started": _step_started,
-    "step.finished": "{node}: {action_name}: done in {took_s:.1f} s",
-    "step.skipped": "{node}: {action_name}: nothing to do, {why}",
-    "retry.scheduled": "{why}; trying again",
+    "step.progress": lambda f: f"{f['node']}: {f['doing']}" if f.get("doing") else "",
+    "step.finished": _step_finished,
+    "step.skipped": _step_skipped,
+    "retry.scheduled": "{why}; retrying",
     "ssh.settings": "{why}",
     "status.waiting": "waiting: {why}",
-    "lease.taken_over": "took the cluster's run lock over from {holder} (run {from_run}), which no longer renews it",
-    "lease.lost": "lost the cluster's run lock: {why}",
-    "lease.in_doubt": (
-        "the cluster's run lock could not be renewed for {for_s} s: nothing is changed until the API server "
-        "answers again"
-    ),
-    "lease.kept": "the cluster's run lock could not be given back: {why}; others can take it over in {until_s} s",
-    "lease.unseen": "the cluster's run lock cannot be had ({why}): see that nobody else begins a run meanwhile",
+    "lease.taken_over": "took over the cluster's lock from {holder} (run {from_run}), which stopped renewing it",
+    "lease.lost": "lost the cluster's lock: {why}",
+    "lease.in_doubt": "cannot renew the cluster's lock for {for_s}s now; pausing until the API server responds",
+    "lease.kept": "could not release the cluster's lock: {why}; it expires in {until_s}s",
+    "lease.unseen": "cannot take the cluster's lock ({why}); make sure that nobody else starts a run",
     "drain.progress": _drain_progress,
-    "drain.degraded": lambda f: _fitted(
-        f"{f['node']}: goes on without {_WITHOUT.get(f['what'], f['what'])}: {f['why']}"
-    ),
+    "drain.degraded": lambda f: f"{f['node']}: continuing without {_WITHOUT.get(f['what'], f['what'])}: {f['why']}",
     "drain.group": lambda f: f"{f['node']}: next: {count(f['pods'], 'pod')} with {f['selector']}",
-    "forecast.application": lambda f: _fitted(f"{f['application']}: {f['verdict']}: {f['why']}"),
+    "forecast.application": lambda f: f"{f['application']}: {f.get('verdict_text', f['verdict'])}: {f['why']}",
     "forecast.note": "{why}",
-    "drain.stopped": lambda f: _fitted(f"{f['node']}: {f['why']}"),
-    "drain.reduced": lambda f: _fitted(f"{f['node']}: {f['why']}"),
+    "drain.stopped": "{node}: {why}",
+    "drain.reduced": "{node}: {why}",
     "drain.starting": _drain_starting,
     "kubeadm.said": "{node}: kubeadm: {line}",
-    "gate.waiting": "{node}: waits: {why}",
-    "etcd.waiting": "{node}: waits: {why}",
+    "gate.waiting": "{node}: waiting: {why}",
+    "etcd.waiting": "{node}: waiting: {why}",
     "etcd.snapshot": "{node}: snapshot verified: {file} ({size_mb:.1f} MB, {keys} keys)",
-    "etcd.recovery": "{node}: recovery set, encrypted: {file} ({size_mb:.1f} MB)",
-    "etcd.drilled": lambda f: f"{f['node']}: {'' if f['ok'] else 'WARNING: the drill failed: '}{f['result']}",
-    "etcd.stored": "{node}: stored and read back: {file} at {destination} ({size_mb:.1f} MB)",
+    "etcd.recovery": "{node}: encrypted recovery set: {file} ({size_mb:.1f} MB)",
+    "etcd.drilled": lambda f: f"{f['node']}: {'' if f['ok'] else 'WARNING: the test restore failed: '}{f['result']}",
+    "etcd.stored": "{node}: stored and verified: {file} at {destination} ({size_mb:.1f} MB)",
     "etcd.removed": "{node}: removed {snapshot} from {destination}: {why}",
     "etcd.defragmented": _defragmented,
     "etcd.reserved": "{node}: WARNING: {why}",
     "rebuild.silent": "{node}: {why}",
-    "power.late": "the next stage starts, though these are not ready yet: {why}",
+    "power.late": "starting the next stage, although these are not ready yet: {why}",
 }
 
 
+def line_of(event: Event) -> str:
+    """Return the line for an event; "" if the event is only for programs."""
+    line, fields = LINES.get(event.name, ""), event.fields
+    if callable(line):
+        return line(fields)
+    return line.format_map({**fields, "size_mb": fields.get("size_bytes", 0) / 1e6})
+
+
 def verb(action: str, step: str = "") -> str:
-    """Return the name of an action for people. `step` is the id of a step."""
+    """Return the label of an action. `step` is the ID of a step."""
     feature = next((feature for feature in features() if action in feature.steps), None)
     if feature is None:
         return action
@@ -130,15 +147,23 @@ def verb(action: str, step: str = "") -> str:
     return f"{feature.steps[action]} {mark}".rstrip()
 
 
+def _ongoing(action: str) -> str:
+    return next((feature.doing[action] for feature in features() if action in feature.doing), "")
+
+
 def doing(action: str, node: str) -> str:
     """Describe a running action, such as `draining node-1`."""
-    words = next((feature.doing[action] for feature in features() if action in feature.doing), "")
-    return f"{words} {node}" if words else f"{verb(action)} on {node}"
+    words = _ongoing(action)
+    return f"{words} {node}" if words else f'step "{verb(action)}" on {node}'
 
 
 def place(note: str) -> str:
-    """Describe the place of a failure. The runner notes it as `wave 2, node-1, step 1/node-1/node.drain`."""
-    return _PLACE.sub(lambda match: f"while {doing(match['action'], match['node'])}", note)
+    """Describe where a run failed. The runner notes it as `wave 2, node-1, step 1/node-1/node.drain`."""
+
+    def describe(match: re.Match[str]) -> str:
+        return f"{'while' if _ongoing(match['action']) else 'during'} {doing(match['action'], match['node'])}"
+
+    return _PLACE.sub(describe, note)
 
 
 def stopping_text(stop: Stop) -> str:
@@ -147,46 +172,71 @@ def stopping_text(stop: Stop) -> str:
         return "stopping now"
     running = [doing(step.action, step.node) for step in tuple(stop.running.values())]
     what = f" ({', '.join(running)})" if running else ""
-    return f"stopping as soon as it is safe{what}; press Ctrl-C again to stop at once"
+    return f"stopping as soon as it is safe{what}\nPress Ctrl-C again to stop immediately."
 
 
 def notice(text: str) -> None:
-    """Write a line to stderr without Python's buffers, for a signal may arrive in the middle of another line."""
+    """Write a line to stderr unbuffered, because a signal can arrive in the middle of another line."""
     with contextlib.suppress(OSError):  # stderr is closed
         os.write(2, f"\n{text}\n".encode())
 
 
-class Lines:
-    """A sink that writes plain lines. Repetitions are left out, and long waits are shown less and less often."""
+class Narrator:
+    """Follows a run and chooses the lines to print. Repeated lines are dropped, and long waits shown less often."""
 
-    def __init__(self, stream: TextIO, clock: Clock | None = None) -> None:
-        self._stream = stream
-        self._pace = Pace(clock or SystemClock())
-        self._lock = threading.Lock()
+    def __init__(self, clock: Clock, *, verbose: bool) -> None:
+        self.progress = Progress()
+        self._clock = clock
+        self._verbose = verbose
+        self._pace = Pace(clock)
         self._last = ""
 
+    def follow(self, event: Event) -> None:
+        """Update the progress."""
+        self.progress = self.progress.after(event, self._clock.now())
+
+    def line(self, event: Event) -> str:
+        """Return the line to print for an event, or ""."""
+        expected_outage = self.progress.is_expected_outage(event)
+        if expected_outage:
+            event = Event("retry.scheduled", {"why": API_DOWN})
+        shown = self._pace.shown(event)
+        if shown is None or (shown.name in DETAILS and not self._verbose):
+            return ""
+        line = f"{API_DOWN}; waiting for it to come back" if expected_outage else line_of(shown)
+        if not line or line == self._last:
+            return ""
+        self._last = line
+        return line
+
+
+class Lines:
+    """A sink that writes plain lines, for logs and for terminals that cannot move the cursor."""
+
+    def __init__(self, stream: TextIO, clock: Clock | None = None, *, verbose: bool = False) -> None:
+        self._stream = stream
+        self._narrator = Narrator(clock or SystemClock(), verbose=verbose)
+        self._lock = threading.Lock()
+        self._headline = ""
+
     def emit(self, event: Event) -> None:
-        """Show the event, if it is for people."""
+        """Show the event, unless it is only for programs."""
         with self._lock:
-            shown = self._pace.shown(event)
-            line = line_of(shown) if shown else ""
-            if line and line != self._last:
-                self._last = line
-                self.write(in_colour(line, "yellow", self._stream) if event.level == "warning" else line)
+            self._narrator.follow(event)
+            progress = self._narrator.progress
+            if event.name == "step.started" and progress.node_count > 1:
+                self._write_headline(f"{progress.activity()}: {progress.stage()}")
+            if line := self._narrator.line(event):
+                self.write(line, warning=event.level == "warning" and not progress.is_expected_outage(event))
 
-    def write(self, line: str) -> None:
-        """Write a line. A closed stream must not stop the run."""
-        try:
-            self._stream.write(line + "\n")
+    def _write_headline(self, headline: str) -> None:
+        if headline != self._headline:
+            self._headline = headline
+            self.write(headline)
+
+    def write(self, line: str, *, warning: bool = False) -> None:
+        """Write a line, wrapped on a terminal. A closed stream must not stop the run."""
+        with contextlib.suppress(OSError, ValueError):
+            text = folded(line, room(self._stream))
+            self._stream.write(f"{in_colour(text, 'yellow', self._stream) if warning else text}\n")
             self._stream.flush()
-        except (OSError, ValueError):
-            self._last = line
-
-
-def line_of(event: Event) -> str:
-    """Return the line for an event; "" if the event is not for people."""
-    line, fields = LINES.get(event.name, ""), event.fields
-    if callable(line):
-        return line(fields)
-    name, size_mb = verb(fields.get("action", ""), fields.get("step", "")), fields.get("size_bytes", 0) / 1e6
-    return line.format_map({**fields, "action_name": name, "size_mb": size_mb})

@@ -1,4 +1,4 @@
-"""Progress for people at a terminal: lines for past events, and below a table of the running steps."""
+"""Progress on a terminal: a headline and a row for each node, redrawn in place below any warnings."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ import contextlib
 import os
 import threading
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, TextIO
 
 from orchestrator.engine.clock import Clock, SystemClock
-from orchestrator.output.console import Lines, cause_lines, line_of, notice, progress_line, verb, waiting_line
-from orchestrator.output.pace import Pace
-from orchestrator.output.text import count
+from orchestrator.output.console import Lines, Narrator, notice, progress_line, verb, waiting_lines
+from orchestrator.output.progress import API_DOWN, STEP_ENDS, Progress
+from orchestrator.output.text import folded, room
+from orchestrator.text import elapsed, wrap
 
 if TYPE_CHECKING:
     import rich.console
@@ -22,61 +22,29 @@ if TYPE_CHECKING:
     from orchestrator.engine.events import Event
 
 REFRESHES_PER_S = 4
-#: With more nodes than this, only nodes with a running step have a row.
-ROWS = 20
-#: Events that are shown in the table, and not as lines.
-_TABLED = frozenset({"step.started", "step.waiting", "drain.progress", "kubeadm.said", "gate.waiting", "etcd.waiting"})
-_LANE_ENDS = frozenset({"step.finished", "step.skipped", "step.failed"})
+#: With more nodes than this, only nodes with a running step get a row.
+ROWS = 12
+#: Events that update a row instead of printing a line.
+_IN_ROWS = frozenset({"step.started", "step.waiting", "drain.progress", "gate.waiting", "etcd.waiting"})
+_REDRAWN = _IN_ROWS | STEP_ENDS | {"step.progress", "kubeadm.said"}
 _RUN_ENDS = frozenset({"run.finished", "run.stopped"})
-
-
-@dataclass(frozen=True, slots=True)
-class _RunningStep:
-    """The running step of one node."""
-
-    node: str
-    action: str
-    since: float  # when it began
-    why: str = ""  # what it does or waits for, where there are no numbers
-    progress: Mapping[str, Any] | None = None  # the fields of its last report, and when that came
-    progress_at: float = 0.0
-
-
-@dataclass(frozen=True, slots=True)
-class _Progress:
-    """How far the run is."""
-
-    left: Mapping[str, int]  # node -> its steps that are left, in the order of the plan
-    began: frozenset[str]  # nodes of which a step has begun in this run, or before it
-    waves: int
-    since: float
-    wave: int = 0
-
-    def state(self, node: str) -> str:
-        if not self.left[node]:
-            return "done"
-        return f"{count(self.left[node], 'step')} left" if node in self.began else "to come"
 
 
 class LiveTable:
     """A sink for terminals. A terminal that cannot move its cursor gets plain lines.
 
-    The table is removed at the end of the run, or of the process, so that the cursor always comes back. rich is
-    imported when the first step is shown.
+    The table is removed when the run or the process ends, so that the cursor always comes back.
     """
 
-    def __init__(self, stream: TextIO, clock: Clock | None = None) -> None:
+    def __init__(self, stream: TextIO, clock: Clock | None = None, *, verbose: bool = False) -> None:
         self._stream = stream
         self._clock = clock or SystemClock()
         self._lock = threading.Lock()
-        self._plain = Lines(stream)
-        self._pace = Pace(self._clock)
+        self._plain = Lines(stream, self._clock, verbose=verbose)
+        self._narrator = Narrator(self._clock, verbose=verbose)
         self._dumb = os.environ.get("TERM", "dumb") in ("dumb", "unknown", "")
         self._live: rich.live.Live | None = None
-        self._last = self._notice = ""
-        # Replaced as a whole, never changed: the thread that draws reads it without a lock.
-        self._lanes: Mapping[str, _RunningStep] = {}
-        self._plan: _Progress | None = None
+        self._notice = ""
 
     def emit(self, event: Event) -> None:
         """Show the event. A closed terminal must not stop the run."""
@@ -90,79 +58,45 @@ class LiveTable:
             self._dumb = True
 
     def notice(self, text: str) -> None:
-        """Show text above the table, which would overwrite a line. Takes no lock, for signal handlers call it."""
+        """Show text above the table. Takes no lock, because signal handlers call it."""
         self._notice = text
         if self._live is None:
             notice(text)
 
     def close(self) -> None:
-        """Remove the table, and show the cursor. Later events are plain lines."""
+        """Remove the table and show the cursor. Later events are printed as plain lines."""
         atexit.unregister(self.close)
         live, self._live = self._live, None
-        self._lanes = {}
+        self._narrator.progress = Progress()
         if live:
             with contextlib.suppress(OSError, ValueError):  # the terminal is closed
                 live.stop()
 
     def _show(self, event: Event) -> None:
-        self._note(event)
-        line = line_of(event) if event.name not in _TABLED and self._pace.shown(event) else ""
-        if line and line != self._last:
-            self._last = line
-            if self._live:
-                colour = "yellow" if event.level == "warning" else None
-                self._live.console.print(line, style=colour, markup=False, highlight=False, soft_wrap=True)
-            else:
-                self._plain.write(line)
+        self._narrator.follow(event)
+        expected_outage = self._narrator.progress.is_expected_outage(event)
+        if event.name not in _IN_ROWS and not expected_outage and (line := self._narrator.line(event)):
+            self._print(line, warning=event.level == "warning")
         if event.name in _RUN_ENDS:
             self.close()
-        elif event.name in _TABLED or event.name in _LANE_ENDS:
+        elif event.name in _REDRAWN or expected_outage:
             self._draw()
 
-    def _note(self, event: Event) -> None:
-        self._plan = self._going(event)
-        fields, now = event.fields, self._clock.now()
-        node = str(fields.get("node", ""))
-        lane = self._lanes.get(node)
-        if event.name == "step.started":
-            lane = _RunningStep(node, str(fields["action"]), now, str(fields.get("why", "")))
-        elif event.name in _LANE_ENDS:
-            lane = None
-        elif lane and event.name in ("step.waiting", "gate.waiting", "etcd.waiting"):
-            lane = replace(lane, why=str(fields.get("why", "")))
-        elif lane and event.name == "kubeadm.said":
-            lane = replace(lane, why=str(fields.get("line", "")))
-        elif lane and event.name == "drain.progress":
-            lane = replace(lane, progress=fields, progress_at=now)
-        else:
+    def _print(self, line: str, *, warning: bool) -> None:
+        if self._live is None:
+            self._plain.write(line, warning=warning)
             return
-        others = {n: known for n, known in self._lanes.items() if n != node}
-        self._lanes = {**self._lanes, node: lane} if lane else others
-
-    def _going(self, event: Event) -> _Progress | None:
-        fields, plan = event.fields, self._plan
-        if event.name == "run.started":
-            steps = fields.get("steps", {})
-            left = {node: number["left"] for node, number in steps.items()}
-            began = frozenset(node for node, number in steps.items() if number["left"] < number["all"])
-            return _Progress(left, began, fields.get("waves", 0), self._clock.now())
-        node = str(fields.get("node", ""))
-        if plan and event.name == "wave.started":
-            return replace(plan, wave=fields["wave"])
-        if plan and node in plan.left:
-            ended = event.name in ("step.finished", "step.skipped")
-            left = {**plan.left, node: max(0, plan.left[node] - ended)}
-            return replace(plan, left=left, began=plan.began | {node})
-        return plan
+        text, style = folded(line, room(self._stream)), "yellow" if warning else None
+        self._live.console.print(text, style=style, markup=False, highlight=False, soft_wrap=True)
 
     def _draw(self) -> None:
-        if self._live is None and self._lanes:
+        if self._live is None and self._narrator.progress.running:
             self._open()
         if self._live:
             self._live.refresh()
 
     def _open(self) -> None:
-        from rich.console import Console  # noqa: PLC0415  slow to import, and wanted only when there is progress
+        from rich.console import Console  # noqa: PLC0415  slow to import, and only needed once there is progress
         from rich.live import Live  # noqa: PLC0415
 
         atexit.register(self.close)
@@ -171,50 +105,67 @@ class LiveTable:
             get_renderable=self._table,
             refresh_per_second=REFRESHES_PER_S,
             transient=True,
-            # What else is written to stderr meanwhile goes above the table.
+            # Anything else that is written to stderr goes above the table.
             redirect_stdout=False,
             redirect_stderr=True,
         )
         self._live.start()
 
     def _table(self) -> rich.console.RenderableType:
-        """Return the table: a row for each node with its step, time and progress, below a line on the whole run."""
-        from rich.console import Group  # noqa: PLC0415
-        from rich.table import Table  # noqa: PLC0415
         from rich.text import Text  # noqa: PLC0415
 
-        now, lanes, plan = self._clock.now(), self._lanes, self._plan
-        several = plan is not None and len(plan.left) > 1
-        table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), header_style="bold")
-        for name in ("", "STEP", "FOR"):  # the rows of some plans are no nodes
-            table.add_column(name, no_wrap=True)
-        table.add_column("PROGRESS", overflow="fold")
-        idle = plan.left if plan and several and len(plan.left) <= ROWS else {}
-        for node in {**idle, **lanes}:
-            lane = lanes.get(node)
-            if lane:
-                progress = "\n".join(standing(lane.progress, now - lane.progress_at)) if lane.progress else lane.why
-                table.add_row(Text(node), Text(verb(lane.action)), Text(f"{now - lane.since:.0f} s"), Text(progress))
-            elif plan:
-                table.add_row(Text(node), Text(plan.state(node)), "", "", style="dim")
-        head = [self._notice, _headline(plan, lanes, now) if plan and several else ""]
-        return Group(*(Text(line) for line in head if line), table)
+        width = room(self._stream) or 80
+        lines = screen(self._narrator.progress, self._clock.now(), width)
+        return Text("\n".join([*folded(self._notice, width).splitlines(), *lines]))
 
 
-def _headline(plan: _Progress, lanes: Mapping[str, _RunningStep], now: float) -> str:
-    done = sum(1 for node, left in plan.left.items() if not left and node not in lanes)
-    to_come = sum(1 for node in plan.left if node not in plan.began)
-    counts = f"{done} of {len(plan.left)} done, {len(lanes)} at work, {to_come} to come"
-    return f"part {plan.wave} of {plan.waves}, {now - plan.since:.0f} s: {counts}"
+def screen(progress: Progress, now: float, width: int) -> list[str]:
+    """Return the lines of the table: the headline, then a row for each node."""
+    lines = []
+    if progress.title:
+        where = ", ".join(filter(None, [progress.stage(), elapsed(now - progress.since)]))
+        lines += wrap(f"{progress.activity()}: {where}", width, indent=2)
+    idle = progress.steps if len(progress.steps) <= ROWS else {}
+    nodes = list({**idle, **progress.running})
+    name_width = max(map(len, nodes), default=0)
+    position_width = max((len(step.position) for step in progress.running.values()), default=0)
+    for node in nodes:
+        name, step = node.ljust(name_width), progress.running.get(node)
+        if step is None:
+            lines += wrap(f"{name}  {_idle_state(progress, node)}", width, indent=2)
+            continue
+        start = "".join(f"{cell}  " for cell in (name, step.position.ljust(position_width)) if cell)
+        text, *waits = _running_state(progress, node, now)
+        lines += wrap(start + text, width, indent=min(len(start), width // 3))
+        lines += folded("\n".join(waits), width).splitlines()
+    return lines
 
 
-def standing(progress: Mapping[str, Any], age_s: float) -> list[str]:
-    """Describe the progress of a drain, `age_s` after its report: the numbers, then a line for each reason to wait."""
-    grace = progress["grace_left_s"]
+def _idle_state(progress: Progress, node: str) -> str:
+    total, left = progress.steps[node], progress.left[node]
+    if not left:
+        return "done"
+    return "waiting" if left == total else f"waiting ({total - left} of {total} steps done)"
+
+
+def _running_state(progress: Progress, node: str, now: float) -> list[str]:
+    """Return what the node's step is doing, then a line for each thing that a drain is waiting for."""
+    step = progress.running[node]
+    label = step.doing or verb(step.action, step.id)
+    if progress.shows_outage(node, now):
+        return [label if API_DOWN in label else f"{label} ({API_DOWN})"]
+    if step.drain:
+        pods, *waits = drain_state(step.drain, now - step.drain_at)
+        return [f"{label}: {pods}", *waits]
+    return [f"{label}: {step.why} ({elapsed(now - step.since)})" if step.why else label]
+
+
+def drain_state(drain: Mapping[str, Any], age_s: float) -> list[str]:
+    """Describe a drain `age_s` after its latest event: the pod counts, then what it is waiting for."""
+    grace_s = drain["grace_left_s"]
     aged = {
-        **progress,
-        "grace_left_s": None if grace is None else max(0, round(grace - age_s)),
-        "waiting": [],
+        **drain,
+        "grace_left_s": None if grace_s is None else max(0, round(grace_s - age_s)),
+        "waiting": [{**wait, "for_s": round(wait["for_s"] + age_s)} for wait in drain["waiting"]],
     }
-    waiting = ({**w, "for_s": round(w["for_s"] + age_s)} for w in progress["waiting"])
-    return [progress_line(aged), *(line for w in waiting for line in (waiting_line(w), *cause_lines(w)))]
+    return [progress_line(aged), *waiting_lines(aged)]

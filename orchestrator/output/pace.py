@@ -1,4 +1,4 @@
-"""Limit the lines about long waits in logs: show changes, and repeat the rest less and less often."""
+"""Rate-limit log lines about long waits: show changes, and repeat the rest less and less often."""
 
 from __future__ import annotations
 
@@ -10,15 +10,16 @@ from typing import Any
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.events import Event
 
-#: The least time between two lines about the same wait, and its share of the time waited so far.
+#: Two lines about the same wait are at least this far apart: in seconds, and as a share of the time waited so far.
 CHANGED_S = 5.0
 SHARE = 0.2
 #: The time until an unchanged line is repeated. It doubles each time.
 AGAIN_S = 60.0
-#: Reasons that last only a moment.
+#: Reasons that last only a moment, in events without the field `passing`.
 PASSING = frozenset({"its turn", "the server's answer"})
+_STEP_CHANGES = frozenset({"step.started", "step.finished", "step.skipped", "step.failed"})
 _NUMBER = re.compile(r"\d+")
-_LASTS = re.compile(r"\b\d+(\.\d+)? (s|min|h|d)\b")
+_LASTS = re.compile(r"\b(\d+(\.\d+)? ?(s|min|m|h|d))+\b")
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,30 +42,30 @@ class Pace:
         self._reasons: set[str] = set()
 
     def shown(self, event: Event) -> Event | None:
-        """Return the event as it is to be shown; None if it is not to be shown."""
+        """Return the event in the form to show; None to drop it."""
         if event.name == "step.waiting" and event.fields.get("action") == "cluster.gate":
             event = replace(event, name="gate.waiting")
         fields = event.fields
         wait = (event.name, str(fields.get("node", "")))
-        if event.name.startswith("step."):
+        if event.name in _STEP_CHANGES:
             self._lines = {key: line for key, line in self._lines.items() if key[1] != wait[1]}
             return event
         if event.name == "drain.progress":
-            return self._evacuation(event, wait)
+            return self._drain(event, wait)
         if event.name in ("gate.waiting", "etcd.waiting"):
             return event if self._due(wait, _LASTS.sub("", str(fields["why"])), CHANGED_S) else None
         if event.name == "retry.scheduled":
-            # Details in brackets, such as the request, differ while one server is away.
+            # Details in brackets, such as the request, vary during a single outage.
             return event if self._due(wait, _LASTS.sub("", str(fields["why"])).partition(" (")[0], 0.0) else None
         return event
 
-    def _evacuation(self, event: Event, wait: tuple[str, str]) -> Event | None:
+    def _drain(self, event: Event, wait: tuple[str, str]) -> Event | None:
         fields, last = event.fields, self._lines.get(wait)
-        waiting = [w for w in fields["waiting"] if w["why"] not in PASSING]
+        waiting = [w for w in fields["waiting"] if not w.get("passing", w["why"] in PASSING)]
         causes = sorted(_NUMBER.sub("", cause["says"]) for w in waiting for cause in w.get("causes", ()))
         content = (fields["left"], *sorted(_reason(w) for w in waiting), *causes)
         if len(waiting) < len(fields["waiting"]) and last and last.left == fields["left"]:
-            return None  # the next report names a lasting reason
+            return None  # the next event has a lasting reason
         if fields["left"] and not self._due(wait, content, CHANGED_S, fields["left"]):
             return None
         return replace(event, fields={**fields, "waiting": [self._short(w) for w in waiting]})
@@ -75,19 +76,20 @@ class Pace:
             self._lines[wait] = _Line(content, now, now, AGAIN_S, left)
             return True
         same = content == last.content
-        lately = max(pause_s, SHARE * (now - last.since)) if pause_s else 0.0
-        if now - last.at < (last.again_s if same else lately):
+        least_s = max(pause_s, SHARE * (now - last.since)) if pause_s else 0.0
+        if now - last.at < (last.again_s if same else least_s):
             return False
         self._lines[wait] = _Line(content, last.since, now, 2 * last.again_s if same else AGAIN_S, left)
         return True
 
     def _short(self, waiting: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Return the reason to wait: with all details the first time, then only its name."""
+        """Return the wait with all its details the first time, and without them later."""
         reason = _reason(waiting)
         if reason not in self._reasons:
             self._reasons.add(reason)
             return waiting
-        return {**waiting, "why": str(waiting["why"]).partition(";")[0]}
+        texts = {key: str(waiting[key]).partition(";")[0] for key in ("why", "waiting_for") if key in waiting}
+        return {**waiting, **texts}
 
 
 def _reason(waiting: Mapping[str, Any]) -> str:

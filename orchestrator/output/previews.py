@@ -12,7 +12,7 @@ from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, Evicti
 from orchestrator.output.console import verb
 from orchestrator.text import names
 
-#: Names in a line.
+#: How many names a line lists.
 NAMES = 10
 
 
@@ -21,10 +21,10 @@ def text(previews: Iterable[Preview]) -> str:
     lines = []
     for (node, later), steps in groupby(previews, lambda p: (p.step.node, p.decision == Needed(IF_NEEDED))):
         if later:
-            lines.append(f"  {node}: if needed: {' → '.join(verb(p.step.action) for p in steps)}")
+            lines.append(f"  {node}: if needed: {' → '.join(verb(p.step.action, p.step.id) for p in steps)}")
         else:
-            lines += [f"  {node}: {verb(p.step.action)}: {_describe(p.decision)}" for p in steps]
-    return "\n".join(["plan:", *lines]) + "\n"
+            lines += [f"  {node}: {verb(p.step.action, p.step.id)}: {_describe(p.decision)}" for p in steps]
+    return "\n".join(["Steps:", *lines]) + "\n"
 
 
 def _describe(decision: Decision) -> str:
@@ -34,7 +34,7 @@ def _describe(decision: Decision) -> str:
         case Needed(why):
             return why
         case Blocked(why):
-            return f"forbidden: {why.splitlines()[0]}"  # the rest follows in the error
+            return f"blocked: {why.splitlines()[0]}"  # the rest follows in the error
 
 
 def step_body(preview: Preview) -> dict[str, Any]:
@@ -53,13 +53,13 @@ def answer_text(answer: EvictionAnswer) -> str:
     """Describe the answer that the API server would give to an eviction."""
     match answer:
         case Evicted():
-            return "would go"
+            return "would be evicted"
         case Gone():
-            return "is gone already"
+            return "already gone"
         case BudgetExhausted(message=message):
             return f"would have to wait: {message}"
         case TryLater(why=why):
-            return f"would be asked again: {why}"
+            return f"would be retried: {why}"
         case Denied(why=why):
             return f"would be refused: {why}"
 
@@ -70,4 +70,4 @@ def answers_text(answers: Iterable[tuple[str, EvictionAnswer]]) -> str:
     for key, answer in answers:
         groups.setdefault(answer_text(answer), []).append(key)
     lines = [f"  {text}: {names(keys, NAMES)}" for text, keys in groups.items()]
-    return "\n".join(["the API server says:", *lines]) + "\n"
+    return "\n".join(["Server dry run:", *lines]) + "\n"

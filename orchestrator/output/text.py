@@ -16,7 +16,7 @@ _USUAL, _NARROWEST = 80, 20
 #: The longest label, such as `hint:`, that is not worth a line of its own.
 _LABEL = 16
 
-#: The indent of continued rows, and the room that the last column needs beside the others.
+#: The indent of continued rows, and the room that the last column needs next to the others.
 _BELOW = "    "
 _LAST = 20
 
@@ -37,11 +37,11 @@ def in_colour(text: str, colour: str, stream: TextIO) -> str:
 
 
 def ago(seconds: float) -> str:
-    """Format a time span in its largest unit, such as `41 s`, `12 min`, `5 h` or `3 d`."""
-    for unit, size in (("d", 86400), ("h", 3600), ("min", 60)):
+    """Format a time span in its largest unit, such as `41s`, `12m`, `5h` or `3d`."""
+    for unit, size in (("d", 86400), ("h", 3600), ("m", 60)):
         if seconds >= 2 * size:
-            return f"{seconds // size:.0f} {unit}"
-    return f"{max(0.0, seconds):.0f} s"
+            return f"{seconds // size:.0f}{unit}"
+    return f"{max(0.0, seconds):.0f}s"
 
 
 def day(at: float) -> str:
@@ -122,7 +122,7 @@ def _aligned(table: Sequence[Sequence[str]]) -> list[str]:
 
 
 def _folded(row: Sequence[str], widths: Sequence[int], most: int) -> list[str]:
-    """Break a row into several lines. The last column stays beside the others if there is room."""
+    """Break a row into several lines. The last column stays next to the others if there is room."""
     least = max([_LAST, *map(len, row[-1].split())])
     lines = [""]
     for cell, width in zip(row, widths, strict=False):
@@ -152,5 +152,5 @@ def limited(items: Sequence[str], most: int | None) -> list[str]:
 
 
 def bullets(items: Iterable[str]) -> list[str]:
-    """Return a list, one item on a line. Long items are broken."""
+    """Return a list, one item on a line. Long items are wrapped."""
     return [line for item in items for line in wrapped(f"  {item}", 4)]

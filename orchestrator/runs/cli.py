@@ -111,7 +111,7 @@ def release(
     """
     run = engine_runs.resolve(name_last(run, releases=False)[0])
     app = application(common, live=run_kind(engine_runs.kind_of(run)).shows_progress)
-    perform.release_run(app, run, common.output, abandon=abandon)
+    perform.undo_run(app, run, common.output, abandon=abandon)
 
 
 def name_last(run: str, *, releases: bool = True, log: Callable[[str], None] = say) -> tuple[str, str]:

@@ -1,33 +1,37 @@
-"""The plan that undoes a run, and whether `release` is worth offering for it."""
+"""The plan that undoes a run, and whether `undo` is worth suggesting. Stored plans call an undo `release`."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
 
+from orchestrator import suggest
 from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Contents
-from orchestrator.engine.plan import Past, Plan
+from orchestrator.engine.plan import Past, Plan, display_title
 from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.features import Run, load, run_kind
 from orchestrator.steps.package_holds import hold_again
 
 _CORDON, _RETURN = "node.cordon", "node.return"
-#: The step by which a playbook releases the run of its current command.
+#: The step with which a playbook undoes the run of its current command.
 _RELEASE_COMMAND = "playbook.release"
 
 
 def undo(run: str, plan: Plan, previous: Past) -> Plan:
-    """Return the plan that undoes `run`, as far as it came."""
+    """Return the plan that undoes what `run` has done so far."""
     if not run_kind(plan.kind).undo:
-        raise Refused(f"run {run} cannot be undone: {plan.title}", remedy=f"finish it: orchestrator resume {run}")
+        raise Refused(
+            f"run {run} ({display_title(plan.title)}) cannot be undone",
+            remedy=f"to finish it: {suggest.orchestrator('resume', run)}",
+        )
     return _plan_with(run_kind(plan.kind).undo, run, plan, previous)
 
 
 def undo_or_abandon(run: str, plan: Plan, previous: Past) -> Plan:
-    """Return the plan of `release --abandon`. If maintenance cannot be undone, its nodes still return to service.
+    """Return the plan of `undo --abandon`. If maintenance cannot be undone, its nodes still return to service.
 
-    Other runs whose undo refuses cannot be abandoned: they may keep components down that only `resume` starts again.
+    Other runs that refuse an undo cannot be abandoned: they may have stopped components that only `resume` starts again.
     """
     kind = run_kind(plan.kind)
     if not kind.undo:
@@ -55,7 +59,7 @@ def undoes_everything(kind: str, release: Plan) -> bool:
 
 
 def would_undo(run: str) -> bool:
-    """Return whether the release of a run has anything to do, according to the run's journal."""
+    """Return whether undoing a run would change anything, according to its journal."""
     try:
         known = journal.read(runs.directory(run))
     except OrchestratorError:
@@ -75,9 +79,9 @@ def would_undo(run: str) -> bool:
 
 
 def would_stay_open(run: str) -> bool:
-    """Return whether the run has made changes, and its release would undo none of them.
+    """Return whether the run has made changes, and `undo` would revert none of them.
 
-    Raise Refused if the run is past the point at which it can be released or abandoned.
+    Raise Refused if the run is past the point at which it can be undone or abandoned.
     """
     known = journal.read(runs.directory(run))
     if not known.previous or would_undo(run):
@@ -96,18 +100,17 @@ def _cordons(run: Contents) -> dict[str, bool]:
 
 
 def next_commands(run: str) -> list[tuple[str, str]]:
-    """Return a label and a command for each thing that can be done with a run that stopped."""
-    commands = [("go on", f"orchestrator resume {run}")]
+    """Return a label and a command for each thing that can be done with a stopped run."""
+    commands = [("To continue", suggest.orchestrator("resume", run))]
     kind = run_kind(runs.kind_of(run))
-    if not would_undo(run):
-        if kind.maintenance and any(_cordons(journal.read(runs.directory(run))).values()):
-            commands.append(("give up", f"orchestrator release {run} --abandon    # only uncordons nodes"))
-        return commands
-    if kind.keeps_versions:
-        return [*commands, ("give up", f"orchestrator release {run}    # uncordons nodes; keeps their versions")]
-    return [*commands, ("go back", f"orchestrator release {run}")]
+    if would_undo(run):
+        label = "To undo the cordons (the nodes keep their versions)" if kind.keeps_versions else "To undo"
+        commands.append((label, suggest.orchestrator("undo", run)))
+    elif kind.maintenance and any(_cordons(journal.read(runs.directory(run))).values()):
+        commands.append(("To give up and only uncordon the nodes", suggest.orchestrator("undo", run, "--abandon")))
+    return [(label, str(command)) for label, command in commands]
 
 
 def aligned(commands: Iterable[tuple[str, str]]) -> list[str]:
-    """Return labels and commands as lines."""
-    return [f"{label + ':':<8} {command}" for label, command in commands]
+    """Return a line for each label and command."""
+    return [f"{label + ':':<12} {command}" for label, command in commands]

@@ -10,12 +10,17 @@ SERVER = "https://cp-1:6443"
 
 
 class SiteApp(App):
-    """Reads a `FakeSite`, and previews plans there. Where a run would start, it keeps the plan and refuses."""
+    """Reads a `FakeSite`, and previews plans there. Where a run would start, it keeps the plan and refuses.
+
+    With `asks`, it first goes through the checks, the summary and the confirmation.
+    """
 
     plan = metadata = None
+    cluster_label = "prod"
 
-    def __init__(self, site, *args, **kwargs):
+    def __init__(self, site, *args, asks=False, **kwargs):
         super().__init__(*args, **kwargs)
+        self.asks = asks
         self.clock = site.clock
         self.session = SimpleNamespace(server=SERVER, authority=site.authority, choice=None)
         self.read_only = self.writer = site.reader()
@@ -24,9 +29,12 @@ class SiteApp(App):
     def check_not_locked(self):
         pass
 
-    def perform(self, plan, *, on_preview, metadata=None):
-        if self.settings.dry_run is not DryRun.NONE:
-            return super().perform(plan, on_preview=on_preview, metadata=metadata)
+    def perform(self, plan, *, metadata=None, **callbacks):
+        if self.asks or self.settings.dry_run is not DryRun.NONE:
+            return super().perform(plan, metadata=metadata, **callbacks)
+        return self._start(plan, metadata)
+
+    def _start(self, plan, metadata):
         self.plan, self.metadata = plan, metadata
         raise Refused("no run starts here", remedy="look at the plan")
 
@@ -38,9 +46,9 @@ class SiteApp(App):
 class SiteApps(list):
     """Makes the application of each command, and keeps them in order."""
 
-    def __init__(self, site):
-        self.site = site
+    def __init__(self, site, *, asks=False):
+        self.site, self.asks = site, asks
 
     def __call__(self, *args, **kwargs):
-        self.append(SiteApp(self.site, *args, **kwargs))
+        self.append(SiteApp(self.site, *args, asks=self.asks, **kwargs))
         return self[-1]

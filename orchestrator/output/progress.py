@@ -1,0 +1,158 @@
+"""Track where a run is from its events, and describe that in words. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from orchestrator.engine.events import Event
+from orchestrator.engine.plan import display_title
+
+API_DOWN = "API down, as expected"
+#: The API counts as down for this long after a failed request. The lock's renewals fail at most 5 s apart.
+OUTAGE_S = 8.0
+
+STEP_ENDS = frozenset({"step.finished", "step.skipped", "step.failed"})
+_WAITS = frozenset({"step.waiting", "gate.waiting", "etcd.waiting"})
+_ACTIVITIES = frozenset({"step.progress", "kubeadm.said"})
+_LOCK_TROUBLE = frozenset({"lease.renewal_failed", "lease.in_doubt"})
+
+#: The first word of a plan's title -> how a headline begins.
+_ONGOING = {
+    "add": "Adding", "back": "Backing", "cordon": "Cordoning", "defragment": "Defragmenting", "delete": "Deleting",
+    "drain": "Draining", "fence": "Fencing", "finish": "Finishing", "os-upgrade": "Updating the OS of",
+    "reboot": "Rebooting", "rebuild": "Rebuilding", "recover": "Recovering", "remove": "Removing",
+    "renew": "Renewing", "replace": "Replacing", "restore": "Restoring", "roll": "Rolling", "start": "Starting",
+    "stop": "Stopping", "uncordon": "Uncordoning", "undo": "Undoing", "upgrade": "Upgrading",
+}  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True)
+class RunningStep:
+    """The step that is running on one node."""
+
+    action: str
+    id: str
+    position: str  # such as `step 6/14`; "" if the node has only one step
+    since: float
+    node_number: int = 0  # see `Progress.node_number`
+    doing: str = ""  # shown instead of the step's label
+    why: str = ""  # what the step is waiting for
+    drain: Mapping[str, Any] | None = None  # the fields of the latest `drain.progress`
+    drain_at: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """Where a run is. Immutable, so the thread that draws the screen needs no lock."""
+
+    title: str = ""
+    cluster: str = ""
+    since: float = 0.0
+    steps: Mapping[str, int] = field(default_factory=dict)  # node -> the number of its steps
+    left: Mapping[str, int] = field(default_factory=dict)  # node -> the number of its unfinished steps
+    running: Mapping[str, RunningStep] = field(default_factory=dict)
+    node_count: int = 0  # the nodes that the run takes out of service
+    node_number: int = 1  # which of them it has reached
+    stops_api: bool = False  # API downtime is expected throughout the run
+    #: Node -> for how many more of its steps API downtime is expected.
+    restarting_api: Mapping[str, int] = field(default_factory=dict)
+    outage_at: float | None = None  # when a request last failed during expected downtime
+
+    def after(self, event: Event, now: float) -> Progress:
+        """Return the progress after an event."""
+        fields = event.fields
+        node = str(fields.get("node", ""))
+        if event.name == "run.started":
+            return _started(fields, now)
+        if self.is_expected_outage(event):
+            return replace(self, outage_at=now)
+        if event.name == "step.started":
+            return self._with_started(node, fields, now)
+        if event.name in STEP_ENDS:
+            return self._with_ended(node, failed=event.name == "step.failed")
+        step = self.running.get(node)
+        if step is None:
+            return self
+        restarting = self.restarting_api
+        if event.name in _WAITS:
+            step = replace(step, why=str(fields.get("why", "")))
+        elif event.name == "drain.progress":
+            step = replace(step, drain=fields, drain_at=now)
+        elif event.name in _ACTIVITIES:
+            step = replace(step, doing=str(fields.get("doing", step.doing)), why="")
+            if fields.get("api_down"):  # the API server may still be starting during the next step
+                restarting = {**restarting, node: 2}
+        return replace(self, running={**self.running, node: step}, restarting_api=restarting)
+
+    def _with_started(self, node: str, fields: Mapping[str, Any], now: float) -> Progress:
+        step = RunningStep(
+            fields["action"], fields.get("step", ""), position(fields), now, fields.get("node_number", 0)
+        )
+        running = {**self.running, node: step}
+        number = max(each.node_number for each in running.values()) or self.node_number
+        return replace(self, running=running, node_number=number)
+
+    def _with_ended(self, node: str, *, failed: bool) -> Progress:
+        left = dict(self.left)
+        if left.get(node) and not failed:
+            left[node] -= 1
+        restarting = {name: steps - (name == node) for name, steps in self.restarting_api.items()}
+        return replace(
+            self,
+            left=left,
+            running={name: step for name, step in self.running.items() if name != node},
+            restarting_api={name: steps for name, steps in restarting.items() if steps},
+        )
+
+    def is_expected_outage(self, event: Event) -> bool:
+        """Return whether the event only reports that the API is down while the run itself restarts it."""
+        if not self.stops_api and not self.restarting_api:
+            return False
+        failed_request = event.name not in _ACTIVITIES and bool(event.fields.get("api_down"))
+        return failed_request or event.name in _LOCK_TROUBLE
+
+    def shows_outage(self, node: str, now: float) -> bool:
+        """Return whether the node's row says that the API is down."""
+        if self.outage_at is None or now - self.outage_at > OUTAGE_S:
+            return False
+        return self.stops_api or node in self.restarting_api
+
+    def activity(self) -> str:
+        """Describe the run, such as `Upgrading prod to v1.34.3` or `Draining node-1 in prod`."""
+        title = display_title(self.title)
+        verb, _, rest = title.partition(" ")
+        ongoing = _ONGOING.get(verb, verb.capitalize())
+        if verb in _ONGOING and (not rest or rest.startswith("to ")):
+            return " ".join(filter(None, [ongoing, self.cluster, rest]))
+        place = f"in {self.cluster}" if self.cluster and self.cluster not in rest.split() else ""
+        return " ".join(filter(None, [ongoing, rest, place]))
+
+    def stage(self) -> str:
+        """Return how far the whole run is, such as `node 1 of 3`; "" if the only row says it all."""
+        if self.node_count > 1:
+            return f"node {self.node_number} of {self.node_count}"
+        if len(self.steps) < 2:
+            return ""
+        total = sum(self.steps.values())
+        return f"{total - sum(self.left.values())} of {total} steps done"
+
+
+def _started(fields: Mapping[str, Any], now: float) -> Progress:
+    steps = fields.get("steps", {})
+    return Progress(
+        title=fields.get("title", ""),
+        cluster=fields.get("cluster", ""),
+        since=now,
+        steps={node: number["all"] for node, number in steps.items()},
+        left={node: number["left"] for node, number in steps.items()},
+        node_count=fields.get("node_count", 0),
+        stops_api=fields.get("stops_api", False),
+    )
+
+
+def position(fields: Mapping[str, Any]) -> str:
+    """Return a step's position among the steps of its node, such as `step 6/14`; "" if it is the only one."""
+    total = fields.get("step_count", 0)
+    return f"step {fields['step_number']}/{total}" if total > 1 else ""
