@@ -309,5 +309,6 @@ def _refuse_blocked(decisions: Iterable[Decision]) -> None:
     blocked = [decision for decision in decisions if isinstance(decision, Blocked)]
     if not blocked:
         return
-    remedies = dict.fromkeys(b.remedy for b in blocked)
-    raise Refused("\n".join(b.why for b in blocked), remedy="\n".join(remedies))
+    hints = dict.fromkeys(line for each in blocked for line in each.remedy.splitlines())
+    flags = dict.fromkeys(flag for each in blocked for flag in each.with_flags)
+    raise Refused("\n".join(each.why for each in blocked), remedy="\n".join(hints), with_flags=tuple(flags))

@@ -13,7 +13,7 @@ _MARKS = (
     (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"),
 )  # fmt: skip
 
-#: Names in a line before it says how many more there are.
+#: How many names a line lists before it counts the rest.
 NAMES = 5
 
 _PASSWORD = re.compile(r"(://[^/@\s]*:)[^/@\s]*@")
@@ -25,7 +25,11 @@ def without_passwords(text: str) -> str:
 
 
 #: Text that is pasted: code in backticks, and a command at the start of a line or after a colon.
-_PASTED = re.compile(r"`[^`]*`|(?:^ *|(?<=: ) *)(?:KUBECONFIG=.+? |sudo )?(?:kubectl|orchestrator) [^`]*$")
+#: A sentence that only begins with a program's name is recognized by its punctuation.
+_PASTED = re.compile(
+    r"`[^`]*`|(?:^ *|(?<=: ) *)(?:KUBECONFIG=.+? |sudo )?(?:kubectl|orchestrator) "
+    r"(?![^`]*(?:\. [A-Z]|[a-z]\.$|, [a-z]))[^`]*$"
+)
 _NO_BREAK = "\N{NO-BREAK SPACE}"
 
 
@@ -45,31 +49,33 @@ def names(items: Sequence[str], most: int = NAMES, count: int | None = None) -> 
     return ", ".join(items[:most]) + (f" and {left} more" if left > 0 else "")
 
 
-#: What messages of controllers begin with. The cause follows.
+#: Boilerplate that precedes the cause in a controller's message.
 _PREAMBLE = re.compile(
     r"^(Error creating: |[Cc]reate Pod \S+ in StatefulSet \S+ failed error: |Internal error occurred: "
     r'|\(combined from similar events\): |pods "[^"]*" is forbidden: )+'
 )
-#: Source: kube-scheduler, `framework/types.go`, FitError: the reasons come in the order of the alphabet.
+#: Source: kube-scheduler, `framework/types.go`, FitError: the reasons are sorted alphabetically.
 _SCHEDULER = re.compile(r"^0/\d+ nodes are available: (.+?)\.?( no new claims to deallocate,)?( preemption: .*)?$")
-#: What the scheduler says of nodes that are to take no pods.
-_MEANT = ("were unschedulable", "had untolerated taint")
+#: The scheduler's reasons for nodes that are meant to accept no pods.
+_INTENDED = ("were unschedulable", "had untolerated taint")
 
 
 def without_preamble(message: str) -> str:
-    """Return the cause in a message of Kubernetes, on one line."""
+    """Return the cause in a Kubernetes message, on one line."""
     return _PREAMBLE.sub("", " ".join(message.split()))
 
 
 def shorten(message: str, most: int) -> str:
-    """Shorten a message of Kubernetes to `most` characters, so that the cause stays.
+    """Shorten a Kubernetes message to `most` characters, keeping the cause.
 
-    What the scheduler says of cordons and taints goes to the end. Of other errors, which are chains (`A: B: C`), the
-    last link stays.
+    The scheduler's reasons about cordons and taints go last. Other errors are chains (`A: B: C`) and keep their last
+    link.
     """
     text = without_preamble(message)
     if unplaced := _SCHEDULER.match(text):
-        text = ", ".join(sorted(unplaced[1].split(", "), key=lambda reason: any(words in reason for words in _MEANT)))
+        text = ", ".join(
+            sorted(unplaced[1].split(", "), key=lambda reason: any(words in reason for words in _INTENDED))
+        )
     if len(text) <= most:
         return text
     if unplaced and (whole := text[: most - 1].rpartition(", ")[0]):

@@ -276,6 +276,8 @@ class Lease:
                 self._emit("lease.renewal_failed", why=str(err))
             self._failing = True
             return False
+        if self._failing:
+            self._emit("lease.recovered", level="debug")
         self._failing = False
         return True
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar, Generic, TypeVar, cast
 
 import msgspec
@@ -249,6 +249,7 @@ class Blocked:
     #: done, a preview shows this one as needed.
     until: str = ""
     then: str = ""  # the reason that the preview shows in this case
+    with_flags: tuple[str, ...] = field(default=(), kw_only=True)  # as in `OrchestratorError`
 
 
 Decision = Done | Needed | Blocked

@@ -344,6 +344,9 @@ class _Run(Generic[H]):
         for other in others:
             if other.error is not first.error:
                 first.error.add_note(f"{other}: {describe_error(other.error)}")
+        if isinstance(first.error, OrchestratorError):  # one pasted command has to cover all nodes
+            errors = (each.error for each in (first, *others) if isinstance(each.error, OrchestratorError))
+            first.error.with_flags = tuple(dict.fromkeys(flag for err in errors for flag in err.with_flags))
         raise first.error
 
     def _run_lane(self, number: int, lane: Lane) -> None:
@@ -360,7 +363,7 @@ class _Run(Generic[H]):
                 if blocked := self._run_step(step):
                     todo = self._steps_to_repeat(lane, step, blocked) if may_repeat else []
                     if not todo:
-                        raise Refused(blocked.why, remedy=blocked.remedy)
+                        raise Refused(blocked.why, remedy=blocked.remedy, with_flags=blocked.with_flags)
             except BaseException as err:
                 self._add_failure(_Failure(err, step, number, self._out_of_service(lane)))
                 if not isinstance(err, Exception):
@@ -446,7 +449,7 @@ class _Run(Generic[H]):
             latest = action.probe(self.writer, step)
             decision = action.decide(latest, step, self.journal.previous)
             if isinstance(decision, Blocked):
-                raise Refused(decision.why, remedy=decision.remedy)
+                raise Refused(decision.why, remedy=decision.remedy, with_flags=decision.with_flags)
             overdue = only_waits and self.clock.now() - reported_at >= REPEAT_S
             if isinstance(decision, Needed) and (decision.why != last_why or overdue):
                 last_why, reported_at = decision.why, self.clock.now()

@@ -10,7 +10,7 @@ from orchestrator.engine.events import Event
 from orchestrator.engine.plan import display_title
 
 API_DOWN = "API down, as expected"
-#: The API counts as down for this long after a failed request. The lock's renewals fail at most 5 s apart.
+#: The API counts as down for this long after a failed request. Retries are at most 5 s apart.
 OUTAGE_S = 8.0
 
 STEP_ENDS = frozenset({"step.finished", "step.skipped", "step.failed"})
@@ -59,6 +59,7 @@ class Progress:
     #: Node -> for how many more of its steps API downtime is expected.
     restarting_api: Mapping[str, int] = field(default_factory=dict)
     outage_at: float | None = None  # when a request last failed during expected downtime
+    lock_failing: bool = False  # the cluster's lock cannot be renewed. That is reported only once for each outage
 
     def after(self, event: Event, now: float) -> Progress:
         """Return the progress after an event."""
@@ -67,7 +68,9 @@ class Progress:
         if event.name == "run.started":
             return _started(fields, now)
         if self.is_expected_outage(event):
-            return replace(self, outage_at=now)
+            return replace(self, outage_at=now, lock_failing=self.lock_failing or event.name == "lease.renewal_failed")
+        if event.name == "lease.recovered":
+            return replace(self, outage_at=None, lock_failing=False)
         if event.name == "step.started":
             return self._with_started(node, fields, now)
         if event.name in STEP_ENDS:
@@ -115,9 +118,8 @@ class Progress:
 
     def shows_outage(self, node: str, now: float) -> bool:
         """Return whether the node's row says that the API is down."""
-        if self.outage_at is None or now - self.outage_at > OUTAGE_S:
-            return False
-        return self.stops_api or node in self.restarting_api
+        failed_recently = self.outage_at is not None and now - self.outage_at <= OUTAGE_S
+        return (failed_recently or self.lock_failing) and (self.stops_api or node in self.restarting_api)
 
     def activity(self) -> str:
         """Describe the run, such as `Upgrading prod to v1.34.3` or `Draining node-1 in prod`."""
