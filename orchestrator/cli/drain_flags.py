@@ -167,7 +167,7 @@ def last_groups(texts: list[str] | None) -> tuple[str, ...]:
 
 
 def accepted_risks(accept: list[str] | None, despite: list[str] | None) -> tuple[str, ...]:
-    """Return the workloads and verdicts that `--accept ApplicationsAtRisk` and `--despite` accept, as runs store them."""
+    """Return the workloads and verdicts of `--accept ApplicationsAtRisk` and `--despite`, as runs store them."""
     given = [("--despite ", subject) for subject in split(despite)]
     given += [(f"{FLAG} {AT_RISK}=", subject) for subject in accepted_subjects(accept, AT_RISK)]
     risks: list[str] = []

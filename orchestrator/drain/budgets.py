@@ -1,4 +1,4 @@
-"""Explain why a disruption budget allows no eviction, and whether that can change. Pure."""
+"""Explain why a PDB allows no eviction, and whether that can change. Pure."""
 
 from __future__ import annotations
 
@@ -9,86 +9,88 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from orchestrator.kube.model import Budget, Pod
 
-#: How long budgets may overlap. Operators that replace one budget by others briefly have both.
+#: How long PDBs may overlap. Operators that replace one PDB by others briefly have both.
 #: Source: Rook, `pkg/operator/ceph/disruption`.
 OVERLAP_S = 60.0
-#: The remedy for pods that are not ready, and that their budget keeps all the same. Source: policy/v1
+#: The hint for pods that their PDB protects although they are not ready. Source: policy/v1
 #: `unhealthyPodEvictionPolicy`: by default, such pods may only go while enough others are healthy.
-LET_GO = "`unhealthyPodEvictionPolicy: AlwaysAllow` lets go of pods that are not ready"
-#: What a budget that needs all its pods says; `with_missing_pods` corrects it.
+ALLOW_UNHEALTHY = "set `unhealthyPodEvictionPolicy: AlwaysAllow` to let unready pods be evicted"
+#: What a PDB that needs all its pods says; `with_missing_pods` corrects it.
 _NEVER = "it can never allow an eviction"
-#: The remedy for overlapping budgets.
-ONE_BUDGET = "leave each pod to one budget"
+#: The hint for overlapping PDBs.
+ONE_BUDGET = "change the selectors so that only one PDB matches each pod"
 
 
 @dataclass(frozen=True, slots=True)
 class ClosedBudget:
-    """Why a budget allows no eviction."""
+    """Why a PDB allows no eviction."""
 
-    why: str  # the reason, with the numbers of the budget
-    remedy: str = ""  # what makes the budget allow an eviction; "" if it will once its pods are ready
+    why: str  # the reason, with the numbers of the PDB
+    remedy: str = ""  # what makes the PDB allow an eviction; "" if it will once its pods are ready
 
     @property
     def never(self) -> bool:
-        """The budget can never allow an eviction as it is."""
+        """The PDB can never allow an eviction as it is."""
         return bool(self.remedy)
 
 
 def closed(budget: Budget) -> ClosedBudget | None:
     """Explain why `budget` allows no eviction now; None if it allows one, or has no pods to protect."""
-    # Source: disruption controller: only ready pods that are not on their way out are healthy; pods without a
-    # controller are not expected, but for a `minAvailable` that is a number; `disruptionsAllowed` is 0 where nothing is
-    # expected, and while the numbers cannot be worked out (condition `DisruptionAllowed`, reason `SyncFailed`).
+    # Source: disruption controller: only ready pods that are not terminating are healthy; pods without a
+    # controller are not expected, unless `minAvailable` is an integer; `disruptionsAllowed` is 0 where nothing is
+    # expected, and while the numbers cannot be computed (condition `DisruptionAllowed`, reason `SyncFailed`).
     if budget.failed:
-        why = f"its controller cannot work it out, so it can never allow an eviction: {budget.failed}"
-        return ClosedBudget(why, "let its selector cover pods of Deployments and the like only, not those of Jobs")
+        why = f"its status cannot be computed, so {_NEVER}: {budget.failed}"
+        return ClosedBudget(why, "limit its selector to pods of scalable workloads, such as Deployments; exclude Jobs")
     if not budget.observed:
-        return ClosedBudget("its controller has not processed it yet")
+        return ClosedBudget("the disruption controller has not processed it yet")
     if budget.allowed > 0 or (budget.expected == 0 and budget.healthy == 0):
         return None
     return _counted(budget)
 
 
+def _numbers(budget: Budget) -> str:
+    return f"{budget.healthy} of {budget.expected} pods healthy, {budget.needed} required"
+
+
 def _counted(budget: Budget) -> ClosedBudget:
-    """Explain the numbers of a budget that allows no eviction."""
-    numbers = f"needs {budget.needed} healthy, has {budget.healthy} of {budget.expected}"
+    """Explain the numbers of a PDB that allows no eviction."""
+    numbers = _numbers(budget)
     if budget.expected == 0:
-        why = "its pods have no controller, so it can never allow an eviction"
-        return ClosedBudget(why, "give it a `minAvailable` that is a number, which counts them")
+        return ClosedBudget(f"its pods have no controller, so {_NEVER}", "set its `minAvailable` to an integer")
     if budget.needed >= budget.expected:
-        why = f"{numbers}: {_NEVER}"
-        number = budget.rule.startswith("minAvailable") and not budget.rule.endswith("%")
-        return ClosedBudget(
-            why, f"{'run one more replica, or ' * number}let it allow one of its pods to be away; then resume"
-        )
+        remedy = "relax the PDB to allow one unavailable pod"
+        if budget.rule.startswith("minAvailable") and not budget.rule.endswith("%"):
+            remedy = f"add a replica, or {remedy}"
+        return ClosedBudget(f"{_NEVER} ({numbers})", remedy)
     if budget.healthy <= budget.needed:
         return ClosedBudget(numbers)
-    return ClosedBudget(f"{numbers}, and allows 0 all the same: its controller has yet to see pods go")
+    return ClosedBudget(f"{numbers}, but it still counts recent evictions")
 
 
 def with_missing_pods(why: str) -> str:
-    """Correct what was said of a budget whose pods are not all there: it allows an eviction once they are."""
-    return why.replace(f": {_NEVER}", "; pods are missing")
+    """Correct the explanation of a PDB whose workload lacks pods: it allows an eviction once they exist."""
+    return why.replace(f"{_NEVER} (", "pods are missing (")
 
 
 def explained(budget: Budget) -> str:
-    """Say why a pod waits for `budget`."""
+    """Explain why a pod waits for `budget`."""
     shut = closed(budget)
-    numbers = f"needs {budget.needed} healthy, has {budget.healthy} of {budget.expected}"
-    return f"budget {budget.key} ({budget.rule}) allows {budget.allowed}: {shut.why if shut else numbers}"
+    state = f"allows {budget.allowed} at a time" if budget.allowed else "blocks eviction"
+    return f"PDB {budget.key} ({budget.rule}) {state}: {shut.why if shut else _numbers(budget)}"
 
-
-def hopeless(pod: Pod, budgets: Iterable[Budget], now: float) -> ClosedBudget | None:
-    """Explain which budgets will never let the API server evict `pod`; None if it may be evicted."""
-    # Source: `pkg/registry/core/pod/storage/eviction.go`: pods that are pending, finished or leaving bypass budgets;
-    # for one that several budgets cover it answers 500.
+def permanent_blocker(pod: Pod, budgets: Iterable[Budget], now: float) -> ClosedBudget | None:
+    """Explain which PDBs will never let the API server evict `pod`; None if it may be evicted."""
+    # Source: `pkg/registry/core/pod/storage/eviction.go`: pods that are pending, finished or terminating bypass PDBs;
+    # for one that several PDBs cover it returns 500.
     if pod.phase == "Pending" or pod.finished or pod.deleting_since is not None:
         return None
     covering = [b for b in budgets if b.covers(pod)]
     if len(covering) > 1 and now - max(b.created for b in covering) > OVERLAP_S:
         names = ", ".join(b.name for b in covering)
-        return ClosedBudget(f"covered by {len(covering)} budgets ({names}): the API evicts no such pod", ONE_BUDGET)
+        why = f"matched by {len(covering)} PDBs ({names}), so the API server refuses to evict it"
+        return ClosedBudget(why, ONE_BUDGET)
     for budget in covering:
         if budget.failed and (shut := closed(budget)) and (pod.ready or not budget.always_allow_unhealthy):
-            return ClosedBudget(f"covered by budget {budget.name}: {shut.why}", f"budget {budget.key}: {shut.remedy}")
+            return ClosedBudget(f"blocked by PDB {budget.name}: {shut.why}", f"PDB {budget.key}: {shut.remedy}")
     return None

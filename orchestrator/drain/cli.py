@@ -6,11 +6,16 @@ from typing import Annotated
 
 import typer
 
+from orchestrator.accepting import accepted_names
 from orchestrator.cli import perform, run_metrics
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import (
     Despite,
+    EmptyDir,
+    Force,
+    Grace,
+    drain_option,
     EvictionRequests,
     EvictLast,
     MaxUnavailable,
@@ -28,93 +33,130 @@ from orchestrator.cli.metrics_file import MetricsFile
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Accept, Common, Quiet
 from orchestrator.drain import plan as planners
+from orchestrator.drain.cordon import FOREIGN_CORDON
 from orchestrator.drain.eviction_requests import RequestMode
 from orchestrator.drain.moves.give_back import moving_pods
-from orchestrator.drain.params import DrainParams, MoveFirst
+from orchestrator.drain.params import AT_RISK, DrainParams, MoveFirst
 from orchestrator.drain.waves import parse_size, waves
 from orchestrator.errors import ApiForbidden, BadUsage
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.operations import App
 
-Force = Annotated[bool, typer.Option("--force", help="Also evict pods that no controller would recreate.")]
-IgnoreDaemonSets = Annotated[bool, typer.Option("--ignore-daemonsets", help="Ignore pods of DaemonSets.")]
-DeleteEmptyDir = Annotated[
-    bool, typer.Option("--delete-emptydir-data", help="Also evict pods with emptyDir volumes. Their data is deleted.")
-]
-GracePeriod = Annotated[
-    int, typer.Option("--grace-period", help="Seconds for each pod to terminate. If negative, the pod's own value.")
+_ADVANCED = "Advanced"
+
+IgnoreDaemonSets = Annotated[
+    bool, typer.Option("--ignore-daemonsets", help="Leave DaemonSet pods running. Without this, they block the drain.")
 ]
 Timeout = Annotated[
-    str, typer.Option("--timeout", help="Time for each node, such as 5m. 0: no limit.", metavar="DURATION")
-]
-PodSelector = Annotated[str, typer.Option("--pod-selector", help="Evict only pods with these labels.")]
+    str,
+    typer.Option(
+        "--timeout", "--drain-timeout", metavar="DURATION",
+        help="Time limit for each node, such as 5m; 0 means no limit. --drain-timeout is a synonym.",
+    ),
+]  # fmt: skip
+PodSelector = Annotated[str, drain_option("--pod-selector", metavar="LABELS", help="Evict only pods with these labels.")]
 DisableEviction = Annotated[
-    bool, typer.Option("--disable-eviction", help="Delete pods instead of evicting them, against disruption budgets.")
+    bool,
+    typer.Option(
+        "--disable-eviction", rich_help_panel=_ADVANCED, help="Delete pods instead of evicting them. This bypasses PDBs."
+    ),
 ]
 SkipWait = Annotated[
     int,
     typer.Option(
-        "--skip-wait-for-delete-timeout",
-        min=0,
-        help="Do not wait for pods that were deleted more than this many seconds ago. 0: wait for all.",
+        "--skip-wait-for-delete-timeout", metavar="SECONDS", min=0, rich_help_panel=_ADVANCED,
+        help="Stop waiting for pods whose grace period ended this long ago. 0 waits for all pods.",
     ),
-]
+]  # fmt: skip
 ChunkSize = Annotated[
-    int, typer.Option("--chunk-size", min=0, help="Number of objects for each request of a list. 0: all at once.")
-]
+    int,
+    typer.Option(
+        "--chunk-size", metavar="N", min=0, rich_help_panel=_ADVANCED,
+        help="Page size for list requests; 0 turns off paging.",
+    ),
+]  # fmt: skip
 Parallel = Annotated[
     int,
     typer.Option(
-        "--parallel",
-        min=1,
-        max=128,
-        help="Evictions at the same time. More than 16 gains little, and slows other clients.",
+        "--parallel", metavar="N", min=1, max=128, rich_help_panel=_ADVANCED,
+        help="Number of concurrent evictions. More than 16 gains little, and slows down other clients.",
     ),
+]  # fmt: skip
+Reason = Annotated[
+    str, typer.Option("--reason", metavar="TEXT", help="Why the node is cordoned. It is recorded on the node.")
 ]
-Reason = Annotated[str, typer.Option("--reason", help="Reason, recorded on the node.")]
+ForceOwner = Annotated[
+    bool, typer.Option("--force-owner", hidden=True, help=f"The old spelling of --accept {FOREIGN_CORDON}.")
+]
 
 
-@command("orchestrator cordon node-1 --reason 'disk is failing'", changes=True)
+@command(
+    "orchestrator cordon node-1 --reason 'disk is failing'",
+    "orchestrator cordon -l zone=a --skip-node node-3",
+    changes=True,
+)
 def cordon(
     selection: NodeSelection,
     reason: Reason = "",
     *,
     common: Common,
 ) -> None:
-    """Keep new pods off nodes, and record the owner and the reason."""
+    """Mark nodes unschedulable, and record who did it and why. Running pods are not affected."""
     selection.check()
-    app = application(common, yes=common.yes or selection.by_name)  # nodes that are named were meant
+    app = application(common, yes=common.yes or selection.by_name)  # like kubectl, do not ask about named nodes
     names = selection.resolve(app)
     perform.carry_out(app, planners.cordon(names, owner=app.owner, reason=reason), common.output, "cordoned")
 
 
-@command("orchestrator uncordon node-1", changes=True)
+@command(
+    "orchestrator uncordon node-1",
+    "orchestrator uncordon -l zone=a",
+    f"orchestrator uncordon node-1 --accept {FOREIGN_CORDON}",
+    changes=True,
+    exits={20: "Somebody else cordoned a node; nothing was changed"},
+)
 def uncordon(
     selection: NodeSelection,
-    force_owner: Annotated[bool, typer.Option("--force-owner", help="Also undo a cordon of another owner.")] = False,
+    accept: Accept = None,
+    force_owner: ForceOwner = False,
     *,
     common: Common,
 ) -> None:
-    """Let nodes take new pods again, unless another owner cordoned them."""
+    """Mark nodes schedulable again. Evicted pods are not moved back.
+
+    To remove a cordon that somebody else set, pass --accept ForeignCordon.
+    """
+    force_owner |= FOREIGN_CORDON in accepted_names(accept, [FOREIGN_CORDON])
     selection.check()
-    app = application(common, yes=common.yes or selection.by_name)  # nodes that are named were meant
+    app = application(common, yes=common.yes or selection.by_name)  # like kubectl, do not ask about named nodes
     names = selection.resolve(app)
     try:
         moving = [name for name in names if moving_pods(app.reader, name)]
-    except ApiForbidden:  # `status` names them
+    except ApiForbidden:  # `status` lists these pods
         moving = []
     plan = planners.uncordon(names, owner=app.owner, force_owner=force_owner, moving=moving)
     perform.carry_out(app, plan, common.output, "uncordoned")
 
 
-@command("orchestrator drain node-1 --ignore-daemonsets --timeout 10m --dry-run", changes=True, window=True)
+@command(
+    "orchestrator drain node-1 --ignore-daemonsets --dry-run",
+    "orchestrator drain node-1 --ignore-daemonsets --timeout 10m",
+    "orchestrator drain -l zone=a --ignore-daemonsets --max-unavailable 2",
+    "orchestrator drain node-1 --ignore-daemonsets --wait-for-jobs 2h",
+    changes=True,
+    window=True,
+    exits={
+        20: "A pod or workload blocks the drain, or an eviction was denied",
+        30: "Timed out, or a replacement pod failed; the run can be resumed",
+    },
+)
 def drain(
     selection: NodeSelection,
     force: Force = False,
     ignore_daemonsets: IgnoreDaemonSets = False,
-    delete_emptydir_data: DeleteEmptyDir = False,
-    grace_period: GracePeriod = -1,
+    delete_emptydir_data: EmptyDir = False,
+    grace_period: Grace = -1,
     timeout: Timeout = "0",
     pod_selector: PodSelector = "",
     disable_eviction: DisableEviction = False,
@@ -136,16 +178,20 @@ def drain(
     *,
     common: Common,
 ) -> None:
-    """Cordon nodes and move their pods away: one node after another, or --max-unavailable at a time.
+    """Cordon nodes and safely evict their pods, one node at a time by default.
 
-    If pods prevent the drain, or an application would not get through it (see `orchestrator forecast`), all of them are
-    named and nothing is changed. If a node fails, the run stops and the node stays cordoned. The last lines then name
-    the commands that continue and undo the run.
+    PodDisruptionBudgets (PDBs) are respected. If evicting a Deployment's pod would cause downtime, its replacement is
+    started first.
+
+    If anything would block the drain or lose data, all reasons are listed and nothing is changed. To drain such a
+    workload anyway, pass --accept ApplicationsAtRisk=NAMESPACE/NAME. If a drain fails, its node stays cordoned, and
+    you can resume or undo the run.
     """
     selection.check()
+    accepted_names(accept, (), limited=[AT_RISK])
     parse_selector("--pod-selector", pod_selector)
     if pod_selector and move_first is MoveFirst.ALWAYS:
-        raise BadUsage("--move-first always cannot be used with --pod-selector", remedy="leave one of them out")
+        raise BadUsage("--move-first always cannot be used with --pod-selector", remedy="use only one of them")
     timeout_s = duration(timeout, "--timeout")
     replacement_timeout_s = duration(replacement_timeout, "--replacement-timeout")
     size = parse_size(max_unavailable)

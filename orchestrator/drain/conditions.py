@@ -1,7 +1,7 @@
 """The conditions `DrainInProgress` and `Drained` of a node, for other tools. `kubectl drain` sets them, too.
 
 Source: KEP-5683; k8s.io/kubectl 0.38, `pkg/drain/conditions.go` and `pkg/cmd/drain/drain.go`. The reasons are those of
-kubectl: only they tell a failed drain from an uncordoned node. The messages name this program.
+kubectl: only they distinguish a failed drain from an uncordoned node. The messages name this program.
 """
 
 from __future__ import annotations
@@ -45,13 +45,13 @@ class DrainConditions:
 
     def missing(self, node: Node) -> bool:
         """Return whether the conditions of a drained node still have to be set."""
-        now = {kind: condition.status for kind, condition in node.conditions.items()}
-        return self._settable(node.name) and any(now.get(kind) != c.status for kind, c in COMPLETED.items())
+        current = {kind: condition.status for kind, condition in node.conditions.items()}
+        return self._settable(node.name) and any(current.get(kind) != c.status for kind, c in COMPLETED.items())
 
     def outdated(self, node: Node) -> bool:
-        """Return whether the conditions still tell of a drain, whoever set them, and can be cleared."""
-        now = [condition for kind, condition in node.conditions.items() if kind in UNCORDONED]
-        return self._settable(node.name) and any(c.status == "True" or c.reason == FAILED_REASON for c in now)
+        """Return whether the conditions still report a drain, whoever set them, and can be cleared."""
+        current = [condition for kind, condition in node.conditions.items() if kind in UNCORDONED]
+        return self._settable(node.name) and any(c.status == "True" or c.reason == FAILED_REASON for c in current)
 
     def set(self, writer: KubeWriter, node: str, conditions: Mapping[str, NodeCondition], run: StepContext) -> None:
         """Set both conditions of `node`. Without the permission, warn once and do not try again."""
@@ -74,7 +74,7 @@ class DrainConditions:
         try:
             yield
         except OrchestratorError as err:
-            if not err.retryable:  # otherwise the API server does not answer
+            if not err.retryable:  # otherwise the API server is unreachable
                 with suppress(OrchestratorError):  # after a lost lease or a second Ctrl-C, nothing may be changed
                     run.guard()
                     self.set(writer, node, FAILED, run)

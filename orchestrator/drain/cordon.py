@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag
 from orchestrator.drain.conditions import UNCORDONED, DrainConditions
 from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
 from orchestrator.kube.model import CordonRecord, Node
@@ -12,9 +14,13 @@ if TYPE_CHECKING:
     from orchestrator.engine.runner import StepContext
     from orchestrator.kube.protocols import KubeReader, KubeWriter
 
+#: The name by which `--accept` lets `uncordon` remove somebody else's cordon.
+FOREIGN_CORDON = "ForeignCordon"
+_SCHEDULABLE = "mark the node schedulable again"
+
 
 def describe_cordon(facts: Facts) -> str:
-    """Say who cordoned the node, and why."""
+    """Describe who cordoned the node, and why."""
     if facts["owner"] is None:
         return "cordoned by another tool, no owner recorded"
     return f"cordoned by {facts['owner']}" + (f" ({facts['reason']})" if facts["reason"] else "")
@@ -67,9 +73,9 @@ class Cordon:
 
     def decide(self, facts: Facts, step: Step[CordonParams], previous: Past) -> Decision:
         """Return Done if the node is unschedulable, whoever cordoned it."""
-        return (
-            Done(f"already {describe_cordon(facts)}") if facts["unschedulable"] else Needed("no new pods from then on")
-        )
+        if facts["unschedulable"]:
+            return Done(f"already {describe_cordon(facts)}")
+        return Needed("mark the node unschedulable")
 
     def apply(self, writer: KubeWriter, step: Step[CordonParams], facts: Facts, run: StepContext) -> None:
         record = CordonRecord(step.params.owner, step.params.reason, run.run, run.clock.wall())
@@ -77,7 +83,7 @@ class Cordon:
 
 
 class UncordonParams(Params, frozen=True):
-    """Who uncordons the node. `force_owner` also undoes the cordon of another owner."""
+    """Who uncordons the node. `force_owner` stores `--accept ForeignCordon`."""
 
     ACTION = "node.uncordon"
 
@@ -94,18 +100,19 @@ class Uncordon(_UncordonStep):
         """Return Blocked if another owner cordoned the node. Like kubectl, undo a cordon without a recorded owner."""
         if not facts["unschedulable"]:
             if facts.get("drain_conditions"):
-                return Needed("takes new pods, but its conditions tell of a drain")
-            return Done("takes new pods already")
+                return Needed("not cordoned, but its conditions still report a drain")
+            return Done("not cordoned")
         if facts["owner"] not in (None, step.params.owner) and not step.params.force_owner:
             return Blocked(
                 f"{step.node} is {describe_cordon(facts)}",
-                f"ask them, or `orchestrator uncordon {step.node} --force-owner`",
+                f"check with {facts['owner']} before you remove their cordon",
+                with_flags=(accept_flag(FOREIGN_CORDON),),
             )
         return Needed(describe_cordon(facts))
 
 
 class RestoreSchedulingParams(Params, frozen=True):
-    """Whether the node was unschedulable before the run that is released."""
+    """Whether the node was unschedulable before the run that is being undone."""
 
     ACTION = "node.restore_scheduling"
 
@@ -113,18 +120,19 @@ class RestoreSchedulingParams(Params, frozen=True):
 
 
 class RestoreScheduling(_UncordonStep):
-    """Undo a run's cordon. Cordons of others stay, also if somebody took over the cordon since."""
+    """Undo a run's cordon. Other cordons stay, including one that somebody has taken over since."""
 
     params = RestoreSchedulingParams
 
     def decide(self, facts: Facts, step: Step[RestoreSchedulingParams], previous: Past) -> Decision:
         """Return Needed only if the run cordoned the node and the record still names the run."""
         if not facts["unschedulable"]:
-            return Done("takes new pods already")
+            return Done("not cordoned")
         if step.params.found_unschedulable:
-            return Done(f"that run found it {describe_cordon(facts)}; `orchestrator uncordon {step.node}` undoes that")
+            uncordon = suggest.orchestrator("uncordon", step.node)
+            return Done(f"it was already {describe_cordon(facts)} before that run; to uncordon it: {uncordon}")
         if facts["run"] != step.params.of_run:
-            return Done(f"left alone: {describe_cordon(facts)}, not by that run")
+            return Done(f"left as it is: {describe_cordon(facts)}, not by that run")
         return Needed("cordoned by that run")
 
 
@@ -146,11 +154,11 @@ class RestoreCordonState(_UncordonStep):
         """Leave a cordon that is older than the run, or that somebody took over since."""
         before = previous.get(step.params.cordon)
         if before is None and not facts["unschedulable"]:
-            return Blocked("not cordoned yet", "resume", until=step.params.cordon, then="back into service")
+            return Blocked("not cordoned yet", "resume the run", until=step.params.cordon, then=_SCHEDULABLE)
         if not facts["unschedulable"]:
-            return Done("takes new pods")
+            return Done("not cordoned")
         if before is None or before["unschedulable"]:
-            return Done("was cordoned before, and stays so")
+            return Done("stays cordoned, as it was before this run")
         if facts["owner"] not in (None, step.params.owner):
-            return Done(f"left alone: {describe_cordon(facts)} since")
-        return Needed("back into service")
+            return Done(f"left as it is: it is now {describe_cordon(facts)}")
+        return Needed(_SCHEDULABLE)

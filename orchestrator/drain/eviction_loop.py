@@ -12,8 +12,9 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from orchestrator.accepting import accept_flag
 from orchestrator.drain.accounts import Replacing
-from orchestrator.drain.eviction_queue import EvictionQueue, Progress, State
+from orchestrator.drain.eviction_queue import EvictionQueue, Progress, State, Waiting
 from orchestrator.drain.eviction_requests import Requester, withdraw
 from orchestrator.drain.explanations import Explanation, Explanations, unready
 from orchestrator.drain.handling import EVICTION, Handling
@@ -21,13 +22,15 @@ from orchestrator.drain.moves.give_back import give_back
 from orchestrator.drain.moves.mover import Mover
 from orchestrator.drain.moves.pods import serves
 from orchestrator.drain.moves.queue import WorkloadKey
+from orchestrator.drain.params import AT_RISK
+from orchestrator.drain.waits import PASSING, WAITING_FOR
 from orchestrator.engine.parallel import TaskFailed, Workers
 from orchestrator.errors import ApiError, GoalNotReached, OrchestratorError, Refused, describe_error
 from orchestrator.kube.causes import pods_in
 from orchestrator.kube.model import Budget, Pod, PodChange
 from orchestrator.kube.protocols import Evicted, EvictionAnswer, Gone, KubeWriter
 from orchestrator.output.text import count
-from orchestrator.text import NAMES
+from orchestrator.text import NAMES, elapsed
 
 if TYPE_CHECKING:
     from orchestrator.drain.params import DrainParams
@@ -38,22 +41,22 @@ if TYPE_CHECKING:
 #: The shortest time between two reports of progress, and the longest while nothing changes.
 REPORT_S = 1.0
 HEARTBEAT_S = 10.0
-#: For one eviction. API servers were seen to need 11 s where many pods share a budget.
+#: The timeout of one eviction request. API servers have taken 11 s when many pods share a PDB.
 EVICTION_TIMEOUT_S = 30.0
 #: Between a replacement that becomes ready and the next eviction. kube-proxy syncs at most once a second, so it would
-#: miss an eviction that follows at once, and send connections to a pod that has exited. kubectl waits up to 5 s.
+#: miss an eviction that follows immediately, and send connections to a pod that has exited. kubectl waits up to 5 s.
 RESYNC_S = 1.5
-#: The least and the largest part of a drain's timeout in which pods wait for replacements and connections. Between
+#: The smallest and the largest share of a drain's timeout in which pods wait for replacements and connections. Between
 #: these, the longest grace period is left for the last pods.
 LEAST_WAITING, MOST_WAITING = 1 / 3, 1 / 2
 
 
-class Claims:
+class SharedState:
     """What the concurrent drains of this process share."""
 
     def __init__(self) -> None:
         self.pods: set[str] = set()  # UIDs of evicted pods, so that no drain counts on a pod that another removes
-        self.turns: dict[WorkloadKey, object] = {}  # so that two drains together keep to maxSurge and to a PDB
+        self.turns: dict[WorkloadKey, object] = {}  # so that two drains together respect maxSurge and the PDB
         self.lock = threading.Lock()
 
 
@@ -69,15 +72,15 @@ class NodeDrain:
         judged: JudgedPods,
         pods: tuple[Pod, ...],  # the pods to evict
         handlings: Mapping[str, Handling],  # by the key of the pod
-        claims: Claims,
+        shared: SharedState,
     ) -> None:
-        self._hands = writer
+        self._writer = writer
         self._step = step
         self._run = run
         self._workers = workers
         self._grace_s: int | None = step.params.grace_period_s
         self._remove = writer.delete if step.params.disable_eviction else writer.evict
-        self._claims = claims
+        self._shared = shared
         self._handlings = handlings
         self._began = now = run.clock.now()
         self._waits_end = self._waits_end_at(pods, now)
@@ -105,7 +108,7 @@ class NodeDrain:
             relabeled,
             answered=self._answered,
             ends_at=self._waits_end,
-            turns=claims.turns,
+            turns=shared.turns,
         )
         self._disconnector = self._mover.disconnector
         self._requester = Requester(writer, run, workers, self._queue, self._answered) if judged.by_requests else None
@@ -125,7 +128,7 @@ class NodeDrain:
         patience_s = self._step.params.replacement_timeout_s
         if not patience_s or self._step.params.disable_eviction:
             return Replacing()
-        return Replacing(uids, patience_s, ends_at, self._claims.pods)
+        return Replacing(uids, patience_s, ends_at, self._shared.pods)
 
     def _waits_end_at(self, pods: tuple[Pod, ...], now: float) -> float:
         """Return when no pod waits for its replacement or its connections any more; infinity for never."""
@@ -140,7 +143,7 @@ class NodeDrain:
         try:
             self._evict_all()
         except OrchestratorError as err:
-            if not err.retryable:  # otherwise the API server does not answer
+            if not err.retryable:  # otherwise the API server is unreachable
                 with suppress(OrchestratorError):  # after a lost lease or a second Ctrl-C, nothing may be changed
                     self._give_back()
             raise
@@ -148,16 +151,16 @@ class NodeDrain:
             self._mover.close()
 
     def _give_back(self) -> None:
-        """Leave no request and no pod without a controller behind. Evictions that were sent finish first."""
+        """Withdraw eviction requests, and return pods to their ReplicaSets. Evictions that were sent finish first."""
         if self._requester:
             self._requester.open = False
         try:
             self._finish_requests()
             if self._requester:
-                withdraw(self._hands, self._step.node, self._run)
+                withdraw(self._writer, self._step.node, self._run)
         finally:
             if self._mover.begun:
-                give_back(self._hands, self._step.node, self._handlings, self._run)
+                give_back(self._writer, self._step.node, self._handlings, self._run)
 
     def _finish_requests(self) -> None:
         """Wait for the answers to label changes and evictions, and evict the pods that have left their Services."""
@@ -197,9 +200,9 @@ class NodeDrain:
             self._fail_unless_recovered()
 
     def _fail_unless_recovered(self) -> None:
-        """Give the kept pods back. One whose replacement serves by now is evicted, and the step is repeated."""
+        """Return the kept pods to their ReplicaSets. Evict any whose replacement is ready by now; the step repeats."""
         self._finish_requests()
-        evicted = give_back(self._hands, self._step.node, self._handlings, self._run)
+        evicted = give_back(self._writer, self._step.node, self._handlings, self._run)
         self._mover.kept = {name: kept for name, kept in self._mover.kept.items() if evicted.isdisjoint(kept[0])}
         if self._mover.kept:
             raise self._replacements_failed()
@@ -217,9 +220,9 @@ class NodeDrain:
             self._requester.advance(now)
         for namespace in self._queue.namespaces_to_read(now):
             self._read_namespace(namespace)
-        with self._claims.lock:
+        with self._shared.lock:
             due = tuple(self._queue.next_evictions(now))
-            self._claims.pods.update(pod.uid for pod in due)
+            self._shared.pods.update(pod.uid for pod in due)
         for pod in due:
             if self._disconnector.expects(pod):
                 self._run.guard()
@@ -266,7 +269,7 @@ class NodeDrain:
 
         def read() -> Callable[[], None]:
             try:
-                pods: tuple[Pod, ...] | None = pods_in(self._hands, namespace)
+                pods: tuple[Pod, ...] | None = pods_in(self._writer, namespace)
             except ApiError:
                 pods = None
             return lambda: self._namespace_read(namespace, pods)
@@ -275,16 +278,16 @@ class NodeDrain:
         self._workers.submit("look", read)
 
     def _report_exceptions(self) -> None:
-        """Report applications that lose their last ready pods, and pods whose objects only finalizers keep."""
+        """Report workloads that lose their last ready pods, and pods whose objects only finalizers keep."""
         while self._queue.kept:
             key, why = self._queue.kept.pop()
-            self._run.emit("drain.degraded", level="warning", what=f"the end of {key}", why=why)
+            self._run.emit("drain.degraded", level="warning", what=f"waiting for {key} to be deleted", why=why)
         while self._queue.unreplaced:
             application = self._queue.unreplaced.pop()
-            text = unready(application.unready, self._run.clock.wall()) or "there are none"
+            text = unready(application.unready, self._run.clock.wall()) or "no new pod was created"
             causes = self._explanations.found.get(application.key, Explanation()).causes
             why = "; ".join([text, *map(str, causes)])
-            self._run.emit("drain.degraded", level="warning", what=f"ready replacements of {application.name}", why=why)
+            self._run.emit("drain.degraded", level="warning", what=f"a Ready new pod of {application.name}", why=why)
 
     def _handle(self, item: object) -> None:
         now = self._run.clock.now()
@@ -309,7 +312,7 @@ class NodeDrain:
 
     def _answered(self, pod: Pod, answer: EvictionAnswer) -> None:
         if not isinstance(answer, Evicted | Gone):
-            self._claims.pods.discard(pod.uid)
+            self._shared.pods.discard(pod.uid)
         now = self._run.clock.now()
         self._queue.answered(pod.uid, answer, now)
         self._mover.answered(pod, answer, now)
@@ -322,16 +325,16 @@ class NodeDrain:
         if self._queue.wants_replacements and "" not in self._follows_pods:
             name = "watch.replacements" if self._follows_pods else "watch.pods"
             self._follows_pods.add("")
-            self._workers.follow(name, self._hands.watch_pods("", self._pods))
+            self._workers.follow(name, self._writer.watch_pods("", self._pods))
         elif not self._follows_pods and not self._reads:
             self._follows_pods.add(node)
-            self._workers.follow("watch.pods", self._hands.watch_pods(node, self._pods, selector))
+            self._workers.follow("watch.pods", self._writer.watch_pods(node, self._pods, selector))
 
     def _follow_budgets(self) -> None:
-        """Watch budgets, once. Most drains need no such watch."""
+        """Watch PDBs, once. Most drains need no such watch."""
         if not self._follows_budgets:
             self._follows_budgets = True
-            self._workers.follow("watch.budgets", self._hands.watch_budgets())
+            self._workers.follow("watch.budgets", self._writer.watch_budgets())
 
     def _report(self, now: float) -> None:
         if now < self._report_at:
@@ -339,7 +342,7 @@ class NodeDrain:
         self._report_at = now + REPORT_S
         progress = self._explanations.progress()
         for waiting in progress.waiting:
-            self._explanations.look(waiting, now)
+            self._explanations.investigate(waiting, now)
         shown = (progress.gone, len(progress.leaving), progress.waiting, tuple(self._explanations.found.items()))
         if shown != self._reported or now >= self._heartbeat_at:
             self._reported = shown
@@ -356,24 +359,34 @@ class NodeDrain:
             leaving=len(progress.leaving),
             leaving_pods=list(progress.leaving[:NAMES]),
             grace_left_s=None if until is None else max(0, math.ceil(until - clock.wall())),
-            waiting=[
-                {
-                    "why": self._explanations.why(w),
-                    "budget": w.budget,
-                    "pods": list(w.pods[:NAMES]),
-                    "count": len(w.pods),
-                    "for_s": round(clock.now() - w.since),
-                    "causes": [{"of": cause.of, "says": cause.says} for cause in self._explanations.of(w).causes],
-                }
-                for w in progress.waiting
-            ],
+            waiting=[self._wait_fields(waiting) for waiting in progress.waiting],
         )
+
+    def _wait_fields(self, waiting: Waiting) -> dict[str, object]:
+        """Return one entry of `waiting` in the event `drain.progress`."""
+        why = self._explanations.why(waiting)
+        fields: dict[str, object] = {
+            "why": why,
+            "budget": waiting.budget,
+            "pods": list(waiting.pods[:NAMES]),
+            "count": len(waiting.pods),
+            "for_s": round(self._run.clock.now() - waiting.since),
+            "causes": [{"of": cause.of, "says": cause.says} for cause in self._explanations.of(waiting).causes],
+        }
+        if why.startswith(WAITING_FOR):
+            fields["waiting_for"] = why.removeprefix(WAITING_FOR)
+        if waiting.why in PASSING:
+            fields["passing"] = True
+        if waiting.until < math.inf:
+            fields["limit_s"] = round(waiting.until - waiting.since)
+        return fields
 
     def _timed_out(self) -> GoalNotReached:
         progress = self._explanations.progress()
         self._emit(progress)
-        head = f"{progress.left} of {count(progress.total, 'pod')} left after {self._step.timeout_s:g} s"
-        lines = [f"{self._step.node}: {head}", *self._explanations.lines(progress), *self._kept_lines()]
+        left = f"{progress.left} of {count(progress.total, 'pod')} left"
+        head = f"the drain of {self._step.node} timed out after {elapsed(self._step.timeout_s or 0.0)} with {left}"
+        lines = [head, *self._explanations.lines(progress), *self._kept_lines()]
         return GoalNotReached("\n".join(lines), remedy=self._explanations.remedy(progress))
 
     def _kept_lines(self) -> list[str]:
@@ -381,19 +394,20 @@ class NodeDrain:
 
     def _replacements_failed(self) -> GoalNotReached:
         pods = [key for keys, _ in self._mover.kept.values() for key in keys]
-        head = f"{self._step.node}: {count(len(pods), 'working pod')} not evicted, to avoid an outage"
-        required = any(self._handlings[key].required for key in pods)
-        flags = f"--despite {','.join(self._mover.kept)}{' --move-first auto' if required else ''}"
+        head = f"{count(len(pods), 'working pod')} on {self._step.node} not evicted, to avoid an outage"
+        flags = [accept_flag(AT_RISK, name) for name in self._mover.kept]
+        if any(self._handlings[key].required for key in pods):
+            flags.append("--move-first auto")
         return GoalNotReached(
             "\n".join([head, *self._kept_lines()]),
-            remedy=f"fix the cause, then resume\nto evict anyway, run it again with {flags}",
+            remedy=f"fix the new pods, then resume\n{accept_flag(AT_RISK)} evicts the working pods anyway",
+            with_flags=flags,
         )
-
 
 def _denied(node: str, denied: tuple[tuple[str, str, str], ...]) -> Refused:
     lines = [f"  {key}: {why}" for key, why, _ in denied]
     remedies = Counter(remedy for _, _, remedy in denied)
     return Refused(
-        "\n".join([f"{node}: the API server refuses to evict {count(len(denied), 'pod')}", *lines]),
+        "\n".join([f"the API server refuses to evict {count(len(denied), 'pod')} from {node}", *lines]),
         remedy=remedies.most_common(1)[0][0],
     )

@@ -2,8 +2,8 @@
 
 `drain.eviction_loop` reports events and the time to the queue, and sends the evictions that the queue returns.
 
-The queue follows the numbers of each disruption budget, so the API server rarely refuses an eviction (429), and the
-next pod is evicted as soon as its budget allows it. An application without a budget has similar numbers
+The queue follows the numbers of each PDB, so the API server rarely refuses an eviction (429), and the
+next pod is evicted as soon as its PDB allows it. A workload without a PDB has similar numbers
 (`accounts.ApplicationAccount`). They come from a list of the pods in its namespace (`namespaces_to_read`), and then
 from a watch if pods have to wait for replacements.
 """
@@ -19,9 +19,10 @@ from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from orchestrator.drain.accounts import PROBE_S, ApplicationAccount, BudgetAccount, Replacing, application_accounts
-from orchestrator.drain.budgets import LET_GO, ONE_BUDGET, OVERLAP_S
+from orchestrator.drain.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S
 from orchestrator.drain.filters import kept
-from orchestrator.drain.moves.pods import original_labels
+from orchestrator.drain.moves.pods import deployment_of, original_labels
+from orchestrator.drain.waits import RESPONSE, TURN, WAITING_FOR, waiting_for_new_pod
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, EvictionAnswer, Gone, TryLater
 
 if TYPE_CHECKING:
@@ -29,14 +30,14 @@ if TYPE_CHECKING:
 
 #: The first pause after a temporary failure, in seconds. The pause doubles up to the second value.
 RETRY_FIRST_S = 0.5
-#: kubectl always pauses so long.
+#: kubectl always pauses for this long.
 RETRY_MOST_S = 5.0
 
 
 class State(StrEnum):
     """The progress of one pod."""
 
-    MOVING = "moving"  # waits for a new pod that serves in its place
+    MOVING = "moving"  # waits for its replacement to become ready
     HELD = "held"  # waits for its turn to leave its Services
     WAITING = "waiting"
     ASKED = "asked"
@@ -48,13 +49,11 @@ class State(StrEnum):
     KEPT = "kept"  # not evicted, because its replacement fails
 
 
-#: What pods wait for that move before they end.
+#: What pods wait for while they leave their Services.
 _MOVES = {
-    State.MOVING: "new pods on other nodes, which serve first",
-    State.HELD: "their turn to leave their Services, by maxSurge",
-    State.QUIET: "their last requests; other pods serve",
+    State.HELD: f"{WAITING_FOR}maxSurge to allow another pod to leave its Services",
+    State.QUIET: f"{WAITING_FOR}in-flight requests to finish",
 }
-
 
 @dataclass(slots=True, eq=False)
 class _Item:
@@ -70,10 +69,10 @@ class _Item:
     why: str = ""
     remedy: str = ""
     overlapping_since: float | None = None
-    counted: tuple[Budget, ...] = ()  # its budgets as they were when its eviction began
+    counted: tuple[Budget, ...] = ()  # its PDBs as they were when its eviction began
 
     def tally(self) -> None:
-        """Tell the application whether this pod is ready and stays."""
+        """Tell the workload whether this pod is ready and stays."""
         if self.application:
             stays = self.state is State.WAITING and self.pod.ready and self.pod.deleting_since is None
             (self.application.here.add if stays else self.application.here.discard)(self.pod.uid)
@@ -83,13 +82,14 @@ class _Item:
 class Waiting:
     """Pods that wait for the same thing."""
 
-    why: str  # the text for people
-    budget: str  # `namespace/name` of the budget that they wait for, or ""
+    why: str  # the text for messages
+    budget: str  # `namespace/name` of the PDB that they wait for, or ""
     pods: tuple[str, ...]
     since: float  # when the first pod began to wait
-    unready: tuple[Pod, ...] = ()  # unready replacements, if the pods do not wait for a budget
-    application: str = ""  # the key of the application whose replacements they wait for, or ""
-    remedy: str = ""  # what lets them go, or ""
+    unready: tuple[Pod, ...] = ()  # unready replacements, if the pods do not wait for a PDB
+    application: str = ""  # the key of the workload whose replacements they wait for, or ""
+    remedy: str = ""  # what would unblock them, or ""
+    until: float = math.inf  # when they are evicted even without a replacement
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +116,7 @@ class EvictionQueue:
         self,
         pods: Iterable[Pod],
         *,
-        budgets: Iterable[Budget],  # all budgets; empty if the drain ignores budgets
+        budgets: Iterable[Budget],  # all PDBs; empty if the drain ignores PDBs
         parallel: int,  # the largest number of concurrent evictions
         ask_again: bool = False,  # also evict pods that are terminating, to change their grace period
         skip_wait_s: int = 0,  # do not wait for pods whose grace period ended longer ago than this; 0 waits for all
@@ -134,16 +134,16 @@ class EvictionQueue:
         self._skip_wait_s = skip_wait_s
         self._order = 0
         self._count = dict.fromkeys(State, 0)
-        self.wants_budgets = False  # an unknown budget refused an eviction, so the caller has to watch budgets
+        self.wants_budgets = False  # an unknown PDB refused an eviction, so the caller has to watch PDBs
         self.wants_replacements = False  # so the caller has to watch the pods of all nodes
         #: What moving pods wait for: new pods that are not ready. The caller sets them.
         self.new_pods: dict[str, tuple[Pod, ...]] = {State.MOVING: ()}
-        #: Applications whose last ready pods are evicted without replacements. The caller removes entries.
+        #: Workloads whose last ready pods are evicted without replacements. The caller removes entries.
         self.unreplaced: list[ApplicationAccount] = []
         #: Pods that count as gone while finalizers keep their objects, with the reason. The caller removes entries.
         self.kept: list[tuple[str, str]] = []
         self._held_back = held or {}
-        self.held_until = now  # the last eviction that this program, and not a budget, has delayed
+        self.held_until = now  # the last eviction that this program, and not a PDB, has delayed
         self._had_no_room: set[tuple[str, ...]] = set()
         self._ended: dict[str, _Item] = {}
         subjects = tuple(pods)
@@ -163,9 +163,9 @@ class EvictionQueue:
                 self._enqueue(item)
 
     def let_go(self, uid: str, now: float, *, waits: bool = True) -> None:
-        """Evict a pod that was moving or held, as soon as its budget allows it.
+        """Evict a pod that was moving or held, as soon as its PDB allows it.
 
-        Unless it `waits`, it does not wait for replacements of its application: it has already done so.
+        Unless it `waits`, it does not wait for replacements of its workload: it has already done so.
         """
         item = self._items[uid]
         if item.state in (State.MOVING, State.HELD):
@@ -180,20 +180,20 @@ class EvictionQueue:
             self._move(self._items[uid], State.KEPT)
 
     def waited_for_replacement(self, pod: Pod) -> bool:
-        """Return whether the pod had to wait for its budget or its application, which a new pod has opened."""
+        """Return whether the pod had to wait for its PDB or its workload, until a new pod became ready."""
         return self._items[pod.uid].line in self._had_no_room
 
     def budgets_covering(self, pod: Pod) -> tuple[Budget, ...]:
-        """Return the latest state of the budgets that covered a pod when it was queued."""
+        """Return the latest state of the PDBs that covered a pod when it was queued."""
         return tuple(account.budget for account in self._budgets_of(self._items[pod.uid].covers))
 
     def quiet(self, uid: str) -> None:
-        """Take in that a pod has left its Services, and is evicted soon. It takes no place of other evictions."""
+        """Record that a pod has left its Services, and is evicted soon. It does not count toward `parallel`."""
         if self._items[uid].state is State.ASKED:
             self._move(self._items[uid], State.QUIET)
 
     def request_sent(self, uid: str, now: float) -> None:
-        """Take in that a pod has an EvictionRequest. Its accounts count it as evicted, unless `answered` says no."""
+        """Record that a pod has an EvictionRequest. Its accounts count it as evicted, unless `answered` says no."""
         item = self._items[uid]
         if item.state in (State.ASKED, State.QUIET):
             item.why = ""
@@ -204,7 +204,7 @@ class EvictionQueue:
         return tuple(item.pod for item in self._items.values() if item.state is State.REQUESTED)
 
     def explain(self, uid: str, why: str) -> None:
-        """Take in what a pod with an EvictionRequest waits for."""
+        """Record what a pod with an EvictionRequest waits for."""
         self._items[uid].why = why
 
     def next_evictions(self, now: float) -> Iterator[Pod]:
@@ -234,14 +234,14 @@ class EvictionQueue:
                 yield namespace
 
     def namespace_read(self, namespace: str, pods: Iterable[Pod] | None, now: float) -> None:
-        """Take in all pods of `namespace`; None if the request failed."""
+        """Record all pods of `namespace`; None if the request failed."""
         if pods is None:
             self._looks[namespace] = now + RETRY_MOST_S
             return
         seen = tuple(pods)
         for application in self._applications.values():
             if application.identity.namespace == namespace:
-                application.look(seen, now)
+                application.set_pods(seen, now)
                 self.wants_replacements |= application.short
 
     def next_at(self, now: float) -> float | None:
@@ -271,13 +271,13 @@ class EvictionQueue:
         return self._count[State.GONE] + self._count[State.LEAVING] == len(self._items)
 
     def unanswered(self, key: str) -> None:
-        """Take in that a request about a pod has failed, so that nobody waits for its answer."""
+        """Record that a request about a pod has failed, so that nobody waits for its answer."""
         for item in self._items.values():
             if item.pod.key == key and item.state in (State.ASKED, State.QUIET):
                 self._move(item, State.WAITING)
 
     def answered(self, uid: str, answer: EvictionAnswer, now: float) -> None:
-        """Take in the API server's answer to an eviction."""
+        """Record the API server's answer to an eviction."""
         item = self._items[uid]
         if not isinstance(answer, Evicted):
             self._uncount(item)
@@ -298,7 +298,7 @@ class EvictionQueue:
                 self._move(item, State.DENIED, now)
 
     def pod_changed(self, change: PodChange, now: float) -> bool:
-        """Take in a change of a pod. Return True if a pod of this queue is gone."""
+        """Record a change of a pod. Return True if a pod of this queue is gone."""
         item = self._items.get(change.pod.uid)
         if item is None or item.state is State.GONE:
             for application in self._applications.values():
@@ -321,7 +321,7 @@ class EvictionQueue:
         return False
 
     def budget_changed(self, budget: Budget) -> None:
-        """Take in a change of a budget."""
+        """Record a change of a PDB."""
         account = self._budgets.get(budget.key)
         if account is None or account.budget.selector != budget.selector:
             self._budgets[budget.key] = BudgetAccount(budget)
@@ -364,12 +364,12 @@ class EvictionQueue:
         )
 
     def budget(self, key: str) -> Budget | None:
-        """Return the latest state of a budget."""
+        """Return the latest state of a PDB."""
         account = self._budgets.get(key)
         return account.budget if account else None
 
     def granted_at(self, key: str) -> float:
-        """Return when a budget last allowed an eviction; minus infinity if never."""
+        """Return when a PDB last allowed an eviction; minus infinity if never."""
         account = self._budgets.get(key)
         return account.granted_at if account else -math.inf
 
@@ -377,7 +377,7 @@ class EvictionQueue:
         groups: dict[tuple[str, str], list[_Item]] = defaultdict(list)
         texts: dict[str, str] = {}
         for item in self._items.values():
-            if item.state in (*_MOVES, State.WAITING, State.ASKED, State.REQUESTED):
+            if item.state in (*_MOVES, State.MOVING, State.WAITING, State.ASKED, State.REQUESTED):
                 groups[self._reason(item, texts)].append(item)
         return tuple(
             Waiting(
@@ -388,12 +388,18 @@ class EvictionQueue:
                 self._applications[key].unready if key in self._applications else self.new_pods.get(key, ()),
                 key if key in self._applications or key in self.new_pods else "",
                 next((i.remedy for i in items if i.remedy), ""),
+                self._applications[key].ends_at if key in self._applications else math.inf,
             )
             for (why, key), items in groups.items()
         )
 
     def _reason(self, item: _Item, texts: dict[str, str]) -> tuple[str, str]:
         """Return what a pod waits for, and the key of the account. `texts` caches the text of each account."""
+        if item.state is State.MOVING:
+            if State.MOVING not in texts:
+                moving = {deployment_of(i.pod) for i in self._items.values() if i.state is State.MOVING}
+                texts[State.MOVING] = waiting_for_new_pod(sorted(moving), "the old one")
+            return texts[State.MOVING], item.state
         if item.state in _MOVES:
             return _MOVES[item.state], item.state
         for key in self._line(item):
@@ -405,19 +411,18 @@ class EvictionQueue:
                 return texts[key], key
         if item.why:
             return item.why, ""
-        return ("its turn" if item.state is State.WAITING else "the server's answer"), ""
+        return (TURN if item.state is State.WAITING else RESPONSE), ""
 
     def _cut_short(self, budget: Budget) -> str:
-        """Explain pods that a budget counts as gone though nobody deletes them; "" without such pods."""
-        # Source: eviction.go: the server subtracts a pod from its budget, then deletes the pod. A client that dies in
+        """Explain pods that a PDB counts as gone though nobody deletes them; "" without such pods."""
+        # Source: eviction.go: the server subtracts a pod from its PDB, then deletes the pod. A client that dies in
         # between ends the request. The disruption controller adds the pod again after `DeletionTimeout`, 2 minutes.
         waiting = (i.pod for i in self._items.values() if i.state is State.WAITING and i.pod.deleting_since is None)
         count = sum(pod.namespace == budget.namespace and pod.name in budget.disrupted for pod in waiting)
         if not count:
             return ""
-        pods = "1 pod as gone that is" if count == 1 else f"{count} pods as gone that are"
-        evictions = "its eviction" if count == 1 else "their eviction"
-        return f"; it counts {pods} still here, because {evictions} was cut short, for up to 2 minutes"
+        evictions = "1 interrupted eviction" if count == 1 else f"{count} interrupted evictions"
+        return f"; it still counts {evictions}, which Kubernetes corrects within 2 minutes"
 
     def _account(self, key: str) -> BudgetAccount | ApplicationAccount:
         return self._budgets.get(key) or self._applications[key]
@@ -452,9 +457,9 @@ class EvictionQueue:
             item.since = now
 
     def _line(self, item: _Item) -> tuple[str, ...]:
-        """Return the accounts that have to allow the eviction; none if the API server ignores budgets for this pod."""
-        # Source: `eviction.go`: pending, finished and leaving pods bypass budgets; pods that are not ready go when the
-        # budget is met, whatever it allows.
+        """Return the accounts that have to allow the eviction; none if the API server ignores PDBs for this pod."""
+        # Source: `eviction.go`: pending, finished and terminating pods bypass PDBs; pods that are not ready go when the
+        # PDB is met, whatever it allows.
         pod = item.pod
         return item.covers if pod.ready and not pod.finished and pod.deleting_since is None else ()
 
@@ -476,7 +481,7 @@ class EvictionQueue:
             account.uncount(item.pod.name)
 
     def _granted(self, item: _Item, now: float) -> None:
-        # A budget never lists a pod without its labels as disrupted. It has counted again if it has changed.
+        # A PDB never lists a pod without its labels as disrupted. It has counted again if it has changed.
         if item.state is State.QUIET and item.counted != self.budgets_covering(item.pod):
             self._uncount(item)
         for account in self._budgets_of(item.covers):
@@ -499,18 +504,18 @@ class EvictionQueue:
             self._enqueue(item)
         else:
             if not item.pod.ready:
-                item.remedy = f"budget {key}: {LET_GO}"
+                item.remedy = f"PDB {key}: {ALLOW_UNHEALTHY}"
             self._delay(item, answer.message, answer.retry_after_s, now)
 
     def _put_off(self, item: _Item, answer: TryLater, now: float) -> None:
         why = answer.why
         if answer.overloaded:
             self._limit = max(1, self._limit // 2)
-        if answer.overlapping:  # several budgets cover the pod: retry for a while, in case somebody replaces a budget
+        if answer.overlapping:  # several PDBs cover the pod: retry for a while, in case somebody replaces a PDB
             if item.overlapping_since is None:
                 item.overlapping_since = now
             names = ", ".join(account.budget.name for account in self._budgets_of(item.covers))
-            why = f"covered by several budgets ({names}), so that the API evicts it under none" if names else why
+            why = f"matched by several PDBs ({names}), so the API server refuses to evict it" if names else why
             if now - item.overlapping_since > OVERLAP_S:
                 item.why, item.remedy = why, ONE_BUDGET
                 self._move(item, State.DENIED, now)

@@ -1,4 +1,4 @@
-"""Ask for evictions by EvictionRequests, so that the responders of a pod act first: `--eviction-requests`."""
+"""Evict pods through EvictionRequests, so that their responders can act first: `--eviction-requests`."""
 
 from __future__ import annotations
 
@@ -6,11 +6,12 @@ import math
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
+from orchestrator.drain.waits import TURN, WAITING_FOR
 from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
 from orchestrator.errors import ApiError, describe_error
 from orchestrator.kube.protocols import Evicted, TryLater
 from orchestrator.output.text import count
-from orchestrator.text import shorten
+from orchestrator.text import elapsed, shorten
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -21,21 +22,21 @@ if TYPE_CHECKING:
     from orchestrator.kube.model import EvictionRequest, Pod
     from orchestrator.kube.protocols import EvictionAnswer, KubeReader, KubeWriter
 
-#: Between two readings of the requests.
+#: The polling interval for the requests.
 READ_S = 1.0
-#: How long nobody may attend to a request. Kubernetes 1.37 stores requests, but has no controller for them. A new
+#: How long a request may go unhandled. Kubernetes 1.37 stores requests, but has no controller for them. A new
 #: leader of the controller managers takes over after 15 s.
 UNATTENDED_S = 30.0
-#: The controller passes over a responder after 20 minutes without a heartbeat. If it does not, it is gone as well.
+#: The controller skips a responder after 20 minutes without a heartbeat. If it does not, it is gone as well.
 #: Source: k8s.io/api 0.38, `lifecycle/v1alpha1/types.go`, Eviction.
 SILENT_S = 25 * 60.0
-#: The last responder of each pod. It calls the eviction API, and reports at once. Source: Kubernetes 1.38,
+#: The last responder of each pod. It calls the eviction API, and reports immediately. Source: Kubernetes 1.38,
 #: `pkg/controller/imperativeevictionresponder`.
 EVICTOR = "imperative-eviction.k8s.io/evictor"
 #: The longest report of a responder in a message.
 SENTENCE = 200
 #: Puts a pod back into the queue.
-_AGAIN = TryLater("its turn", retry_after_s=0.0)
+_AGAIN = TryLater(TURN, retry_after_s=0.0)
 
 
 class RequestMode(StrEnum):
@@ -63,7 +64,7 @@ class Requester:
         queue: EvictionQueue,
         answered: Callable[[Pod, EvictionAnswer], None],  # gets the answer for a pod that has no request after all
     ) -> None:
-        self._hands = writer
+        self._writer = writer
         self._run = run
         self._workers = workers
         self._queue = queue
@@ -76,7 +77,7 @@ class Requester:
     def takes(self, pod: Pod) -> bool:
         """Return whether `pod` gets a request."""
         # Source: the evictor leaves the object of a finished pod in place. A request has no grace period, so
-        # `--grace-period` holds wherever no responder is passed over for it.
+        # pods without responders are evicted directly if `--grace-period` is set.
         wanted = pod.responders or self._run.step.params.grace_period_s is None
         running = not pod.finished and pod.deleting_since is None
         return self.open and bool(wanted) and running and pod.uid not in self._declined
@@ -85,13 +86,13 @@ class Requester:
         """Request the eviction of `pod`."""
 
         def request() -> Callable[[], None]:
-            # The evictor repeats a refused eviction for ever, with pauses of up to 10 minutes. So a pod that has no
-            # other responder waits in the queue, which follows budgets and reports denials.
-            answer = Evicted() if pod.responders else self._hands.would_evict(pod, grace_s=None, timeout_s=timeout_s)
+            # The evictor repeats a refused eviction forever, with pauses of up to 10 minutes. So a pod that has no
+            # other responder waits in the queue, which follows PDBs and reports denials.
+            answer = Evicted() if pod.responders else self._writer.would_evict(pod, grace_s=None, timeout_s=timeout_s)
             if not isinstance(answer, Evicted):
                 return lambda: self._answered(pod, answer)
             try:
-                self._hands.request_eviction(pod)
+                self._writer.request_eviction(pod)
             except ApiError as err:
                 if err.retryable:
                     raise
@@ -108,8 +109,8 @@ class Requester:
         self._read_at = math.inf
 
         def read() -> Callable[[], None]:
-            requests = self._hands.eviction_requests(self._run.step.node) or ()
-            return lambda: self._take_in(requests)
+            requests = self._writer.eviction_requests(self._run.step.node) or ()
+            return lambda: self._update(requests)
 
         self._workers.submit("look", read)
 
@@ -117,7 +118,7 @@ class Requester:
         now = self._attended_at[pod.uid] = self._run.clock.now()
         self._queue.request_sent(pod.uid, now)
 
-    def _take_in(self, requests: Iterable[EvictionRequest]) -> None:
+    def _update(self, requests: Iterable[EvictionRequest]) -> None:
         now, by_pod = self._run.clock.now(), {request.pod_uid: request for request in requests}
         self._read_at = now + READ_S
         for pod in self._queue.requested():
@@ -128,18 +129,18 @@ class Requester:
                 self._decline(pod, request.failure)  # a responder may also end a pod, and leave its object
             elif _attended(request, self._run.clock.wall()):
                 self._attended_at[pod.uid] = now
-                says = shorten(request.says, SENTENCE) or "it has not reported yet"
-                self._queue.explain(pod.uid, f"responder {request.responder}: {says}")
+                says = shorten(request.says, SENTENCE) or "no report yet"
+                self._queue.explain(pod.uid, f"{WAITING_FOR}responder {request.responder}: {says}")
             elif now - self._attended_at[pod.uid] < UNATTENDED_S:
-                self._queue.explain(pod.uid, "a controller for eviction requests")
+                self._queue.explain(pod.uid, f"{WAITING_FOR}a controller to handle the EvictionRequest")
             else:
                 if self.open:
-                    self._warn("eviction requests", f"no controller has attended to them for {UNATTENDED_S:g} s")
+                    self._warn("EvictionRequests", f"no controller has handled them for {elapsed(UNATTENDED_S)}")
                 self.open = False
                 self._decline(pod, "")
 
     def _decline(self, pod: Pod, why: str) -> None:
-        """Leave a pod to an ordinary eviction. Say why, if somebody wanted to be asked."""
+        """Fall back to an ordinary eviction. Warn if that bypasses the pod's responders."""
         if why and pod.responders:
             self._warn(f"the responders of {pod.key}", why)
         self._declined.add(pod.uid)
@@ -162,7 +163,7 @@ class WithdrawRequestsParams(Params, frozen=True):
 
 
 class WithdrawRequests:
-    """The step of a release that leaves no request behind: Kubernetes would go on evicting without the run."""
+    """The undo step that withdraws requests. Otherwise Kubernetes would keep evicting pods after the run."""
 
     params = WithdrawRequestsParams
 
@@ -171,7 +172,7 @@ class WithdrawRequests:
 
     def decide(self, facts: Facts, step: Step[WithdrawRequestsParams], previous: Past) -> Decision:
         """Return Needed while a request for a pod of the node exists."""
-        return Needed(count(facts["requests"], "eviction request")) if facts["requests"] else Done("there are none")
+        return Needed(count(facts["requests"], "EvictionRequest")) if facts["requests"] else Done("there are none")
 
     def apply(self, writer: KubeWriter, step: Step[WithdrawRequestsParams], facts: Facts, run: StepContext) -> None:
         withdraw(writer, step.node, run)

@@ -31,7 +31,7 @@ def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Seque
         if fate.node == node and fate.name in handlings
     }
     obstacles = {key: each.obstacle.why for key, each in handlings.items() if each.obstacle}
-    homeless = [pod for pod in pods if moves(pod) and not ignores_cordon(pod) and not handlings[pod.key].has_room]
+    unschedulable = [pod for pod in pods if moves(pod) and not ignores_cordon(pod) and not handlings[pod.key].has_room]
     others = [each for each in survey.facts.nodes if each.name != node]
     blocked = [pod for pod in pods if pod.ready and pod.key in fates and fates[pod.key][1].verdict is Verdict.NEVER]
     found = {
@@ -44,7 +44,7 @@ def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Seque
         },
         "stay": {key: [why] for key, why in obstacles.items() if handlings[key].required},
         "notes": _always_blocking([pod for pod in blocked if not handlings[pod.key].moves_first], survey.facts.budgets),
-        "without": {f"another node for {count(len(homeless), 'pod')}": why_no_node(others)} if homeless else {},
+        "without": {f"another node for {count(len(unschedulable), 'pod')}": why_no_node(others)} if unschedulable else {},
     }
     return {name: value for name, value in found.items() if value}
 
@@ -58,7 +58,7 @@ def _may_relabel(handling: Handling) -> bool:
 def _always_blocking(pods: Sequence[Pod], budgets: Iterable[Budget]) -> list[str]:
     """List the PDBs of these pods that can never allow an eviction as they are."""
     return [
-        f"budget {budget.key} ({budget.rule}): {shut.why}"
+        f"PDB {budget.key} ({budget.rule}): {shut.why}"
         for budget in (budgets if pods else ())
         if (shut := closed(budget)) and shut.never and any(budget.covers(pod) for pod in pods)
     ]

@@ -25,9 +25,9 @@ def _actions(tools: Tools) -> Actions:
 
 FEATURE = Feature(
     commands=(
-        Command("cordon", "Keep new pods off nodes", "drain.cli:cordon"),
-        Command("uncordon", "Let nodes take new pods again", "drain.cli:uncordon"),
-        Command("drain", "Cordon nodes and move their pods away", "drain.cli:drain"),
+        Command("cordon", "Mark nodes unschedulable", "drain.cli:cordon"),
+        Command("uncordon", "Mark nodes schedulable again", "drain.cli:uncordon"),
+        Command("drain", "Cordon nodes and safely evict their pods", "drain.cli:drain"),
     ),
     permissions={
         "cordon": (*need.FINDING, *need.SCHEDULING),
@@ -39,15 +39,15 @@ FEATURE = Feature(
         "node.uncordon": "uncordon",
         "node.wait_for_jobs": "wait for Jobs",
         "node.drain": "drain",
-        "node.restore_scheduling": "put back as found",
-        "node.end_moves": "end the moves of pods",
-        "node.withdraw_requests": "withdraw eviction requests",
-        "node.return": "back into service",
+        "node.restore_scheduling": "remove the run's cordon",
+        "node.end_moves": "return pods to their ReplicaSets",
+        "node.withdraw_requests": "withdraw EvictionRequests",
+        "node.return": "uncordon",
     },
     doing={
         "node.cordon": "cordoning",
         "node.uncordon": "uncordoning",
-        "node.wait_for_jobs": "waiting for the Jobs of",
+        "node.wait_for_jobs": "waiting for the Jobs on",
         "node.drain": "draining",
     },
     quick=frozenset({"node.cordon", "node.uncordon", "node.restore_scheduling"}),

@@ -1,6 +1,6 @@
 """Decide which pods a drain evicts, leaves or refuses, with all reasons. Pure.
 
-The result for each pod is that of kubectl, but for the deviations in `docs/concepts/zero-downtime.md`. All reasons are
+The result for each pod is kubectl's, except for the differences in `docs/concepts/zero-downtime.md`. All reasons are
 listed, not only the last.
 """
 
@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
-from orchestrator.drain.budgets import hopeless
+from orchestrator.drain.budgets import permanent_blocker
 from orchestrator.kube.workloads import of_daemon_set
 
 if TYPE_CHECKING:
@@ -30,19 +30,19 @@ class PodAction(StrEnum):
 class Reason:
     """A reason for a verdict."""
 
-    text: str  # the text for people
+    text: str  # the text for messages
     flag: str = ""  # the flag that would change the verdict, or ""
-    remedy: str = ""  # what somebody can do at any time, so that a drain that has begun waits for it; "" for nothing
+    remedy: str = ""  # a fix that works at any time, so a drain that has started waits for it; "" if there is none
 
 
-DAEMON_SET = Reason("managed by a DaemonSet, which would bring it back at once", "--ignore-daemonsets")
-DAEMON_SET_LEFT = Reason("managed by a DaemonSet: left in place")
-MIRROR = Reason("a static pod: only its kubelet can remove it")
-EMPTY_DIR = Reason("has emptyDir volumes, whose contents are lost", "--delete-emptydir-data")
-EMPTY_DIR_LOST = Reason("the contents of its emptyDir volumes are lost")
-NO_CONTROLLER = Reason("no controller would bring it back", "--force")
-NO_CONTROLLER_LOST = Reason("no controller brings it back")
-LEAVING = Reason("terminating for too long: not waited for")
+DAEMON_SET = Reason("managed by a DaemonSet", "--ignore-daemonsets")
+DAEMON_SET_LEFT = Reason("managed by a DaemonSet; left running")
+MIRROR = Reason("static pod; only its kubelet can remove it")
+EMPTY_DIR = Reason("has emptyDir data, which would be deleted", "--delete-emptydir-data")
+EMPTY_DIR_LOST = Reason("its emptyDir data is deleted")
+NO_CONTROLLER = Reason("has no controller, so nothing would recreate it", "--force")
+NO_CONTROLLER_LOST = Reason("has no controller, so it is deleted permanently")
+LEAVING = Reason("has been terminating for too long; the drain does not wait for it")
 
 
 #: How long finalizers usually keep a pod that has ended. Their owners react to the end of the pod.
@@ -70,7 +70,7 @@ class PodVerdict:
 
     @property
     def waits(self) -> bool:
-        """The pod cannot be evicted now, and a drain that has begun waits until somebody solves that."""
+        """The pod cannot be evicted now, and a drain that has begun waits until somebody fixes that."""
         return self.outcome is PodAction.REFUSE and all(reason.remedy for reason in self.reasons)
 
 
@@ -113,7 +113,7 @@ def judge(
         )
         notes += [note for applies, allowed, note, _ in checks if applies and allowed]
         refusals += [refusal for applies, allowed, _, refusal in checks if applies and not allowed]
-        if not rules.disable_eviction and (shut := hopeless(pod, budgets, now)):
+        if not rules.disable_eviction and (shut := permanent_blocker(pod, budgets, now)):
             refusals.append(Reason(shut.why, remedy=shut.remedy))
     if refusals:
         return PodVerdict(pod, PodAction.REFUSE, tuple(refusals))
@@ -121,12 +121,12 @@ def judge(
 
 
 def kept(pod: Pod, now: float) -> str:
-    """Say which finalizers keep the object of an ended pod for longer than usual; "" if none do."""
+    """Describe which finalizers keep the object of an ended pod for longer than usual; "" if none do."""
     kept_s = pod.kept_s(now)
     if kept_s is None or kept_s <= KEPT_S:
         return ""
     which = "the finalizer" if len(pod.finalizers) == 1 else "the finalizers"
-    return f"it has ended; {which} {', '.join(pod.finalizers)} must be removed by whoever set it"
+    return f"it has terminated, and only its owner can remove {which} {', '.join(pod.finalizers)}"
 
 
 def _of_daemon_set(pod: Pod) -> bool:

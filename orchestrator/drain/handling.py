@@ -21,20 +21,20 @@ class Obstacle:
 class Handling:
     """What the drain does with one pod. By default it evicts the pod, as kubectl does."""
 
-    has_room: bool = True  # another node takes its replacement, or an autoscaler may add one
-    futile: bool = False  # its replacement will not be admitted, and `--despite` accepts that: nothing is waited for
+    has_room: bool = True  # another node can run its replacement, or an autoscaler may add one
+    futile: bool = False  # its replacement will not be admitted, and the user accepts that: nothing is waited for
     moves_first: bool = False  # its replacement starts before the eviction
     required: bool = False  # `--move-first always`: it is never evicted before its replacement serves
     obstacle: Obstacle | None = None  # why it does not move first although that would help
     #: The labels that take it out of its Services before the eviction; none if it keeps all its labels.
     service_labels: Mapping[str, str] = field(default_factory=dict)
     in_service: bool = False  # a Service selects it
-    abrupt: bool = False  # it may exit at once while it is in a Service, and the flags allow pauses
+    abrupt: bool = False  # it may exit immediately while it is in a Service, and the flags allow pauses
     headless: bool = False  # a headless Service selects it
     deployment: Deployment | None = None  # None if the flags let no label of the pod change
     start_s: float | None = None  # how long a pod of its workload took to become ready
     autoscaled: bool = False  # an autoscaler adds nodes for pending pods
-    despite: bool = False  # `--despite` accepts the eviction even if its replacement fails
+    despite: bool = False  # the user accepts the eviction even if its replacement fails
 
     @property
     def relabels(self) -> bool:

@@ -1,15 +1,18 @@
-"""The step between a cordon and a drain that lets the Jobs of the node end: `--wait-for-jobs`."""
+"""The step between a cordon and a drain that lets the node's Jobs finish: `--wait-for-jobs`."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from typing import TYPE_CHECKING
 
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag
+from orchestrator.drain.params import AT_RISK
 from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
 from orchestrator.errors import GoalNotReached
 from orchestrator.output.text import ago, count
 from orchestrator.steps.poll import poll_until_clear
-from orchestrator.text import names
+from orchestrator.text import elapsed, names
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -58,7 +61,7 @@ class AwaitJobsParams(Params, frozen=True):
     ACTION = "node.wait_for_jobs"
 
     cordon: str  # the id of the step that makes the node unschedulable
-    pod_selector: str = ""  # that of the drain
+    pod_selector: str = ""  # the drain's `--pod-selector`
 
 
 class AwaitJobs:
@@ -75,27 +78,29 @@ class AwaitJobs:
     def decide(self, facts: Facts, step: Step[AwaitJobsParams], previous: Past) -> Decision:
         """Return Needed while a Job runs; Blocked if new Jobs can start on the node."""
         if not facts["jobs"]:
-            return Done("no Job runs")
-        what = f"{count(len(facts['jobs']), 'Job')} to end within {ago(step.timeout_s or 0)}: {names(facts['jobs'])}"
+            return Done("no Jobs are running")
+        what = f"{count(len(facts['jobs']), 'Job')} to finish within {elapsed(step.timeout_s or 0)}: {names(facts['jobs'])}"
         if not facts["unschedulable"]:
-            remedy = f"`orchestrator cordon {step.node}`, or resume: it cordons again"
-            return Blocked(f"{step.node} takes new pods: new Jobs could start", remedy, step.params.cordon, then=what)
+            remedy = f"resume the run, or cordon the node yourself: {suggest.orchestrator('cordon', step.node)}"
+            why = f"{step.node} is not cordoned, so new Jobs could start on it"
+            return Blocked(why, remedy, step.params.cordon, then=what)
         return Needed(what, again=True)
 
-    def apply(self, writer: KubeWriter, step: Step[AwaitJobsParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: KubeWriter, step: Step[AwaitJobsParams], facts: Facts, run: StepContext) -> None:
         jobs: list[str] = []
 
         def check() -> str:
             jobs[:] = self._read_jobs(writer, step)
-            return f"{count(len(jobs), 'Job')} to end: {names(jobs)}" if jobs else ""
+            return f"{count(len(jobs), 'Job')} to finish: {names(jobs)}" if jobs else ""
 
         if poll_until_clear(run, check, (run.deadline or 0.0) - run.clock.now()):
-            late = f"{count(len(jobs), 'Job')} {'has' if len(jobs) == 1 else 'have'} not ended"
-            head = f"{step.node}: {late} in {ago(step.timeout_s or 0)}; no pod of the node was evicted"
+            late = f"{count(len(jobs), 'Job')} on {step.node} did not finish within {elapsed(step.timeout_s or 0)}"
+            at_risk = [accept_flag(AT_RISK, job.partition(" ")[0]) for job in jobs]
             raise GoalNotReached(
-                "\n".join([head, *(f"  {job}" for job in jobs)]),
-                remedy=f"`orchestrator resume {run.run}` waits as long again; with --wait-for-jobs 0 and "
-                "--despite lost, a new run evicts the Jobs. The node stays cordoned",
+                "\n".join([f"{late}; no pod was evicted", *(f"  {job}" for job in jobs)]),
+                remedy="resume to wait that long again; the node stays cordoned\n"
+                "--wait-for-jobs 0 evicts the Jobs instead, and their work is lost",
+                with_flags=("--wait-for-jobs 0", *at_risk),
             )
 
     def _read_jobs(self, reader: KubeReader, step: Step[AwaitJobsParams]) -> list[str]:

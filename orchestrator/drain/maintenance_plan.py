@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 REBOOT_S = 1200.0
 GATE_S = 600.0
 PATCH_S = 60.0
-#: How long every API server has to answer without a break after the kubelet got another minor version. Such a kubelet
+#: How long every API server must respond without interruption after a minor upgrade of the kubelet. The new kubelet
 #: restarts static pods 2 to 5 s after its first start: this time has to be well above that.
 LASTS_S = 15.0
 
@@ -37,13 +37,13 @@ class MaintenanceOptions:
     flags: DrainParams  # the parameters of drains
     drain_timeout_s: float | None
     max_unavailable: int = 1  # workers out of service at once
-    nodes: tuple[str, ...] = ()  # the selected nodes; for upgrades, () stands for all
+    nodes: tuple[str, ...] = ()  # the selected nodes; for upgrades, () means all
     strategy: str = "rolling"  # for workers; one of `STRATEGIES`
     machines: Machines = NO_MACHINES  # for the strategy `replace`
-    accept: tuple[str, ...] = ()  # names of checks that may fail, of kubeadm too
+    accept: tuple[str, ...] = ()  # names of checks that may fail, including kubeadm's
     reboot_timeout_s: float = REBOOT_S
     gate_s: float = GATE_S
-    lasts_s: float = LASTS_S  # how long API servers have to answer before the next node is touched
+    lasts_s: float = LASTS_S  # how long API servers must respond before the next node is touched
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,21 +51,21 @@ class MaintenanceSteps:
     """The steps that upgrades, updates, reboots and replacements of nodes share."""
 
     build: PlanBuilder
-    control_planes: tuple[str, ...]  # all of the cluster
+    control_planes: tuple[str, ...]  # all control plane nodes of the cluster
     options: MaintenanceOptions
     reason: str  # for the cordons
 
     def baseline(self, node: str) -> Step[BaselineParams]:
-        """Record how healthy the cluster is: later gates of this node do not ask for more."""
+        """Record how healthy the cluster is: this node's later health checks do not require more."""
         return self.build.step(node, BaselineParams(control_planes=self.control_planes), PATCH_S)
 
     def cordon(self, node: str) -> Step[CordonParams]:
-        """Keep new pods away from the node."""
+        """Mark the node unschedulable."""
         params = CordonParams(owner=self.options.owner, reason=self.reason, takes_out=True)
         return self.build.step(node, params, PATCH_S)
 
     def wait_for_jobs(self, node: str) -> Iterator[Step[Any]]:
-        """Let the Jobs of the cordoned node end, if the options ask for that."""
+        """Let the Jobs on the cordoned node finish, if the options ask for that."""
         return wait_for_jobs(self.build, node, self.options.flags)
 
     def drain(self, node: str) -> Step[DrainParams]:
@@ -83,8 +83,8 @@ class MaintenanceSteps:
     ) -> Step[GateParams]:
         """Wait until the cluster is healthy. Without a `version`, components may have any.
 
-        With `lasting`, every API server has to answer for some time without a break. A node that is Ready may still
-        serve nobody, so gates of nodes and of applications also try connections.
+        With `lasting`, every API server must respond for some time without interruption. A Ready node may still be
+        unreachable, so the health checks of nodes and workloads also test connections.
         """
         checks += ("kubelet",) if "node" in checks else ()
         checks += ("pods",) if {"node", "owners"} & {*checks} else ()
@@ -99,11 +99,11 @@ class MaintenanceSteps:
         return self.build.step(node, params, self.options.gate_s, f":{name}")
 
     def node_checks(self, node: str) -> tuple[str, ...]:
-        """Return what a gate checks after the work on a node."""
+        """Return the health checks that follow the work on a node."""
         return ("node", "components", "daemons", "api", "etcd") if node in self.control_planes else ("node", "daemons")
 
     def pod_checks(self, node: str, *, last: bool = False) -> tuple[str, ...]:
-        """Return what a gate checks when a node is back in service. It is the `last` if no other is drained."""
+        """Return the health checks for a node that is back in service. `last`: no other node is drained after it."""
         if node not in self.control_planes:
             return ("owners", "budgets")
         # The next drain needs kubelets that watch their pods.

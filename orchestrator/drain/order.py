@@ -1,4 +1,4 @@
-"""The order in which the pods of a node go: `--evict-last`. Pure."""
+"""The order in which a node's pods are evicted: `--evict-last`. Pure."""
 
 from __future__ import annotations
 

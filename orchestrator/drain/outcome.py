@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from orchestrator.forecast.facts import ClusterFacts
     from orchestrator.kube.protocols import KubeReader
 
-#: The scheduler judges a new pod within this time. A StatefulSet creates its pod when the old one is gone.
-JUDGED_S = 2.0
+#: The scheduler decides on a new pod within this time. A StatefulSet creates its pod when the old one is gone.
+SCHEDULED_S = 2.0
 PAUSE_S = 0.25
 #: The longest message of Kubernetes in a line.
 SENTENCE = 76
@@ -42,23 +42,23 @@ class _Result:
     name: str
     evicted: Pod
     before: Sequence[Pod]
-    now: Sequence[Pod]
+    after: Sequence[Pod]
 
     @property
     def ready(self) -> int:
-        return sum(pod.ready for pod in self.now)
+        return sum(pod.ready for pod in self.after)
 
     @property
     def stuck(self) -> list[Pod]:
         """The pods that have no node or cannot start."""
-        unready = (pod for pod in self.now if not pod.ready)
+        unready = (pod for pod in self.after if not pod.ready)
         return [pod for pod in unready if delay_of_pod(pod) in FAILURES or (not pod.node and pod.waiting_reason)]
 
     @property
     def undecided(self) -> bool:
         """Whether it has no ready pod, and it is too early to tell whether one will start."""
-        placed = any(pod.node for pod in self.now)
-        return not placed and not (self.now and len(self.stuck) == len(self.now))
+        placed = any(pod.node for pod in self.after)
+        return not placed and not (self.after and len(self.stuck) == len(self.after))
 
 
 def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[Pod], run: StepContext) -> None:
@@ -72,10 +72,10 @@ def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[P
     zones = {node.name: node.labels[ZONE] for node in before.nodes if ZONE in node.labels}
     starting = []
     for each in workloads:
-        if each.before and not each.ready and (each.undecided or len(each.stuck) == len(each.now)):
-            run.emit("drain.stopped", level="warning", why=f"{each.name} is down: {_why(reader, each, each.now)}")
+        if each.before and not each.ready and (each.undecided or len(each.stuck) == len(each.after)):
+            run.emit("drain.stopped", level="warning", why=f"{each.name} is down: {_why(reader, each, each.after)}")
         elif each.ready < len(each.before) and each.stuck:
-            why = f"{each.name} has {each.ready} of {len(each.before)} ready pods: {_why(reader, each, each.stuck)}"
+            why = f"{each.name} has {each.ready} of {len(each.before)} pods Ready: {_why(reader, each, each.stuck)}"
             run.emit("drain.reduced", level="warning", workload=each.name, why=why)
         elif each.ready < len(each.before):
             starting.append({"workload": each.name, "ready": each.ready, "before": len(each.before)})
@@ -90,12 +90,12 @@ def _read(
 ) -> list[_Result]:
     """Read the workloads. Those without any pod on a node get a moment to create and schedule one."""
     found: dict[ApplicationKey, _Result] = {}
-    unread, end = set(gone), run.clock.now() + JUDGED_S
+    unread, end = set(gone), run.clock.now() + SCHEDULED_S
     while unread:
         pods = (pod for namespace in sorted({key.namespace for key in unread}) for pod in pods_in(reader, namespace))
-        now = _by_workload((pod for pod in pods if pod.deleting_since is None and not pod.finished), unread)
+        after = _by_workload((pod for pod in pods if pod.deleting_since is None and not pod.finished), unread)
         for key in unread:
-            found[key] = _Result(f"{key.namespace}/{key.name}", gone[key], before[key], now[key])
+            found[key] = _Result(f"{key.namespace}/{key.name}", gone[key], before[key], after[key])
         unread = {key for key in unread if found[key].undecided}
         if not unread or run.clock.now() >= end or run.stopping():
             break
@@ -112,26 +112,25 @@ def _by_workload(pods: Iterable[Pod], wanted: Iterable[ApplicationKey]) -> _ByWo
 
 
 def _why(reader: KubeReader, workload: _Result, stuck: Sequence[Pod]) -> str:
-    """Say why the pods do not become ready, or why there are none."""
-    pods, one = count(len(stuck), "pod"), len(stuck) == 1
+    """Describe why the pods do not become ready, or why there are none."""
     if not stuck:
         what = "it has no pods"
     elif placed := [pod for pod in stuck if pod.node]:
-        what = f"{count(len(placed), 'pod')} cannot start ({placed[0].waiting_reason or 'crashes'})"
+        what = f"{count(len(placed), 'pod')} cannot start ({placed[0].waiting_reason or 'crashing'})"
     else:
-        what = f"{pods} {'finds' if one else 'find'} no node"
+        what = f"{count(len(stuck), 'pod')} cannot be scheduled"
     causes = find_causes(reader, stuck, [workload.evicted])
     return f"{what}: {shorten(causes[0].says, SENTENCE)}" if causes else what
 
 
 def _lost_zones(workload: _Result, zones: Mapping[str, str]) -> str:
-    """Say that the workload runs in fewer zones; "" if it does not, or if that depends on pods without a node."""
-    placed = [pod for pod in workload.now if pod.node]
+    """Report that the workload runs in fewer zones; "" if it does not, or if that depends on pods without a node."""
+    placed = [pod for pod in workload.after if pod.node]
     if not all(pod.node in zones for pod in placed):  # a new node may be in any zone
         return ""
-    before, now = ({zones[pod.node] for pod in pods if pod.node in zones} for pods in (workload.before, placed))
+    before, after = ({zones[pod.node] for pod in pods if pod.node in zones} for pods in (workload.before, placed))
     settled = len(placed) >= len(workload.before) or workload.stuck
-    if not now or not settled or len(now) >= len(before):
+    if not after or not settled or len(after) >= len(before):
         return ""
-    left = ", ".join(sorted(before - now))
-    return f"{workload.name} runs in {count(len(now), 'zone')} instead of {len(before)}: it has no pod in {left}"
+    left = ", ".join(sorted(before - after))
+    return f"{workload.name} runs in {count(len(after), 'zone')} instead of {len(before)}: it has no pod in {left}"

@@ -36,21 +36,20 @@ class DrainParams(Params, frozen=True):
     skip_wait_for_delete_timeout_s: int
     pod_selector: str
     grace_period_s: int | None  # None keeps each pod's own
-    parallel: int  # the number of evictions that are sent at once
-    #: How long applications without a budget keep their last ready pods. Runs of earlier versions have none, and do not
-    #: wait.
+    parallel: int  # the number of evictions that are sent concurrently
+    #: How long workloads without a PDB keep their last ready pods. Runs of earlier versions do not wait.
     replacement_timeout_s: float = 0.0
     cordon: str = ""  # the id of the step that makes the node unschedulable
     node_conditions: bool = False  # set the node's conditions `DrainInProgress` and `Drained`
-    #: Whether new pods serve before the old ones end: `never`, `auto` or `always`. Runs of earlier versions have "",
+    #: Whether replacements start before evictions: `never`, `auto` or `always`. Runs of earlier versions have "",
     #: which is `never`.
     move_first: str = ""
     move_first_of: tuple[str, ...] = ()  # the same for single Deployments, such as `shop/db=never`
-    #: What the forecast may say without stopping the command: `never`, `lost`, or applications as `NAMESPACE/NAME`.
+    #: The subjects of `--accept ApplicationsAtRisk`: the verdicts `never` and `lost`, or workloads as `NAMESPACE/NAME`.
     despite: tuple[str, ...] = ()
-    wait_for_jobs_s: float = NO_WAIT  # how long running Jobs may take to end before any pod is evicted; 0 evicts them
+    wait_for_jobs_s: float = NO_WAIT  # how long running Jobs may take to finish before any pod is evicted; 0 evicts them
     evict_last: tuple[str, ...] = ()  # label selectors of the pods that go after all others, in this order
-    eviction_requests: bool = False  # ask by EvictionRequests where the API server serves them
+    eviction_requests: bool = False  # use EvictionRequests where the API server serves them
 
     def rules(self) -> Rules:
         """Return the flags that decide on pods. Both types have the same names."""
@@ -70,7 +69,7 @@ def parse_exceptions(texts: Iterable[str]) -> dict[str, MoveFirst]:
         if not (namespace and name) or "/" in name or when not in [*MoveFirst]:
             raise BadUsage(
                 f'invalid value "{text}": expected NAMESPACE/DEPLOYMENT=WHEN',
-                remedy="write it as in shop/db=never, or with auto or always",
+                remedy="use a value such as shop/db=never; WHEN is auto, always or never",
             )
         found[key] = MoveFirst(when)
     return found

@@ -10,7 +10,7 @@ from orchestrator.text import names
 
 #: Effects of taints that keep new pods away.
 REPELLING = frozenset({"NoSchedule", "NoExecute"})
-#: The taint of a node that somebody has given up.
+#: The taint of a node that has been fenced.
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
 #: How long a new node may have taints of Kubernetes.
 SETTLING_S = 120.0
@@ -19,7 +19,7 @@ _UNSCHEDULABLE_TAINT = "node.kubernetes.io/unschedulable"
 CORDON = Taint(_UNSCHEDULABLE_TAINT, "", "NoSchedule")
 #: The node controller sets these taints on a node that is not ready. They say nothing new about the node.
 _NOT_READY_TAINTS = frozenset({"node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"})
-#: The taints that Kubernetes sets by itself, but for that of a cordon. Owners of nodes use the same prefix for theirs.
+#: The taints that Kubernetes sets by itself, except for the cordon's. Owners of nodes use the same prefix for theirs.
 #: Source: core/v1, `well_known_taints.go`.
 _TAINTS_OF_KUBERNETES = _NOT_READY_TAINTS | {
     OUT_OF_SERVICE,
@@ -59,13 +59,13 @@ def cordon_of(node: Node) -> NodeCordon | None:
 
 
 def obstacles(node: Node) -> tuple[str, ...]:
-    """List what keeps new pods off `node`; empty if the node can take workloads."""
+    """List what keeps new pods off `node`; empty if the node is schedulable."""
     cordon = cordon_of(node)
     known = {_UNSCHEDULABLE_TAINT} if cordon else set()
     found = [str(cordon)] if cordon else []
     if not node.ready:
         known |= _NOT_READY_TAINTS
-        found.append(f"not ready ({node.ready_reason})" if node.ready_reason else "not ready")
+        found.append(f"not Ready ({node.ready_reason})" if node.ready_reason else "not Ready")
     return (*found, *(f"taint {t}" for t in node.taints if t.effect in REPELLING and t.key not in known))
 
 
@@ -73,7 +73,7 @@ def shut_out(node: Node, now: float) -> str:
     """Return the taint by which Kubernetes itself keeps pods off a node that is Ready; "" if there is none.
 
     The taint `out-of-service` stays when a lost machine returns, until somebody removes it. The others, such as that
-    for a full disk, go with their cause. On new nodes some last for a moment. The taint of `cluster stop` counts, too.
+    for a full disk, disappear with their cause. New nodes have some briefly. The taint of `cluster stop` counts, too.
     """
     if not node.ready:
         return ""
@@ -92,7 +92,7 @@ def moves(pod: Pod) -> bool:
 
 
 def may_return(pod: Pod) -> bool:
-    """Return whether a controller may place the next pod on the same node in spite of the cordon.
+    """Return whether a controller may place the next pod on the same node despite the cordon.
 
     Source: kube-scheduler, `plugins/nodeunschedulable`: a cordoned node takes pods that tolerate its taint. Operators
     of network plugins tolerate all taints.
@@ -112,5 +112,5 @@ def why_no_node(others: Sequence[Node]) -> str:
     """Say for each of the `others` what keeps pods off it."""
     if not others:
         return "there is no other node"
-    parts = [f"{node.name}: {'; '.join(obstacles(node)) or 'not for these pods'}" for node in others]
+    parts = [f"{node.name}: {'; '.join(obstacles(node)) or 'does not fit these pods'}" for node in others]
     return names(parts)

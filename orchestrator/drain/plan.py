@@ -14,7 +14,7 @@ from orchestrator.drain.moves.steps import EndMovesParams
 from orchestrator.drain.params import DrainParams
 from orchestrator.engine.plan import Past, Plan, PlanBuilder, Step
 
-#: For a change of one object: the server needs milliseconds, the rest is for retries.
+#: The timeout for changing one object: the server needs milliseconds, the rest is for retries.
 PATCH_TIMEOUT_S = 60.0
 #: For the pods of one node.
 END_MOVES_TIMEOUT_S = 300.0
@@ -29,7 +29,7 @@ def cordon(nodes: Iterable[str], *, owner: str, reason: str) -> Plan:
 
 
 def uncordon(nodes: Iterable[str], *, owner: str, force_owner: bool, moving: Iterable[str] = ()) -> Plan:
-    """Uncordon all nodes together. Then end the moves that a killed drain left on the nodes `moving`."""
+    """Uncordon all nodes together. Then clean up the moves that a killed drain left on the `moving` nodes."""
     names = tuple(nodes)
     params = UncordonParams(owner=owner, force_owner=force_owner)
     build = PlanBuilder()
@@ -49,7 +49,7 @@ def drain(
 ) -> Plan:
     """Cordon all nodes first, so that no pod moves to one that is drained next. Then drain them.
 
-    `waves` has the nodes that are drained together; by default one after another.
+    `waves` lists the nodes that are drained together; by default one after another.
     """
     names = tuple(nodes)
     build = PlanBuilder()
@@ -65,7 +65,7 @@ def drain(
 
 
 def wait_for_jobs(build: PlanBuilder, node: str, flags: DrainParams) -> Iterator[Step[AwaitJobsParams]]:
-    """Let the Jobs of a cordoned node end before its drain, if `flags` ask for that."""
+    """Let the Jobs on a cordoned node finish before its drain, if `flags` ask for that."""
     if flags.wait_for_jobs_s:
         params = AwaitJobsParams(cordon=build.latest(node, CordonParams), pod_selector=flags.pod_selector)
         yield build.step(node, params, flags.wait_for_jobs_s)
@@ -84,7 +84,7 @@ def undo(run: str, plan: Plan, previous: Past) -> Plan:
     )
     if started:
         build.wave(*([step] for step in steps))
-    return build.plan("release", f"release {run}")
+    return build.plan("release", f"undo {run}")
 
 
 def end_moves(build: PlanBuilder, plan: Plan, previous: Past) -> None:

@@ -8,12 +8,13 @@ from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
+from orchestrator import suggest
 from orchestrator.drain.conditions import DrainConditions
 from orchestrator.drain.cordon import CordonParams, RestoreSchedulingParams, UncordonParams
-from orchestrator.drain.eviction_loop import Claims, NodeDrain
+from orchestrator.drain.eviction_loop import SharedState, NodeDrain
 from orchestrator.drain.eviction_requests import withdraw
 from orchestrator.drain.expectations import expectations
-from orchestrator.drain.filters import PodAction, PodVerdict, daemon_sets, judge
+from orchestrator.drain.filters import DAEMON_SET, EMPTY_DIR, NO_CONTROLLER, PodAction, PodVerdict, daemon_sets, judge
 from orchestrator.drain.handling import EVICTION
 from orchestrator.drain.jobs import runs_job
 from orchestrator.drain.moves.mover import MOVES
@@ -34,6 +35,13 @@ if TYPE_CHECKING:
     from orchestrator.engine.clock import Clock
     from orchestrator.engine.runner import StepContext
 
+#: What each of kubectl's flags does to the pods that block a drain, the harmless one first.
+_EFFECTS = {
+    DAEMON_SET.flag: "leaves DaemonSet pods running, which is safe",
+    EMPTY_DIR.flag: "permanently deletes the emptyDir data",
+    NO_CONTROLLER.flag: "permanently deletes the pods that have no controller",
+}
+
 
 @dataclass(frozen=True, slots=True)
 class JudgedPods:
@@ -41,8 +49,8 @@ class JudgedPods:
 
     pods: PodList  # the pods that the selector selects, with the resource version for a watch
     verdicts: tuple[PodVerdict, ...]  # one for each pod
-    budgets: tuple[Budget, ...]  # all budgets of the cluster; empty if no pod is evicted
-    jobs: tuple[str, ...] = ()  # the keys of the pods that end before the drain, by `--wait-for-jobs`
+    budgets: tuple[Budget, ...]  # all PDBs of the cluster; empty if no pod is evicted
+    jobs: tuple[str, ...] = ()  # the keys of the pods that finish before the drain, by `--wait-for-jobs`
     by_requests: bool = False  # the pods get EvictionRequests
 
     def having(self, outcome: PodAction) -> tuple[PodVerdict, ...]:
@@ -64,7 +72,7 @@ def judge_pods(reader: KubeReader, node: str, params: DrainParams, now: float) -
     return JudgedPods(pods, verdicts, budgets, jobs=jobs)
 
 
-def rehearse(
+def server_dry_run(
     dry_run: KubeDryRun, steps: Iterable[Step[Any]], now: float, *, timeout_s: float
 ) -> tuple[tuple[str, EvictionAnswer], ...]:
     """Return the API server's answers to the evictions of these steps, by pod. A refused cordon is an error."""
@@ -82,12 +90,15 @@ def rehearse(
                     answer = ask(verdict.pod, grace_s=params.grace_period_s, timeout_s=timeout_s)
                     if isinstance(answer, BudgetExhausted):
                         handlings = survey_node(dry_run, step.node, params, now).handlings_on(step.node)
-                        if handlings.get(key, EVICTION).moves_first:  # its replacement will open the budget
+                        if handlings.get(key, EVICTION).moves_first:  # its replacement will open the PDB
                             answer = Evicted()
                     answers.append((key, answer))
             case _:
                 pass
     return tuple(answers)
+
+
+rehearse = server_dry_run
 
 
 class Drain:
@@ -98,7 +109,7 @@ class Drain:
     def __init__(self, make_workers: Callable[[int], Workers], clock: Clock) -> None:
         self._make_workers = make_workers
         self._clock = clock
-        self._claims = Claims()
+        self._shared = SharedState()
         self._warned: set[str] = set()  # the refusals of moves that have been reported
         self._conditions = DrainConditions()
 
@@ -129,9 +140,9 @@ class Drain:
             "notes": [],
             **foreseen,
             "without": {
-                **({"its kubelet": "pods end once it is back"} if going and node.lost else {}),
+                **({"its kubelet": "pods cannot terminate until it is back"} if going and node.lost else {}),
                 **foreseen.get("without", {}),
-                **({"eviction requests": unasked} if going and unasked else {}),
+                **({"EvictionRequests": unasked} if going and unasked else {}),
             },
             **({"conditions_missing": True} if unset else {}),
             **({"pinned": pinned} if (pinned := [p.key for p in going if p.pinned]) else {}),
@@ -146,16 +157,16 @@ class Drain:
 
     def decide(self, facts: Facts, step: Step[DrainParams], previous: Past) -> Decision:
         """Return Blocked if a pod must not be evicted, or if the node is schedulable."""
-        # Problems that somebody can solve at any time only prevent the start: a run that has begun waits.
+        # Problems that somebody can fix at any time only block the start: a run that has started waits.
         begun = step.params.cordon in previous
         refused = {**facts["refused"], **({} if begun else facts["waits"])}
-        # Pods that have ended by the time of the drain need no flag, and no budget holds them.
+        # Pods that finish before the drain need no flag, and no PDB blocks them.
         ending = () if begun else facts.get("jobs", ())
         if refused := {key: reasons for key, reasons in refused.items() if key not in ending}:
             return _refusal(step.node, refused, facts)
         if stay := facts.get("stay"):
             flag = "--move-first-of NAMESPACE/NAME=auto" if step.params.move_first_of else "--move-first auto"
-            return _refusal(step.node, stay, {"flags": (), "remedies": [f"`{flag}` evicts them as usual"]})
+            return _refusal(step.node, stay, {"flags": (), "remedies": [f"to evict these pods without replacing them first, use {flag}"]})
         back = returned(facts["returning"], previous.get(step.id))
         left = len(facts["evict"]) + len(facts["waits"]) + len(facts["refused"]) - len(back)
         lacks = [f"without {what}: {why}" for what, why in facts["without"].items()]
@@ -172,8 +183,8 @@ class Drain:
         )
         if not facts["unschedulable"]:
             return Blocked(
-                f"{step.node} takes new pods: evicted pods could return to it",
-                f"`orchestrator cordon {step.node}`, or resume: it cordons again",
+                f"{step.node} is not cordoned, so evicted pods could return to it",
+                f"resume the run, or cordon the node yourself: {suggest.orchestrator('cordon', step.node)}",
                 until=step.params.cordon,
                 then=what,
             )
@@ -198,7 +209,7 @@ class Drain:
                     self._evict(writer, step, run, replace(judged, by_requests="requests" in facts), pods)
                 except (GoalNotReached, Refused) as err:
                     if spared := [pod.key for group in later for pod in group]:
-                        err.add_note(f"not evicted yet, by --evict-last: {names(spared)}")
+                        err.add_note(f"not evicted yet because of --evict-last: {names(spared)}")
                     raise
             if "requests" in facts:
                 withdraw(writer, step.node, run)
@@ -215,8 +226,8 @@ class Drain:
             run.emit("drain.degraded", level="warning", what=MOVES, why=why)
         try:
             with self._make_workers(step.params.parallel) as workers:
-                NodeDrain(writer, step, run, workers, judged, pods, handlings, self._claims).run()
-        except (GoalNotReached, Refused):  # the other pods have been evicted all the same
+                NodeDrain(writer, step, run, workers, judged, pods, handlings, self._shared).run()
+        except (GoalNotReached, Refused):  # the other pods have still been evicted
             report_outcome(writer, surveyed.facts, pods, run)
             raise
         report_outcome(writer, surveyed.facts, pods, run)
@@ -247,37 +258,40 @@ def _read_requests(reader: KubeReader, step: Step[DrainParams]) -> tuple[int | N
 def _last(selectors: Iterable[str], sizes: Iterable[int]) -> list[str]:
     """Describe the groups of pods that go after the others."""
     parts = (f"{count(size, 'pod')} with {selector}" for selector, size in zip(selectors, sizes, strict=True))
-    return [f"last: {', then '.join(parts)}"]
+    return [f"evicted last: {', then '.join(parts)}"]
 
 
 def _asking(responders: list[str]) -> list[str]:
-    """Say that pods get eviction requests, and who is asked."""
-    return ["by eviction requests" + (f", which ask {names(responders)}" if responders else "")]
+    """Report that pods get eviction requests, and who is asked."""
+    return ["using EvictionRequests" + (f" (responders: {names(responders)})" if responders else "")]
 
 
 def _moving(facts: Facts) -> list[str]:
-    """Describe the pods that move before they end, and the applications that are down because theirs cannot."""
-    moves, down = facts.get("moves", 0), facts.get("down", {})
-    return [
-        *([f"new pods serve first{'' if moves == len(facts['evict']) else f' for {moves} of them'}"] if moves else []),
-        *(f"{name} is down until its new pod is ready: {why}" for name, why in sorted(down.items())),
-    ]
-
+    """Describe the pods that move first, and the workloads that have downtime because theirs cannot."""
+    parts = []
+    if moves := facts.get("moves", 0):
+        parts.append("replacements start first" + ("" if moves == len(facts["evict"]) else f" for {moves} of them"))
+    for name, why in sorted(facts.get("down", {}).items()):
+        parts.append(f"{name} is down until its new pod is Ready: {why}")
+    return parts
 
 def _returning(facts: Facts, back: Mapping[str, str]) -> list[str]:
     """Describe the pods that ignore the cordon: those that may return to the node, and those that have."""
     found: dict[str, list[str]] = defaultdict(list)
     for uid, key in facts["returning"].items():
-        what = "on this node again" if uid in back else "may return to this node"
-        why = "the template names it" if key in facts.get("pinned", ()) else "the cordon is tolerated"
+        what = "back on this node" if uid in back else "may return to this node"
+        why = "of spec.nodeName" if key in facts.get("pinned", ()) else "of a toleration for the cordon"
         found[f"{what}, because {why}"].append(key)
     return [f"{text}: {names(keys)}" for text, keys in sorted(found.items())]
 
 
 def _refusal(node: str, refused: dict[str, list[str]], facts: Facts) -> Blocked:
-    """List the pods that forbid the drain of `node`, with all reasons, and say what allows the drain."""
-    lines = [f"  {key}: {'; '.join(reasons)}" for key, reasons in sorted(refused.items())]
-    verb = "forbids" if len(refused) == 1 else "forbid"
-    flags = [f"if that is meant, add {' '.join(facts['flags'])}"] if facts["flags"] else []
-    why = "\n".join([f"{node} cannot be drained: {count(len(refused), 'pod')} {verb} it", *lines])
-    return Blocked(why, "; ".join([*facts["remedies"], *flags]))
+    """List the pods that block the drain of `node`, with all reasons, and what each flag would do to them."""
+    lines = [f"cannot drain {node}: {count(len(refused), 'pod')} {'blocks' if len(refused) == 1 else 'block'} it"]
+    lines += [f"  {key}: {'; '.join(reasons)}" for key, reasons in sorted(refused.items())]
+    flags = tuple(flag for flag in _EFFECTS if flag in facts["flags"])
+    hints = list(facts["remedies"])
+    if set(flags) - {DAEMON_SET.flag}:
+        hints.append(f"to keep the pods and only stop new ones: {suggest.orchestrator('cordon', node)}")
+    hints += [f"{flag} {_EFFECTS[flag]}" for flag in flags]
+    return Blocked("\n".join(lines), "\n".join(hints), with_flags=flags)

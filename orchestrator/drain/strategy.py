@@ -1,4 +1,4 @@
-"""The ways to bring workers to a new state: `--strategy` of `upgrade` and `os-upgrade`. Pure."""
+"""How workers are updated: `--strategy` of `upgrade` and `os-upgrade`. Pure."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ STRATEGIES = ("rolling", "all-at-once", "replace", "auto")
 
 
 def check_strategy(wanted: str, strategies: Sequence[str] = STRATEGIES) -> None:
-    """Refuse the value of `--strategy` unless the command has it."""
+    """Refuse the value of `--strategy` unless the command supports it."""
     if wanted not in strategies:
         raise BadUsage(f'invalid --strategy "{wanted}"', remedy=f"use one of {', '.join(strategies)}")
 
 
 def choose_strategy(wanted: str, workers: int, schedulable: int, *, machines: bool = False) -> tuple[str, str]:
-    """Return the strategy, and the reason if `auto` chose it: `schedulable` nodes take pods of applications."""
+    """Return the strategy, and the reason if `auto` chose it: `schedulable` nodes can run workloads."""
     if wanted != "auto":
         return wanted, ""
     if machines:
-        return "replace", "there are new machines: each old worker goes when its new one serves"
+        return "replace", "new machines are available, so each old worker is removed once its replacement is Ready"
     if workers <= 1 and schedulable <= 1:
-        return "all-at-once", "no other node can take the pods"
-    return "rolling", "users must not notice, and there are no new machines: pods move between the nodes"
+        return "all-at-once", "no other node can run the pods"
+    return "rolling", "there are no new machines, so pods are rescheduled on the other nodes to avoid downtime"

@@ -37,7 +37,7 @@ class Consequence:
     """What a drain or the loss of its node does to a pod."""
 
     fate: PodOutcome
-    text: str  # the text for people, with the reason and the flag that would change the outcome
+    text: str  # the text for messages, with the reason and the flag that would change the outcome
     data_lost: bool = False  # the contents of its emptyDir volumes are lost
     flags: tuple[str, ...] = ()  # the flags that together allow a refused eviction; empty if no flag does
 
@@ -48,7 +48,7 @@ class Unmanaged:
 
     pod: Pod
     kind: UnmanagedKind
-    why: str  # the reason for people
+    why: str  # the reason, for messages
     drain: Consequence  # the effect of `drain --ignore-daemonsets`
     forced: Consequence  # the effect of `drain --ignore-daemonsets --force`
     lost: Consequence  # the effect of the loss of its node
@@ -66,7 +66,7 @@ class UnmanagedResult:
 def unmanaged(
     pods: Iterable[Pod], workloads: Iterable[Workload], budgets: Iterable[Budget], *, now: float
 ) -> tuple[Unmanaged, ...]:
-    """Return those `pods` that no controller would replace, by node, kind and name, but for finished ones."""
+    """Return those `pods` that no controller would replace, by node, kind and name, except finished ones."""
     owners = Owners(workloads)
     all_budgets = tuple(budgets)
     usual, forced = Rules(ignore_daemonsets=True), Rules(ignore_daemonsets=True, force=True)
@@ -102,14 +102,14 @@ def _kind(pod: Pod, owners: Owners) -> UnmanagedKind | None:
 def _why(kind: UnmanagedKind, pod: Pod) -> str:
     owner = pod.controller
     if pod.move and owner is None:
-        return f"left ReplicaSet {pod.move.replica_set} in run {pod.move.run}; back: {way_back(pod)}"
+        return f"left ReplicaSet {pod.move.replica_set} in run {pod.move.run}; to return it: {way_back(pod)}"
     if kind is UnmanagedKind.STATIC:
         return "static pod: its kubelet runs it from a file on the node"
     if owner is None:
         return "no controller"
     if kind is UnmanagedKind.ORPHAN:
-        return f"its {owner.kind} {owner.name} does not exist any more"
-    return f"run by {owner.kind} {owner.name} ({owner.api_version}), which alone knows whether it comes back"
+        return f"its {owner.kind} {owner.name} no longer exists"
+    return f"managed by {owner.kind} {owner.name} ({owner.api_version}), which may not recreate it"
 
 
 def _drained(pod: Pod, kind: UnmanagedKind, rules: Rules, budgets: Sequence[Budget], now: float) -> Consequence:
@@ -122,17 +122,17 @@ def _drained(pod: Pod, kind: UnmanagedKind, rules: Rules, budgets: Sequence[Budg
     if verdict.outcome is PodAction.REFUSE:
         whys = "; ".join(r.text + (f" ({r.flag} allows it)" if r.flag else "") for r in verdict.reasons)
         flags = tuple(dict.fromkeys(r.flag for r in verdict.reasons))
-        return Consequence(PodOutcome.REFUSED, f"refused: {whys}", flags=flags if all(flags) else ())
+        return Consequence(PodOutcome.REFUSED, f"blocks the drain: {whys}", flags=flags if all(flags) else ())
     if pod.move:
         return Consequence(PodOutcome.DELETED, "deleted, because its ReplicaSet has a new pod")
     if kind is UnmanagedKind.CUSTOM:
         return Consequence(
-            PodOutcome.OWNER_DECIDES, f"evicted{_DATA[pod.empty_dir]}; its owner decides whether it comes back"
+            PodOutcome.OWNER_DECIDES, f"evicted{_DATA[pod.empty_dir]}; its owner decides whether to recreate it"
         )
-    return Consequence(PodOutcome.DELETED, f"deleted for good{_DATA[pod.empty_dir]}", pod.empty_dir)
+    return Consequence(PodOutcome.DELETED, f"deleted permanently{_DATA[pod.empty_dir]}", pod.empty_dir)
 
 
-_DATA = {True: ", and the contents of its emptyDir volumes are lost", False: ""}
+_DATA = {True: ", with its emptyDir data", False: ""}
 
 
 def _lost(pod: Pod, kind: UnmanagedKind) -> Consequence:
@@ -142,9 +142,9 @@ def _lost(pod: Pod, kind: UnmanagedKind) -> Consequence:
     # back starts its static pods from their files.
     if kind is UnmanagedKind.STATIC:
         return Consequence(
-            PodOutcome.WITH_NODE, "lost with the node; its kubelet brings it back if the node comes back"
+            PodOutcome.WITH_NODE, "lost with the node; its kubelet restarts it if the node returns"
         )
     if kind is UnmanagedKind.CUSTOM:
-        text = f"lost{_DATA[pod.empty_dir]}; its owner decides whether a new one is made"
+        text = f"lost{_DATA[pod.empty_dir]}; its owner decides whether to recreate it"
         return Consequence(PodOutcome.OWNER_DECIDES, text, pod.empty_dir)
-    return Consequence(PodOutcome.LOST, f"lost for good{_DATA[pod.empty_dir]}", pod.empty_dir)
+    return Consequence(PodOutcome.LOST, f"lost permanently{_DATA[pod.empty_dir]}", pod.empty_dir)

@@ -21,25 +21,25 @@ class WaveSize:
     percent: bool = False
 
     def of(self, nodes: int) -> int:
-        """Return how many of so many nodes go together. A share is rounded down, as in a Deployment, but not to 0."""
+        """Return how many of `nodes` are drained together. A percentage is rounded down, but not to 0."""
         return max(1, nodes * self.number // 100) if self.percent else self.number
 
 
 def parse_size(text: str) -> WaveSize:
     """Read a value such as `3` or `10%`."""
     if not (found := re.fullmatch(r"([1-9][0-9]{0,5})|(100|[1-9][0-9]?) ?%", text.strip())):
-        raise BadUsage(f'invalid --max-unavailable "{text}"', remedy="give a number such as 3, or a share such as 10%")
+        raise BadUsage(f'invalid --max-unavailable "{text}"', remedy="use a number such as 3, or a percentage such as 10%")
     return WaveSize(int(found[1] or found[2]), percent=bool(found[2]))
 
 
 @dataclass(slots=True)
 class _OpenWave:
     nodes: list[str] = field(default_factory=list)
-    taken: Counter[ApplicationKey] = field(default_factory=Counter)  # how many nodes of each application it has
+    taken: Counter[ApplicationKey] = field(default_factory=Counter)  # how many nodes of each workload it has
 
 
 def waves(nodes: Sequence[str], size: WaveSize, pods: Iterable[Pod]) -> tuple[tuple[str, ...], ...]:
-    """Group the nodes, as far as possible in their order. No wave has all nodes with ready pods of an application."""
+    """Group the nodes, as far as possible in their order. No wave has all nodes with ready pods of a workload."""
     most = size.of(len(nodes))
     places: dict[ApplicationKey, set[str]] = defaultdict(set)
     for pod in pods if most > 1 else ():

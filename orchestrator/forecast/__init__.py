@@ -1,1 +1,1 @@
-"""What a drain, a reboot or the loss of a node does to each application, before it happens."""
+"""Predict the impact of a drain, a reboot or the loss of a node on each workload."""

@@ -1,4 +1,4 @@
-"""Tell whether an autoscaler adds nodes for pods that fit nowhere. Pure."""
+"""Determine whether an autoscaler adds nodes for pods that fit nowhere. Pure."""
 
 from __future__ import annotations
 
@@ -18,5 +18,5 @@ def has_autoscaler(facts: ClusterFacts) -> bool:
 
 
 def may_add_node(unfit: scheduler.Unfit) -> bool:
-    """Return whether a new node could take the pod. None has the disk of another node."""
+    """Return whether a new node could run the pod. It cannot if the pod needs another node's disk."""
     return {*unfit.reasons} - {*scheduler.CLOSED_NODES} != {scheduler.VOLUME}

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Annotated, cast
 
 import typer
 
-from orchestrator.cli.context import application
+from orchestrator.cli.context import application, split
+from orchestrator.accepting import accepted_names
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import (
     Despite,
@@ -25,11 +26,11 @@ from orchestrator.cli.drain_flags import (
     drain_params,
 )
 from orchestrator.cli.node_selection import NodeSelection, known_nodes
-from orchestrator.cli.options import PATIENCE_S, Common, Nodes, Selector
-from orchestrator.cli.output import show
+from orchestrator.cli.options import PATIENCE_S, Accept, Common
+from orchestrator.cli.output import say, show
 from orchestrator.cluster.connection import DryRun
 from orchestrator.drain.eviction_requests import RequestMode
-from orchestrator.drain.params import MoveFirst
+from orchestrator.drain.params import AT_RISK, MoveFirst
 from orchestrator.drain.waves import WaveSize, parse_size, waves
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.forecast import node_loss, output, plan
@@ -38,23 +39,41 @@ from orchestrator.kube.selectors import parse_selector
 from orchestrator.output.text import room
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from orchestrator.kube.model import Node
     from orchestrator.forecast.saved import ClusterFiles
 
-Drain = Annotated[bool, typer.Option("--drain", help="The nodes are drained, and stay cordoned. The default.")]
-Reboot = Annotated[
-    bool, typer.Option("--reboot", help="Each node is drained and comes back, as in reboot, os-upgrade and upgrade.")
+_EVENT = "What to simulate"
+
+Drain = Annotated[
+    bool, typer.Option("--drain", rich_help_panel=_EVENT, help="The nodes are drained and stay cordoned (default).")
 ]
-Remove = Annotated[bool, typer.Option("--remove", help="The nodes are drained, and leave the cluster for good.")]
-Lost = Annotated[bool, typer.Option("--lost", help="The nodes lose their power, and nobody helps.")]
-Pods = Annotated[bool, typer.Option("--pods", help="Show each pod. -o json always has them.")]
+Reboot = Annotated[
+    bool,
+    typer.Option(
+        "--reboot", rich_help_panel=_EVENT,
+        help="Each node is drained and then uncordoned, as in reboot, os-upgrade and upgrade.",
+    ),
+]  # fmt: skip
+Remove = Annotated[
+    bool, typer.Option("--remove", rich_help_panel=_EVENT, help="The nodes are drained and removed permanently.")
+]
+Lost = Annotated[
+    bool, typer.Option("--lost", rich_help_panel=_EVENT, help="The nodes lose power, and nobody intervenes.")
+]
+Pods = Annotated[bool, typer.Option("--pods", help="Also list each pod. -o json always includes them.")]
 Files = Annotated[
     list[Path] | None,
-    typer.Option("--from", metavar="FILE", help="Read saved objects (- for stdin). Can be repeated."),
-]
+    typer.Option(
+        "--from", metavar="FILE",
+        help="Read saved objects from a file, a directory or - (stdin) instead of a cluster. Can be repeated.",
+    ),
+]  # fmt: skip
 
 _NO_DRY_RUNS = (
-    "Files allow no dry runs. A quota, an admission policy, a mesh or a network policy that was not saved can change "
-    "whether and how pods move first."
+    "Dry runs are not possible with files. A quota, admission policy, service mesh or network policy that was not "
+    "saved could keep replacements from starting first."
 )
 
 
@@ -62,10 +81,10 @@ _NO_DRY_RUNS = (
     "orchestrator forecast node-1",
     "orchestrator forecast -l pool=blue --reboot --max-unavailable 2",
     "orchestrator forecast node-1 --lost --from cluster.json",
+    exits={0: "The command would start", 20: "The command would be refused"},
 )
 def forecast(
-    nodes: Nodes = None,
-    selector: Selector = "",
+    selection: NodeSelection,
     drain: Drain = False,
     reboot: Reboot = False,
     remove: Remove = False,
@@ -80,24 +99,24 @@ def forecast(
     wait_for_jobs: WaitForJobs = "0",
     eviction_requests: EvictionRequests = RequestMode.OFF,
     replacement_timeout: ReplacementTimeout = "5m",
+    accept: Accept = None,
     despite: Despite = None,
     *,
     common: Common,
 ) -> None:
-    """Show what a drain, a reboot, a removal or a power cut would do to each application. Nothing is changed.
+    """Show the impact of a drain, reboot, removal or power loss on each workload. Nothing is changed.
 
-    An application moves, is down meanwhile, waits, stays, would never get through, or would be lost. Commands that
-    drain nodes make the same forecast first, and stop on "never" and "lost".
-
-    Exits with 20 if the command would stop, else with 0.
+    The impact is one of: data loss, blocked, unknown, delayed, downtime, rescheduled, stays. Every command that drains
+    nodes makes the same forecast first, and refuses to start on "data loss" or "blocked".
     """
-    NodeSelection(nodes=nodes, selector=selector).check()
+    selection.check()
+    accepted_names(accept, (), limited=[AT_RISK])
     events = [name for name, on in {"drain": drain, "reboot": reboot, "remove": remove, "lost": lost}.items() if on]
     if len(events) > 1:
-        raise BadUsage(f"--{events[0]} and --{events[1]} exclude each other", remedy="leave one of them out")
+        raise BadUsage(f"--{events[0]} and --{events[1]} cannot be combined", remedy="use only one of them")
     event, size = next(iter(events), "drain"), parse_size(max_unavailable)
     if event in ("remove", "lost") and size != WaveSize(1):
-        raise BadUsage(f"--{event} has no --max-unavailable", remedy="leave it out")
+        raise BadUsage(f"--max-unavailable cannot be used with --{event}", remedy="remove --max-unavailable")
     flags = DrainFlags(
         force=force,
         delete_emptydir_data=delete_emptydir_data,
@@ -106,14 +125,12 @@ def forecast(
         wait_for_jobs=wait_for_jobs,
         eviction_requests=eviction_requests,
         replacement_timeout=replacement_timeout,
+        accept=accept,
         despite=despite,
     )
     params, source = drain_params(flags), _source(files, common)
-    known, wanted = read_nodes(source), parse_selector("--selector", selector)
-    names = known_nodes(nodes or (), [node.name for node in known])
-    names = names or tuple(node.name for node in known if wanted.holds(node.labels))
-    if not names:
-        raise BadUsage(f"no node matches the selector {selector}", remedy="check it: kubectl get nodes --show-labels")
+    known = read_nodes(source)
+    names = _selected(selection, known)
     facts = read_facts(source, time.time(), drained={*names}, removed=remove)
     if lost:
         found = node_loss.forecast(facts, names)
@@ -129,9 +146,25 @@ def forecast(
         moves = any(each.moves_first for node in found.handlings.values() for each in node.values())
         unchecked = [_NO_DRY_RUNS] if moves else []
         found = replace(found, notes=(*cast("ClusterFiles", source).notes(), *found.notes, *unchecked))
-    show(common.output, output.document(found, event), output.text(found, event, pods=pods, width=room()))
+    text = output.text(found, event, pods=pods or common.verbose, width=None if common.wide else room())
+    show(common.output, output.document(found, event), text, verbatim=True)
     if found.refused:
         raise typer.Exit(Refused.exit_code)
+
+
+def _selected(selection: NodeSelection, nodes: Sequence[Node]) -> tuple[str, ...]:
+    """Apply the selection to a list of nodes. `NodeSelection.resolve` needs a cluster, and these may be from files."""
+    known, selector = [node.name for node in nodes], parse_selector("--selector", selection.selector)
+    named = known_nodes(selection.nodes or (), known)
+    skipped = known_nodes(split(selection.skip_nodes), known)
+    matching = named or [node.name for node in nodes if selector.holds(node.labels)]
+    if names := tuple(name for name in matching if name not in skipped):
+        return names
+    problem = "all selected nodes are skipped" if matching else f"no node matches the selector {selection.selector}"
+    if not selection.allow_empty:
+        raise BadUsage(problem, remedy="check the selection, or pass --allow-empty")
+    say(f"{problem}: nothing to do")
+    raise typer.Exit
 
 
 def _source(files: list[Path] | None, common: Common) -> FactSource:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.drain.filters import PodAction
 from orchestrator.drain.params import DrainParams
@@ -14,7 +15,7 @@ from orchestrator.forecast.facts import NodeForecast, Verdict
 from orchestrator.forecast.plan import stages_of
 from orchestrator.forecast.survey import read_facts, survey_plan
 
-#: So many applications are named before a run. `forecast` shows all.
+#: How many workloads are listed before a run. `forecast` shows all of them.
 SHOWN = 10
 
 
@@ -28,18 +29,18 @@ def _read_and_forecast(app: Connection, plan: Plan) -> NodeForecast:
     try:
         return survey_plan(app.reader, plan, now).forecast
     except ApiForbidden as err:
-        return NodeForecast((), (), (f"there is no forecast: {err}",))
+        return NodeForecast((), (), (f"cannot forecast the impact on workloads: {err}",))
 
 
 def look(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
-    """Say what the drains of a plan will do to applications, and return what stops the command."""
+    """Report the impact of a plan's drains on workloads, and return what blocks the command."""
     forecast = _read_and_forecast(app, plan)
     _report(app, forecast)
-    return (Blocked(*output.refusal(forecast)),) if any(each.stops for each in forecast.applications) else ()
+    return (output.blocked(forecast),) if any(each.stops for each in forecast.applications) else ()
 
 
 def look_at_loss(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
-    """Say what becomes of the applications of a node that is given up. Nothing stops that: the harm is done."""
+    """Report the impact of fencing a node. This never blocks the command, because the node is already down."""
     try:
         facts = read_facts(app.reader, app.clock.wall(), drained=plan.nodes())
     except ApiForbidden:
@@ -49,7 +50,7 @@ def look_at_loss(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
 
 
 def _report(app: Connection, forecast: NodeForecast) -> None:
-    """Name the applications that somebody will miss. Those that stop the command are in its error."""
+    """Warn about the workloads that users will notice. Those that block the command are in its error."""
     noticed = [
         each
         for each in forecast.applications
@@ -57,16 +58,17 @@ def _report(app: Connection, forecast: NodeForecast) -> None:
         if not each.stops and not each.refusals
     ]
     for each in noticed[:SHOWN]:
-        name, node, verdict, why = each.name, each.fate.node, each.fate.verdict.value, each.fate.why
-        app.sink.emit(
-            Event(
-                "forecast.application", {"application": name, "node": node, "verdict": verdict, "why": why}, "warning"
-            )
-        )
-    more = (
-        [f"and {len(noticed) - SHOWN} more: `orchestrator help forecast` says how to list them"]
-        if len(noticed) > SHOWN
-        else []
-    )
-    for note in (*more, *forecast.notes):
+        fate = each.fate
+        fields = {
+            "application": each.name,
+            "node": fate.node,
+            "verdict": fate.verdict.value,
+            "verdict_text": fate.verdict.shown,
+            "why": fate.why,
+        }
+        app.sink.emit(Event("forecast.application", fields, "warning"))
+    notes = list(forecast.notes)
+    if len(noticed) > SHOWN:
+        notes.insert(0, f"and {len(noticed) - SHOWN} more; to list them, see `{suggest.orchestrator('forecast --help')}`")
+    for note in notes:
         app.sink.emit(Event("forecast.note", {"why": note}))

@@ -1,4 +1,4 @@
-"""Forecast what the drains of a command do to each application. Pure."""
+"""Forecast what the drains of a command do to each workload. Pure."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from orchestrator import suggest
 from orchestrator.drain.filters import PodAction, PodVerdict, judge
 from orchestrator.drain.jobs import runs_job
 from orchestrator.drain.params import DrainParams, MoveFirst
@@ -14,7 +15,7 @@ from orchestrator.forecast.fates import Fates, agree
 from orchestrator.forecast.handlings import handlings
 from orchestrator.forecast.lookup import Lookup, application
 from orchestrator.forecast.moves import MoveRules
-from orchestrator.forecast.trials import Departure, Way, play, with_new_nodes
+from orchestrator.forecast.simulations import Departure, Removal, simulate, with_new_nodes
 from orchestrator.kube.model import Pod
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.kube.workloads import ApplicationKey
@@ -28,13 +29,12 @@ _WITHOUT = {
     "services": "Services",
     "volumes": "PersistentVolumes",
     "webhooks": "admission webhooks",
-    "namespaces": "the labels of namespaces",
+    "namespaces": "namespace labels",
     "policies": "NetworkPolicies",
 }
 
-#: How long after its grace period a pod is not just slow.
+#: A pod that is still terminating this long after its grace period is stuck.
 _LATE_S = 60.0
-_SKIP = "see its kubelet, or first run: orchestrator drain {} --ignore-daemonsets --skip-wait-for-delete-timeout 60"
 
 _ByApplication = dict[ApplicationKey, list[Fate]]
 
@@ -47,32 +47,37 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
     pods = [pod for node in nodes for pod in lookup.pods_on.get(node, ()) if selector.holds(pod.labels)]
     judged = {pod.key: _judge(lookup, pod, flags) for pod in pods}
     rules = MoveRules(lookup, flags)
-    ways = {p.key: _way(lookup, p, flags, rules) for p in pods if not _stays(judged[p.key])}
+    removals = {p.key: _removal(lookup, p, flags, rules) for p in pods if not _stays(judged[p.key])}
     removed = {node for stage in stages for node in stage.removed}
-    # A pod that ends by itself needs none of kubectl's flags.
-    judged |= {key: PodVerdict(judged[key].pod, PodAction.EVICT) for key, way in ways.items() if way is Way.ENDS}
+    # A pod that finishes by itself needs none of kubectl's flags.
+    judged |= {key: PodVerdict(judged[key].pod, PodAction.EVICT) for key, removal in removals.items() if removal is Removal.FINISHES}
     fates = Fates(lookup, flags, rules, removed)
-    trials = list(play(lookup, stages, ways, budgets=not flags.disable_eviction))
-    found: _ByApplication = defaultdict(list, agree([_by_application(fates, trial, judged) for trial in trials]))
+    simulations = list(simulate(lookup, stages, removals, budgets=not flags.disable_eviction))
+    found: _ByApplication = defaultdict(list, agree([_by_application(fates, simulation, judged) for simulation in simulations]))
     for pod in pods:
-        if pod.key not in ways:
-            why = "a static pod" if pod.mirror else "a DaemonSet"
+        if pod.key not in removals:
+            why = "static pod" if pod.mirror else "DaemonSet pod"
             found[application(pod)].append(Fate(pod.key, pod.node, Verdict.STAYS, why, gap_s=0.0))
     for pod in _overdue(lookup, {*nodes}, flags):
         if selector.holds(pod.labels):
             why = f"{pod.name} has been terminating for {ago(facts.now - (pod.deleting_since or 0.0))}"
-            found[application(pod)].append(Fate(pod.key, pod.node, Verdict.WAITS, why, _SKIP.format(pod.node)))
+            found[application(pod)].append(Fate(pod.key, pod.node, Verdict.WAITS, why, _stuck_hint(pod.node)))
     # A new node has the labels of the old one, and so seems to have its disks.
     _lose_volumes(Lookup(facts) if any(stage.replaced for stage in stages) else lookup, removed, found)
     applications = (_application(identity, each, flags.despite) for identity, each in found.items())
     result = NodeForecast.of(nodes, applications, unread_notes(facts))
-    return replace(result, handlings=handlings(lookup, rules, trials))
+    return replace(result, handlings=handlings(lookup, rules, simulations))
+
+
+def _stuck_hint(node: str) -> str:
+    skip = suggest.orchestrator("drain", node, "--ignore-daemonsets", "--skip-wait-for-delete-timeout", 60)
+    return f"check the kubelet, or drain without waiting for the pod: {skip.keeping_options()}"
 
 
 def unread_notes(facts: ClusterFacts) -> list[str]:
-    """Say what could not be read."""
+    """Describe what could not be read."""
     missed = [text for name, text in _WITHOUT.items() if name in facts.unread]
-    return [f"not read, so left out of the forecast: {', '.join(missed)}"] if missed else []
+    return [f"the forecast ignores what could not be read: {', '.join(missed)}"] if missed else []
 
 
 def _judge(lookup: Lookup, pod: Pod, flags: DrainParams) -> PodVerdict:
@@ -83,7 +88,7 @@ def _judge(lookup: Lookup, pod: Pod, flags: DrainParams) -> PodVerdict:
 
 
 def _overdue(lookup: Lookup, nodes: set[str], flags: DrainParams) -> Iterator[Pod]:
-    """Yield the pods that should have ended a while ago, and for which the drain waits."""
+    """Yield the pods that should have terminated a while ago, and for which the drain waits."""
     for pod in lookup.facts.pods:
         if pod.deleting_since is not None and pod.node in nodes:
             late = lookup.facts.now - pod.deleting_since > pod.deletion_grace_s + _LATE_S
@@ -95,27 +100,27 @@ def _stays(judged: PodVerdict) -> bool:
     return judged.outcome is PodAction.LEAVE
 
 
-def _way(lookup: Lookup, pod: Pod, flags: DrainParams, rules: MoveRules) -> Way:
+def _removal(lookup: Lookup, pod: Pod, flags: DrainParams, rules: MoveRules) -> Removal:
     """Return how the drain makes the pod leave."""
-    workload, wish = lookup.workload(pod), rules.wish(pod)
+    workload, mode = lookup.workload(pod), rules.mode(pod)
     if flags.wait_for_jobs_s and runs_job(pod):
-        return Way.ENDS
+        return Removal.FINISHES
     if pod.controller is None and not pod.move:
-        return Way.EVICTED_FOR_GOOD
-    # Saved files lack the managedFields that tell of `pinned`.
+        return Removal.DELETED
+    # Saved files lack the managedFields that `pinned` comes from.
     if pod.pinned or (workload and workload.node):
-        return Way.RETURNS
-    may_move = wish is not MoveFirst.NEVER and not rules.obstacle(pod)
-    if may_move and wish is MoveFirst.ALWAYS:
-        return Way.MOVES_OR_STAYS
+        return Removal.RETURNS
+    may_move = mode is not MoveFirst.NEVER and not rules.obstacle(pod)
+    if may_move and mode is MoveFirst.ALWAYS:
+        return Removal.MOVES_OR_STAYS
     if pod.responders and flags.eviction_requests and not flags.disable_eviction and not pod.move:
-        return Way.ASKED
-    return Way.MOVES_FIRST if may_move else Way.EVICTED
+        return Removal.ASKED
+    return Removal.MOVES_FIRST if may_move else Removal.EVICTED
 
 
-def _by_application(fates: Fates, trial: Iterable[Departure], judged: Mapping[str, PodVerdict]) -> _ByApplication:
+def _by_application(fates: Fates, simulation: Iterable[Departure], judged: Mapping[str, PodVerdict]) -> _ByApplication:
     departures: dict[ApplicationKey, list[Departure]] = defaultdict(list)
-    for departure in trial:
+    for departure in simulation:
         departures[application(departure.pod)].append(departure)
     return {
         identity: [_refused(fate, judged[fate.name]) for fate in fates.of(identity, own)]
@@ -124,17 +129,17 @@ def _by_application(fates: Fates, trial: Iterable[Departure], judged: Mapping[st
 
 
 def _refused(fate: Fate, judged: PodVerdict) -> Fate:
-    """Add why the drain refuses the pod by kubectl's rules. `--despite` changes nothing about these."""
+    """Add why the drain refuses the pod by kubectl's rules. `--accept` does not override these."""
     if judged.outcome is not PodAction.REFUSE:
         return fate
     fate = replace(fate, refusals=judged.reasons)
-    if hopeless := next((reason for reason in judged.reasons if reason.remedy), None):
-        return replace(fate, verdict=Verdict.NEVER, why=hopeless.text, remedy=hopeless.remedy, stops=None)
+    if blocker := next((reason for reason in judged.reasons if reason.remedy), None):
+        return replace(fate, verdict=Verdict.NEVER, why=blocker.text, remedy=blocker.remedy, stops=None)
     return fate
 
 
 def _lose_volumes(lookup: Lookup, removed: set[str], found: _ByApplication) -> None:
-    """Mark the applications and claims whose data are on the disks of nodes that are removed."""
+    """Mark the workloads and PVCs whose data is on the disks of nodes that are removed."""
     users = {
         volume.name: pod
         for node in removed
@@ -158,16 +163,15 @@ def _lose_volumes(lookup: Lookup, removed: set[str], found: _ByApplication) -> N
             continue
         namespace, _, claim = volume.claim.partition("/")
         identity = application(user) if user else ApplicationKey(namespace, "PersistentVolumeClaim", claim)
-        why = (
-            f"the data of {f'its claim {claim}' if user else 'this claim'} are on the disk of {node}, which is removed"
-        )
-        remedy = "copy the data to a volume of another node first"
+        what = f"its PVC {claim}" if user else "this PVC"
+        why = f"the data of {what} is on a local disk of {node}, which is being removed"
+        remedy = "copy the data to a volume on another node first"
         fate = Fate(user.key if user else volume.claim, node, Verdict.LOST, why, remedy, stops=Verdict.LOST)
         found[identity] = [fate, *(each for each in found[identity] if each.name != fate.name or each.refusals)]
 
 
 def _application(identity: ApplicationKey, fates: Iterable[Fate], despite: Sequence[str]) -> ApplicationForecast:
-    """Return the forecast of an application, with the worst fate of each pod: a pod may have to leave several nodes."""
+    """Return the forecast of a workload, with the worst fate of each pod: a pod may have to leave several nodes."""
     by_pod: dict[str, list[Fate]] = defaultdict(list)
     for fate in fates:
         by_pod[fate.name].append(fate)

@@ -49,7 +49,7 @@ class ClusterFacts:
 
 @dataclass(frozen=True, slots=True)
 class NodeStage:
-    """What a command does to nodes at the same time, in the order of the fields. Each has names of nodes."""
+    """What a command does to nodes at the same time, in the order of the fields. Each field lists node names."""
 
     replaced: tuple[str, ...] = ()  # a new node like each of these joins
     cordoned: tuple[str, ...] = ()
@@ -64,7 +64,7 @@ class NodeStage:
 
 
 class Verdict(StrEnum):
-    """What happens to an application, the worst first."""
+    """What happens to a workload, the worst first."""
 
     LOST = "lost"
     NEVER = "never"
@@ -81,7 +81,7 @@ class Verdict(StrEnum):
 
     @property
     def shown(self) -> str:
-        """The word for people. The values are those of `-o json`, and never change."""
+        """The word on screens. The values are those of `-o json`, and never change."""
         return _SHOWN[self]
 
 
@@ -107,15 +107,15 @@ class Fate:
     why: str
     remedy: str = ""
     gap_s: float | None = None  # about how long the pod is missing; 0 if not at all, None if not known
-    rounds: int = 0  # in how many rounds its budget lets the pods of this node go; 0 without a budget
-    stops: Verdict | None = None  # commands stop, unless `--despite` has this verdict or the application
+    rounds: int = 0  # in how many rounds its PDB lets the pods of this node go; 0 without a PDB
+    stops: Verdict | None = None  # commands refuse to start, unless the user accepts this verdict or the workload
     refusals: tuple[Reason, ...] = ()  # why a drain refuses the pod by kubectl's rules
-    pending: bool = False  # no node takes its new pod, at least for a while
+    pending: bool = False  # its new pod cannot be scheduled, at least for a while
     leaves_data: bool = False  # its new pod starts without the data that it wrote to a hostPath volume
     shut_out: bool = False  # cordons, taints and node selectors alone keep its new pod off all nodes
-    lacks: tuple[str, ...] = ()  # what is short on the nodes that would take it otherwise, such as `too little cpu`
+    lacks: tuple[str, ...] = ()  # why otherwise suitable nodes have no room, such as `insufficient cpu`
     given_up_s: float | None = None  # when Kubernetes deletes the pod of a lost node; None if it never does
-    hangs: bool = False  # no new pod runs until the lost node is back or `node lost` gives it up
+    hangs: bool = False  # no new pod runs until the lost node is back or `node lost` fences it
     returns: bool = False  # the pod, or its new pod, runs on the lost node when that is back
 
 
@@ -123,31 +123,31 @@ F = TypeVar("F", bound=Fate)
 
 
 def worst(fates: Iterable[F]) -> F:
-    """Return the fate that speaks for all: the first that stops a command, else the first with the worst verdict."""
+    """Return the most important fate: the first that stops a command, else the first with the worst verdict."""
     return min(fates, key=lambda f: (f.stops is None, f.verdict.rank, not f.pending, f.gap_s == 0, -f.rounds))
 
 
 @dataclass(frozen=True, slots=True)
 class ApplicationForecast:
-    """What happens to an application."""
+    """What happens to a workload."""
 
     identity: ApplicationKey
     fates: tuple[Fate, ...]  # of its pods on the nodes
-    accepted: bool = False  # `--despite` covers all that would stop a command
+    accepted: bool = False  # the user has accepted everything that would block a command
 
     @property
     def name(self) -> str:
-        """`namespace/name`, as `--despite` takes it."""
+        """`namespace/name`, as in `--accept ApplicationsAtRisk=`."""
         return f"{self.identity.namespace}/{self.identity.name}"
 
     @property
     def fate(self) -> Fate:
-        """The fate that speaks for the application."""
+        """The most important fate of its pods."""
         return worst(self.fates)
 
     @property
     def stops(self) -> bool:
-        """Whether a command stops without `--despite`."""
+        """Whether it blocks a command until the user accepts the risk."""
         return not self.accepted and any(fate.stops for fate in self.fates)
 
     @property
@@ -157,14 +157,14 @@ class ApplicationForecast:
 
     @property
     def flags(self) -> tuple[str, ...]:
-        """The flags that a command lacks to go on."""
+        """The flags that would let a command continue, for `-o json`. Scripts rely on the spelling `--despite`."""
         kubectl = dict.fromkeys(reason.flag for reason in self.refusals if reason.flag)
         return (*kubectl, *([f"--despite {self.name}"] if self.stops else []))
 
 
 @dataclass(frozen=True, slots=True)
 class NodeForecast:
-    """What happens to all applications that have pods or volumes on the nodes, the worst first."""
+    """What happens to all workloads that have pods or volumes on the nodes, the worst first."""
 
     nodes: tuple[str, ...]
     applications: tuple[ApplicationForecast, ...]
@@ -176,7 +176,7 @@ class NodeForecast:
     def of(
         cls, nodes: Iterable[str], applications: Iterable[ApplicationForecast], notes: Iterable[str] = ()
     ) -> NodeForecast:
-        """Return the forecast, with its applications in order."""
+        """Return the forecast, with its workloads in order."""
         return cls(
             tuple(nodes), tuple(sorted(applications, key=lambda a: (a.fate.verdict.rank, a.identity))), (*notes,)
         )

@@ -4,7 +4,7 @@ from orchestrator.features import Command, Feature
 from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
-    commands=(Command("forecast", "Show what a drain would do to each application", "forecast.cli:forecast"),),
+    commands=(Command("forecast", "Show the impact of a drain on each workload", "forecast.cli:forecast"),),
     permissions={
         "forecast": need.with_forecast(
             *need.rules("", "nodes", "list"),

@@ -1,4 +1,4 @@
-"""Turn the trials of a forecast into instructions for the drain. Pure."""
+"""Turn the simulations of a forecast into instructions for the drain. Pure."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ from orchestrator.drain.params import MoveFirst
 from orchestrator.forecast.autoscaler import has_autoscaler, may_add_node
 from orchestrator.forecast.lookup import Lookup, application
 from orchestrator.forecast.moves import MoveRules
-from orchestrator.forecast.trials import Departure, Way
+from orchestrator.forecast.simulations import Departure, Removal
 
-_NO_NODE = Obstacle("no other node takes it")
-_NO_SURGE = Obstacle("no other node takes an extra pod")
+_NO_NODE = Obstacle("no other node can run it")
+_NO_SURGE = Obstacle("no other node has room for an extra pod")
 
 
 def handlings(
-    lookup: Lookup, rules: MoveRules, trials: Iterable[Sequence[Departure]]
+    lookup: Lookup, rules: MoveRules, simulations: Iterable[Sequence[Departure]]
 ) -> dict[str, dict[str, Handling]]:
-    """Return the handling of each pod that leaves, by its node and its key. A pod moves if it does in any trial."""
+    """Return the handling of each pod that leaves, by its node and its key. A pod moves if it does in any simulation."""
     tried: dict[tuple[str, str], list[Departure]] = defaultdict(list)
-    for trial in trials:
-        for departure in trial:
+    for simulation in simulations:
+        for departure in simulation:
             tried[departure.node, departure.pod.key].append(departure)
     found: dict[str, dict[str, Handling]] = defaultdict(dict)
     autoscaled = has_autoscaler(lookup.facts)
@@ -33,8 +33,8 @@ def handlings(
 
 def obstacle_of(rules: MoveRules, departure: Departure) -> Obstacle | None:
     """Return why a pod does not move first although the flags ask for it and it would help."""
-    wish = rules.wish(departure.pod)
-    if wish is MoveFirst.NEVER or not (departure.needs_move or wish is MoveFirst.ALWAYS):
+    mode = rules.mode(departure.pod)
+    if mode is MoveFirst.NEVER or not (departure.needs_move or mode is MoveFirst.ALWAYS):
         return None
     if departure.no_surge:
         return _NO_NODE if departure.unfit else _NO_SURGE
@@ -45,14 +45,14 @@ def _handling(lookup: Lookup, rules: MoveRules, departures: Sequence[Departure],
     def awaits_node(departure: Departure) -> bool:
         return autoscaled and departure.unfit is not None and may_add_node(departure.unfit)
 
-    pod, way = departures[0].pod, departures[0].way
+    pod, removal = departures[0].pod, departures[0].removal
     has_room = any(each.unfit is None or awaits_node(each) for each in departures)
     futile = rules.accepts_refusal(pod)
     moves_first = any(each.tries_move and (not each.no_surge or awaits_node(each)) for each in departures)
-    wish = rules.wish(pod)
-    required, obstacle = wish is MoveFirst.ALWAYS, None if moves_first else obstacle_of(rules, departures[0])
+    mode = rules.mode(pod)
+    required, obstacle = mode is MoveFirst.ALWAYS, None if moves_first else obstacle_of(rules, departures[0])
     abrupt = rules.exits_in_service(pod)
-    if wish is MoveFirst.NEVER or way in (Way.ASKED, Way.RETURNS):
+    if mode is MoveFirst.NEVER or removal in (Removal.ASKED, Removal.RETURNS):
         return Handling(has_room, futile, required=required, obstacle=obstacle, abrupt=abrupt)
     services, (labels, _) = lookup.services_of(pod), rules.service_labels(pod)
     # Leaving the Services helps only if other pods take the connections.

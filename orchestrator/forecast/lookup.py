@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 #: The label that the API server gives each namespace.
 NAMESPACE_NAME = "kubernetes.io/metadata.name"
-#: A pod that got ready later than this after its creation was restarted, or failed its probe meanwhile.
+#: A pod that became ready later than this after its creation was restarted, or failed its probe in the meantime.
 _LONGEST_START_S = 1800.0
 
 
@@ -43,7 +43,7 @@ def _length(lists: Iterable[Sized]) -> int:
 
 
 def _namespaces(term: PodTerm, owner: Pod) -> Iterable[str]:
-    """Return the namespaces in which a term of the pod `owner` may select pods; "" stands for all."""
+    """Return the namespaces in which a term of the pod `owner` may select pods; "" means all."""
     return ("",) if term.namespace_selector is not None else dict.fromkeys(term.namespaces or (owner.namespace,))
 
 
@@ -51,7 +51,7 @@ class BySelector(Generic[T]):
     """Things that select pods, found by the namespace and the labels of a pod."""
 
     def __init__(self, things: Iterable[tuple[str, Selector | None, T]]) -> None:
-        """Take things, each with the namespace in which it selects; "" for all."""
+        """Index things, each with the namespace in which it selects; "" for all."""
         self._found: dict[tuple[str, str, str], list[tuple[Selector, T]]] = defaultdict(list)
         for namespace, selector, thing in things:
             if selector is not None:
@@ -122,7 +122,7 @@ class Tally:
 
 
 class Lookup:
-    """The facts of a cluster, with indexes. Pods that have ended or are terminating do not count."""
+    """The facts of a cluster, with indexes. Pods that have finished or are terminating do not count."""
 
     def __init__(self, facts: ClusterFacts) -> None:
         self.facts = facts
@@ -149,7 +149,7 @@ class Lookup:
         return lists[0] if len(lists) == 1 else [*dict.fromkeys(name for found in lists for name in found)]
 
     def matches(self, terms: Sequence[Selector] | None, node: str) -> bool:
-        """Return whether the node matches one of the terms. None stands for any node."""
+        """Return whether the node matches one of the terms. None means any node."""
         return terms is None or any(term.holds(self.labels[node]) for term in terms)
 
     def selects(self, pod: Pod, node: str) -> bool:
@@ -157,7 +157,7 @@ class Lookup:
         return pod.node_selector.items() <= self.labels[node].items() and self.matches(pod.scheduling.node_terms, node)
 
     def volumes_of(self, pod: Pod) -> list[PersistentVolume]:
-        """Return the volumes of the pod's claims, as far as they are known."""
+        """Return the volumes of the pod's PVCs, as far as they are known."""
         return [volume for claim in pod.claims if (volume := self.volumes.get(f"{pod.namespace}/{claim}"))]
 
     def host_paths(self, pod: Pod) -> list[str]:
@@ -243,7 +243,7 @@ class Lookup:
         return [group for group in (*theirs, *own) if group.pods]
 
     def budgets_of(self, pod: Pod) -> list[Budget]:
-        """Return the budgets that cover the pod."""
+        """Return the PDBs that cover the pod."""
         return self._budgets.selecting(pod)
 
     def services_of(self, pod: Pod) -> list[Service]:
@@ -274,11 +274,11 @@ class Lookup:
                 found[key, each.namespace].append(each)
         return found
 
-    # ---- applications ------------------------------------------------------------------------------------------------
+    # ---- workloads ------------------------------------------------------------------------------------------------
 
     @cached_property
     def members(self) -> Mapping[ApplicationKey, list[Pod]]:
-        """The pods of each application."""
+        """The pods of each workload."""
         found: dict[ApplicationKey, list[Pod]] = defaultdict(list)
         for pod in self.pods:
             found[application(pod)].append(pod)
@@ -300,14 +300,14 @@ class Lookup:
         return "" if own or owner is None else f"{owner.kind} {owner.name}"
 
     def start_s(self, identity: ApplicationKey) -> float | None:
-        """Return how long the quickest pod of an application took to get ready; None if no pod tells."""
+        """Return how long the quickest pod of a workload took to become ready; None if unknown."""
         times = (pod.ready_since - pod.created for pod in self.members[identity] if pod.ready and pod.ready_since)
         # The API has whole seconds, and a gap of 0 would mean that no pod is missing.
         return min((max(1.0, took) for took in times if 0 <= took <= _LONGEST_START_S), default=None)
 
 
 def application(pod: Pod) -> ApplicationKey:
-    """Return the application of a pod. Each Deployment of an operator is one: their pods do not replace each other."""
+    """Return the workload of a pod. Each Deployment of an operator is one: their pods do not replace each other."""
     if pod.move:
         return ApplicationKey(pod.namespace, "Deployment", deployment_of(pod))
     if pod.controller is None or pod.mirror:

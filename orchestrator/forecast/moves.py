@@ -42,16 +42,16 @@ class MoveRules:
         self._exceptions = parse_exceptions(flags.move_first_of)
         self._obstacles: dict[str, Obstacle | None] = {}  # by the key of the pod
 
-    def wish(self, pod: Pod) -> MoveFirst:
+    def mode(self, pod: Pod) -> MoveFirst:
         """Return what the flags ask for. A pod that an earlier run began to move continues in any case."""
         flags, name = self._flags, deployment_of(pod)
         if not name or not serves(pod):
             return MoveFirst.NEVER
-        wish = self._exceptions.get(f"{pod.namespace}/{name}") or MoveFirst(flags.move_first or MoveFirst.NEVER)
+        mode = self._exceptions.get(f"{pod.namespace}/{name}") or MoveFirst(flags.move_first or MoveFirst.NEVER)
         # With a selector for pods, the drain would lose sight of a pod whose labels change.
-        if flags.pod_selector or (wish is MoveFirst.AUTO and not flags.replacement_timeout_s):
-            wish = MoveFirst.NEVER
-        return MoveFirst.AUTO if pod.move and wish is MoveFirst.NEVER else wish
+        if flags.pod_selector or (mode is MoveFirst.AUTO and not flags.replacement_timeout_s):
+            mode = MoveFirst.NEVER
+        return MoveFirst.AUTO if pod.move and mode is MoveFirst.NEVER else mode
 
     def obstacle(self, pod: Pod) -> Obstacle | None:
         """Return why a pod of a Deployment must not move first; None if it may."""
@@ -68,11 +68,11 @@ class MoveRules:
         return self._first_obstacle(pod, without_hash(pod) | dict.fromkeys(labels, AWAY)) is None
 
     def _first_obstacle(self, pod: Pod, labels: Mapping[str, str]) -> Obstacle | None:
-        accepts_risks = self.wish(pod) is MoveFirst.ALWAYS
+        accepts_risks = self.mode(pod) is MoveFirst.ALWAYS
         return next((each for each in self._all_obstacles(pod, labels) if not (each.risk and accepts_risks)), None)
 
     def _all_obstacles(self, pod: Pod, labels: Mapping[str, str]) -> Iterator[Obstacle]:
-        """Yield what speaks against a replacement that starts while the pod runs with these `labels`."""
+        """Yield the reasons not to start a replacement while the pod runs with these `labels`."""
         deployment = self._lookup.deployment(pod)
         if deployment is None:
             unread = "deployments" in self._facts.unread
@@ -93,7 +93,7 @@ class MoveRules:
         if deployment.max_surge < 1:
             yield "its maxSurge is 0"
         if deployment.pods - deployment.replicas >= deployment.max_surge:
-            yield "a rollout uses its maxSurge"
+            yield "a rollout is already using its maxSurge"
 
     def _of_node(self, pod: Pod) -> Iterator[str]:
         """Yield what ties the pod to its node."""
@@ -107,7 +107,7 @@ class MoveRules:
         if pod.scheduling.ports:
             yield "it uses a host port"
         if pod.pinned:
-            yield "its template names the node"
+            yield "its template sets spec.nodeName"
         if may_return(pod):
             yield "it tolerates the cordon"
 
@@ -124,19 +124,19 @@ class MoveRules:
         # Source: `pkg/controller/controller_ref_manager.go`: a controller adopts each pod that matches its selector
         # and has no controller. It then deletes the pod, or one of its own.
         for workload in lookup.adopters(pod.namespace, labels):
-            yield f"{workload.kind} {workload.name} would adopt it: their selectors overlap"
+            yield f"{workload.kind} {workload.name} would adopt it, because their selectors overlap"
 
     def _of_admission(self, pod: Pod) -> Iterator[Obstacle]:
         """Yield what the dry runs have found."""
         if refusal := self._facts.refused_moves.get(application(pod)):
             if refusal.by is RefusedBy.RBAC:
-                yield Obstacle(f"this user may not patch pods in {pod.namespace}", risk=True, refused=True)
+                yield Obstacle(f"you are not allowed to patch pods in {pod.namespace}", risk=True, refused=True)
             else:
-                yield Obstacle(f"its labels may not change: {shorten(refusal.message, SENTENCE)}", refused=True)
+                yield Obstacle(f"changing its labels was denied: {shorten(refusal.message, SENTENCE)}", refused=True)
         if (refusal := self._facts.refused_pods.get(application(pod))) and refusal.by is RefusedBy.QUOTA:
             yield Obstacle("a ResourceQuota has no room for an extra pod")
         if self.accepts_refusal(pod):
-            yield Obstacle("its new pod is not admitted")
+            yield Obstacle("its new pod would be rejected")
 
     def _risks(self, pod: Pod, deployment: Deployment, labels: Mapping[str, str]) -> Iterator[str]:
         """Yield the harm that a move could do, and an eviction does not."""
@@ -160,12 +160,12 @@ class MoveRules:
         return refusal if refusal and refusal.outlasts_old_pod else None
 
     def accepts_refusal(self, pod: Pod) -> bool:
-        """Return whether the pod's replacement is certain to be refused, and `--despite` accepts that."""
+        """Return whether the pod's replacement is certain to be refused, and the user accepts that."""
         refusal = self.refusal_of_new_pod(pod)
         return refusal is not None and refusal.by is RefusedBy.KUBERNETES and self.despite(pod)
 
     def despite(self, pod: Pod) -> bool:
-        """Return whether `--despite` accepts that the pod's workload does not come back."""
+        """Return whether the user accepts that the pod's workload does not come back."""
         return not {"never", f"{pod.namespace}/{application(pod).name}"}.isdisjoint(self._flags.despite)
 
     # ---- the labels of Services --------------------------------------------------------------------------------------
@@ -187,7 +187,7 @@ class MoveRules:
             return {}, ""
         # Source: KEP-1669: such a node drops connections unless it has a pod, even a terminating one.
         if any(service.local for service in services):
-            return {}, "its Service has the traffic policy Local"
+            return {}, "its Service's traffic policy is Local"
         if {"policies", "policy_engines"} & self._facts.unread:
             return {}, "the network policies could not be read"
         if engines := self._facts.policy_engines:

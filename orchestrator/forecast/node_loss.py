@@ -1,6 +1,6 @@
-"""Forecast what happens, and when, if nodes lose their power. Pure.
+"""Forecast what happens, and when, if nodes lose power. Pure.
 
-Source: Kubernetes, "Taints and Tolerations", "Taint based Evictions"; `docs/how-to/node-down.md` has what was seen.
+Source: Kubernetes, "Taints and Tolerations", "Taint based Evictions"; `docs/how-to/node-down.md` describes the recovery.
 """
 
 from __future__ import annotations
@@ -9,11 +9,12 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from orchestrator import suggest
 from orchestrator.forecast.drains import unread_notes
 from orchestrator.forecast.facts import ApplicationForecast, ClusterFacts, Fate, NodeForecast, NodeStage, Verdict
-from orchestrator.forecast.fates import agree, job_fails, no_node, only_the_scheduler_knows
+from orchestrator.forecast.fates import agree, job_fails, no_node, why_unpredictable
 from orchestrator.forecast.lookup import Lookup, application
-from orchestrator.forecast.trials import Departure, Way, play
+from orchestrator.forecast.simulations import Departure, Removal, simulate
 from orchestrator.kube import rancher
 from orchestrator.kube.model import Node, Pod, Taint
 from orchestrator.kube.workloads import ApplicationKey
@@ -23,7 +24,6 @@ from orchestrator.output.text import ago
 #: Until a silent node counts as not ready. Source: `--node-monitor-grace-period`: 50 s since Kubernetes 1.32.
 NOTICED_S = 50.0
 _UNREACHABLE = Taint("node.kubernetes.io/unreachable", "", "NoExecute")
-_GIVE_UP = "turn its power off, then: orchestrator node lost {} --fenced"
 
 
 def forecast(facts: ClusterFacts, nodes: Sequence[str], *, fenced: bool = False) -> NodeForecast:
@@ -33,13 +33,13 @@ def forecast(facts: ClusterFacts, nodes: Sequence[str], *, fenced: bool = False)
     pods = [pod for node in nodes for pod in lookup.pods_on.get(node, ())]
     loss = _Loss(lookup, lost, fenced=fenced)
     known = {pod.key: loss.without_new_pod(pod) for pod in pods}
-    ways = {key: Way.EVICTED for key, fate in known.items() if fate is None}
-    trials: list[dict[ApplicationKey, list[Fate]]] = []
-    for trial in play(lookup, [NodeStage(drained=tuple(nodes))], ways, budgets=False):
-        trials.append(defaultdict(list))
-        for departure in trial:
-            trials[-1][application(departure.pod)].append(loss.with_new_pod(departure))
-    found: dict[ApplicationKey, list[Fate]] = defaultdict(list, agree(trials))
+    removals = {key: Removal.EVICTED for key, fate in known.items() if fate is None}
+    simulations: list[dict[ApplicationKey, list[Fate]]] = []
+    for simulation in simulate(lookup, [NodeStage(drained=tuple(nodes))], removals, budgets=False):
+        simulations.append(defaultdict(list))
+        for departure in simulation:
+            simulations[-1][application(departure.pod)].append(loss.with_new_pod(departure))
+    found: dict[ApplicationKey, list[Fate]] = defaultdict(list, agree(simulations))
     for pod in pods:
         if fate := known[pod.key]:
             found[application(pod)].append(fate)
@@ -56,10 +56,10 @@ def _notes(facts: ClusterFacts, lost: set[str]) -> Iterator[str]:
 
     then = "the API is down, and no pod is replaced until it is back"
     if any(node.name in lost for node in members) and 2 * left(members) <= len(members):
-        yield f"{left(members)} of {len(members)} members of etcd are left: {then}"
+        yield f"{left(members)} of {len(members)} etcd members are left: {then}"
     elif any(node.name in lost for node in planes) and 2 * left(planes) <= (0 if members else len(planes)):
         maybe = ": " if members else ". If etcd runs on them, "
-        yield f"{left(planes)} of {len(planes)} control planes are left{maybe}{then}"
+        yield f"{left(planes)} of {len(planes)} control plane nodes are left{maybe}{then}"
 
 
 class _Loss:
@@ -92,13 +92,13 @@ class _Loss:
         """Return the fate of a pod that gets no new pod on another node; None if it gets one."""
         lookup, identity, workload = self._lookup, application(pod), self._lookup.workload(pod)
         if pod.mirror or identity.kind == "DaemonSet":
-            what = "a static pod" if pod.mirror else "a DaemonSet"
-            return self._returning(pod, Verdict.STAYS, f"{what}: starts again when the node is back")
+            what = "static pod" if pod.mirror else "DaemonSet pod"
+            return self._returning(pod, Verdict.STAYS, f"{what}: restarts when the node is back")
         if self._given_up_s(pod) is None or (workload and workload.node):
-            why = "it is bound to the node for good: starts again when the node is back"
+            why = "it is bound to the node, and restarts when the node is back"
             return self._returning(pod, Verdict.DOWN, why)
         if identity.kind == "Pod":
-            return self._fate(pod, Verdict.LOST, "no controller brings it back")
+            return self._fate(pod, Verdict.LOST, "it has no controller, so nothing would recreate it")
         together = sum(other.node in self._lost for other in lookup.members[identity])
         if rule := job_fails(lookup, pod, together, disrupted=True):
             return self._fate(pod, Verdict.LOST, f"the Job fails without this pod ({rule})")
@@ -107,34 +107,35 @@ class _Loss:
         return None if self._fenced else self._hangs(pod)
 
     def _hangs(self, pod: Pod) -> Fate | None:
-        """Return the fate of a pod whose new pod needs the word of a kubelet that the old one has ended."""
+        """Return the fate of a pod whose new pod cannot start until the kubelet confirms that the old one is gone."""
         workload, shared = self._lookup.workload(pod), {v.claim for v in self._lookup.volumes_of(pod) if v.shared}
         reasons = {
-            "a StatefulSet starts no new pod while the old one may run": application(pod).kind == "StatefulSet",
-            "its Job starts no new pod while the old one may run": workload
+            "a StatefulSet starts no new pod while the old one may still be running": application(pod).kind == "StatefulSet",
+            "its Job starts no new pod while the old one may still be running": workload
             and workload.job
             and not workload.job.replaces_early,
-            "its new pod waits for a volume that the node still has": any(
+            "its new pod waits for a volume that is still attached to the node": any(
                 f"{pod.namespace}/{claim}" not in shared for claim in pod.claims
             )
             and self._lookup.nodes[pod.node].attached_volumes,
         }
         why = next((why for why, applies in reasons.items() if applies), "")
+        if not why:
+            return None
         verdict = Verdict.WAITS if self._serves_elsewhere(pod) else Verdict.DOWN
-        return (
-            replace(self._fate(pod, verdict, f"hangs: {why}", _GIVE_UP.format(pod.node)), hangs=True) if why else None
-        )
+        fence = suggest.orchestrator("node lost", pod.node, "--fenced")
+        return replace(self._fate(pod, verdict, f"stuck: {why}", f"power off the node, then run: {fence}"), hangs=True)
 
     def with_new_pod(self, departure: Departure) -> Fate:
         """Return the fate of a pod that its controller replaces."""
         pod = departure.pod
-        if why := only_the_scheduler_knows(self._lookup, pod, departure.unfit):
+        if why := why_unpredictable(self._lookup, pod, departure.unfit):
             return self._fate(pod, Verdict.UNKNOWN, why)
         if departure.unfit:
             return replace(self._returning(pod, Verdict.NEVER, *no_node(departure.unfit)), pending=True)
         gap_s = (self._given_up_s(pod) or 0.0) + (self._lookup.start_s(application(pod)) or 0.0)
-        when = "at once" if self._fenced else f"after about {ago(round(gap_s / 60) * 60 if gap_s > 120 else gap_s)}"
+        when = "immediately" if self._fenced else f"after about {ago(round(gap_s / 60) * 60 if gap_s > 120 else gap_s)}"
         if self._serves_elsewhere(pod) or not pod.ready or application(pod).kind == "Job":
-            return replace(self._fate(pod, Verdict.MOVES, f"a new pod starts elsewhere {when}"), gap_s=gap_s)
-        why = f"no pod serves elsewhere; a new one starts {when}"
+            return replace(self._fate(pod, Verdict.MOVES, f"a new pod starts on another node {when}"), gap_s=gap_s)
+        why = f"it has no Ready pod on another node; a new one starts {when}"
         return replace(self._fate(pod, Verdict.DOWN, why), gap_s=gap_s)

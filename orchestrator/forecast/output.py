@@ -6,19 +6,31 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from orchestrator.accepting import accept_flag
+from orchestrator.drain.params import AT_RISK
+from orchestrator.engine.plan import Blocked
 from orchestrator.forecast.facts import ApplicationForecast, NodeForecast, Verdict
 from orchestrator.forecast.node_loss import NOTICED_S
 from orchestrator.output.text import columns, count, wrapped
-from orchestrator.text import names
+from orchestrator.text import elapsed, names
 
-#: So many applications are named in an error, and in a flag.
-_MOST = 10
-#: The least width of the column of reasons.
+#: How many workloads an error lists, and how many a hint accepts by name.
+_MOST_LISTED, _MOST_ACCEPTED = 10, 5
+#: The minimum width of the column of reasons.
 _REASON = 32
+#: Event -> the verb in the first line, and the noun in the last.
+_EVENTS = {
+    "drain": ("draining", "drain"),
+    "reboot": ("rebooting", "reboot"),
+    "remove": ("removing", "removal"),
+    "lost": ("losing", "loss"),
+}
+#: Verdicts whose usual word does not read well after a number.
+_COUNTED = {Verdict.LOST: "with data loss", Verdict.DOWN: "with downtime", Verdict.STAYS: "left in place"}
 
 
 def _why(application: ApplicationForecast) -> str:
-    """Return the reason of the verdict, and further reasons for which a drain refuses pods."""
+    """Return the reason for the verdict, and any further reasons why a drain refuses the workload's pods."""
     fate = application.fate
     more = [
         r.text for r in application.refusals if r.flag and not (r.flag == "--force" and fate.verdict is Verdict.LOST)
@@ -26,53 +38,68 @@ def _why(application: ApplicationForecast) -> str:
     return "; ".join([fate.why, *more])
 
 
-def _despite(stopping: Sequence[ApplicationForecast]) -> str:
-    """Return the flag that accepts these applications: by name, or by verdict if there are many."""
-    verdicts = sorted({fate.stops for each in stopping for fate in each.fates if fate.stops})
-    values = dict.fromkeys(each.name for each in stopping) if len(stopping) <= _MOST // 2 else verdicts
-    return f"--despite {','.join(values)}"
+def _accept_flags(stopping: Sequence[ApplicationForecast]) -> list[str]:
+    """Return the flags that accept these workloads: by name, or by verdict if there are many."""
+    if len(stopping) <= _MOST_ACCEPTED:
+        subjects = list(dict.fromkeys(each.name for each in stopping))
+    else:
+        subjects = sorted({fate.stops.shown.replace(" ", "-") for each in stopping for fate in each.fates if fate.stops})
+    return [accept_flag(AT_RISK, subject) for subject in subjects]
 
 
 def _remedies(applications: Sequence[ApplicationForecast]) -> list[str]:
-    """Return each remedy once, with the applications that it is for."""
+    """Return each hint once, with the workloads that it applies to."""
     found: dict[str, list[str]] = defaultdict(list)
     for each in applications:
         if each.fate.remedy:
             found[each.fate.remedy].append(each.name)
-    return [f"{names(whose, 2)}: {remedy}" for remedy, whose in found.items()][:_MOST]
+    return [f"{names(whose, 2)}: {remedy}" for remedy, whose in found.items()][:_MOST_LISTED]
+
+
+def blocked(forecast: NodeForecast) -> Blocked:
+    """Return the refusal of a command that would hang, leave a workload down, or lose data."""
+    stopping = [each for each in forecast.applications if each.stops]
+    verdicts = {fate.stops for each in stopping for fate in each.fates}
+    at_risk = f"{count(len(stopping), 'workload')} {'is' if len(stopping) == 1 else 'are'} at risk"
+    lines = [f"cannot drain {names(forecast.nodes, 3)}: {at_risk}"]
+    lines += [f"  {each.name} ({each.fate.verdict.shown}): {each.fate.why}" for each in stopping[:_MOST_LISTED]]
+    if len(stopping) > _MOST_LISTED:
+        lines.append(f"  and {len(stopping) - _MOST_LISTED} more")
+    risks = {Verdict.NEVER: "the drain may hang or leave pods down", Verdict.LOST: "data is lost"}
+    effect = ", and ".join(risk for verdict, risk in risks.items() if verdict in verdicts)
+    hints = [*_remedies(stopping), f"--accept starts anyway, but {effect}"]
+    return Blocked("\n".join(lines), "\n".join(hints), with_flags=tuple(_accept_flags(stopping)))
 
 
 def refusal(forecast: NodeForecast) -> tuple[str, str]:
-    """Return the message and the remedy of a command that the forecast stops."""
+    """Return the message and the hint of `blocked` for a finding, which has no command line to add flags to."""
     stopping = [each for each in forecast.applications if each.stops]
-    lines = [f"  {each.name}: {each.fate.verdict}: {each.fate.why}" for each in stopping[:_MOST]]
-    lines += [f"  and {len(stopping) - _MOST} more"] if len(stopping) > _MOST else []
-    head = f"{count(len(stopping), 'application')} would not get through the drain of {names(forecast.nodes, 3)}"
-    remedies = [*_remedies(stopping), f"to go on all the same, add {_despite(stopping)}"]
-    return "\n".join([head, *lines]), "\n".join(remedies)
+    hints = [*_remedies(stopping), f"to continue anyway, add `{' '.join(_accept_flags(stopping))}`"]
+    return blocked(forecast).why, "\n".join(hints)
 
 
 def text(forecast: NodeForecast, event: str, *, pods: bool, width: int | None = None) -> str:
-    """Return the answer first, then a line for each application, then what to do. `width` is None for a pipe."""
+    """Return a summary, a line for each workload, and what to do. With a `width` of None, no line is wrapped."""
     counts = Counter(each.fate.verdict for each in forecast.applications)
-    summary = ", ".join(f"{number} {verdict}" for verdict, number in counts.items()) or "no application is there"
-    what = "loss" if event == "lost" else "removal" if event == "remove" else event
+    summary = ", ".join(f"{number} {_COUNTED.get(verdict, verdict.shown)}" for verdict, number in counts.items())
+    verb, noun = _EVENTS[event]
     parts = [
-        wrapped(f"{what} of {names(forecast.nodes, 3)}: {summary}", 2),
+        _lines(f"Impact of {verb} {names(forecast.nodes, 3)}: {summary or 'no workloads are affected'}", 2, width),
         _table([*_rows(forecast, pods=pods)], width) if counts else [],
-        [*_time_line(forecast)] if event == "lost" else [],
+        _timeline(forecast, width) if event == "lost" else [],
         [line for remedy in _remedies(forecast.applications) for line in _lines(f"hint: {remedy}", 2, width)],
-        [*(line for note in forecast.notes for line in wrapped(note, 2)), *_verdict(forecast, what)],
+        [line for note in forecast.notes for line in _lines(f"note: {note}", 2, width)],
+        _conclusion(forecast, noun) if counts and event != "lost" else [],
     ]
     return "\n\n".join("\n".join(lines) for lines in parts if lines)
 
 
 def _table(rows: Sequence[tuple[str, str, str, str]], width: int | None) -> list[str]:
-    """Return the rows as a table. Where long names leave the reasons no room, each reason stands below its name."""
-    header = "VERDICT", "APPLICATION", "PODS", "WHY"
+    """Return the rows as a table. If long names leave too little room, each reason goes below its name."""
+    header = "IMPACT", "WORKLOAD", "PODS", "REASON"
     taken = sum(max(len(row[column]) for row in (header, *rows)) + 2 for column in range(3))
     if width is None or taken + _REASON <= width:
-        return columns(header, rows, width)
+        return columns(header, rows, width, wide=width is None)
     lines = []
     for verdict, name, pods, why in rows:
         lines.append(f"{verdict}: {name.strip()}" + (f", {count(int(pods), 'pod')}" if pods else ""))
@@ -81,60 +108,49 @@ def _table(rows: Sequence[tuple[str, str, str, str]], width: int | None) -> list
 
 
 def _lines(text: str, indent: int, width: int | None) -> list[str]:
-    """Break a text for a terminal. In a pipe it stays one line."""
+    """Wrap a text for a terminal. In a pipe it stays one line."""
     return wrapped(text, indent) if width else [text]
 
 
 def _rows(forecast: NodeForecast, *, pods: bool) -> Iterator[tuple[str, str, str, str]]:
     for each in forecast.applications:
-        yield each.fate.verdict, each.name, str(len(each.fates)), _why(each)
+        yield each.fate.verdict.shown, each.name, str(len(each.fates)), _why(each)
         for fate in each.fates if pods else ():
-            yield f"  {fate.verdict}", f"  {fate.name.partition('/')[2]}", "", f"on {fate.node}: {fate.why}"
+            yield f"  {fate.verdict.shown}", f"  {fate.name.partition('/')[2]}", "", f"on {fate.node}: {fate.why}"
 
 
-def _verdict(forecast: NodeForecast, what: str) -> Iterator[str]:
-    """Say whether the command would start, and with which flags it would."""
+def _conclusion(forecast: NodeForecast, noun: str) -> list[str]:
+    """Return whether the command would start, and which flags it needs."""
     if not forecast.refused:
-        return
-    reasons = [reason for each in forecast.applications for reason in each.refusals]
-    stopping = [each for each in forecast.applications if each.stops]
-    flags = [*sorted({reason.flag for reason in reasons}), *([_despite(stopping)] if stopping else [])]
-    stops = f"The {what} would stop before it changes anything."
-    if "" in flags:
-        yield from wrapped(f"{stops} No flag changes that", 2)
-    elif len(one_line := wrapped(f"{stops} It would go on with {' '.join(flags)}", 2)) == 1:
-        yield from one_line
-    else:  # flags to paste are never broken
-        yield from (*wrapped(f"{stops} It would go on with", 2), f"  {' '.join(flags)}")
+        return [f"The {noun} would not be refused."]
+    kubectl_flags = sorted({reason.flag for each in forecast.applications for reason in each.refusals})
+    if "" in kubectl_flags:
+        return [f"The {noun} would be refused, and no flag overrides that."]
+    flags = [*kubectl_flags, *_accept_flags([each for each in forecast.applications if each.stops])]
+    return [f"The {noun} would be refused. To accept these risks, it needs:", f"  {' '.join(flags)}"]
 
 
-def _time_line(forecast: NodeForecast) -> Iterator[str]:
-    """Say what happens when, if nobody helps."""
-    fates = [(each, fate) for each in forecast.applications for fate in each.fates]
-    given_up: dict[float, dict[str, None]] = defaultdict(dict)
-    for each, fate in fates:
-        if fate.given_up_s is not None:
-            given_up[fate.given_up_s][each.name] = None
-    hanging = [each.name for each in forecast.applications if any(fate.hangs for fate in each.fates)]
+def _timeline(forecast: NodeForecast, width: int | None) -> list[str]:
+    """Return what happens when, if nobody intervenes."""
+    evicted: dict[float, dict[str, None]] = defaultdict(dict)
+    for each in forecast.applications:
+        for fate in each.fates:
+            if fate.given_up_s is not None:
+                evicted[fate.given_up_s][each.name] = None
+    stuck = [each.name for each in forecast.applications if any(fate.hangs for fate in each.fates)]
     returning = [each.name for each in forecast.applications if any(fate.returns for fate in each.fates)]
-    later = f"the node has only {names(returning)}" if returning else "the node is empty"
-    soon = "pods start again in place, but fail with restartPolicy: Never"
-    first = min(given_up, default=None)
     rows = [
-        ("at once", "Kubernetes notices nothing; Services still send requests to the pods"),
-        (_clock(NOTICED_S), "the pods are not ready; Services leave them out"),
-        *((_clock(at), f"given up: {names([*whose])}") for at, whose in sorted(given_up.items())),
-        *([("from then on", f"hanging until the node is back or given up: {names(hanging)}")] if hanging else []),
-        *([("back soon", f"within {_clock(first)}: {soon}")] if first else []),
-        ("back later", f"{later}; hanging pods end, and their new pods may start there" if hanging else later),
+        ("0s", "Kubernetes has not noticed; Services still send requests to the pods"),
+        (elapsed(NOTICED_S), "the pods are marked not Ready and removed from their Services"),
+        *((elapsed(at), f"evicted: {names([*whose])}") for at, whose in sorted(evicted.items())),
     ]
-    yield from columns(("WITHOUT POWER", "WHAT HAPPENS"), rows)
-
-
-def _clock(seconds: float) -> str:
-    minutes, rest = divmod(round(seconds), 60)
-    return " ".join([*([f"{minutes} min"] if minutes else []), *([f"{rest} s"] if rest or not minutes else [])])
-
+    if stuck:
+        rows.append(("after that", f"stuck until the node is back or fenced: {names(stuck)}"))
+    if first := min(evicted, default=None):
+        rows.append((f"back within {elapsed(first)}", "pods restart in place; those with restartPolicy: Never fail"))
+    later = f"the node runs only {names(returning)}" if returning else "the node is empty"
+    rows.append(("back later", f"{later}; stuck pods are replaced, possibly on this node" if stuck else later))
+    return columns(("AFTER POWER LOSS", "WHAT HAPPENS"), rows, width, wide=width is None)
 
 def document(forecast: NodeForecast, event: str) -> dict[str, Any]:
     """Return the document `Forecast`."""

@@ -14,7 +14,7 @@ _JOIN, _REMOVE = "machine.join", "remove.node"
 
 
 def stages_of(plan: Plan) -> tuple[NodeStage, ...]:
-    """Return a stage for each wave that changes which nodes take pods. Where nodes join, they replace those that go."""
+    """Return a stage for each wave that changes which nodes are schedulable. Nodes that join replace those that leave."""
     replaces = any(step.action == _JOIN for step in plan.steps())
     stages = (_stage(wave, replaces=replaces) for wave in plan.waves)
     return tuple(stage for stage in stages if stage != NodeStage())
@@ -38,7 +38,7 @@ def drained(waves: Iterable[Sequence[str]], *, removed: bool = False) -> tuple[N
 
 
 def rebooted(workers: Sequence[str], at_once: int = 1, control_planes: Iterable[str] = ()) -> tuple[NodeStage, ...]:
-    """Return the stages of `reboot`: so many workers at once, then each control plane. All return before the next."""
+    """Return the stages of `reboot`: `at_once` workers at a time, then each control plane node."""
     groups = (workers[first : first + at_once] for first in range(0, len(workers), at_once))
     waves = (*groups, *([node] for node in control_planes))
     return tuple(NodeStage(cordoned=(*wave,), drained=(*wave,), back=(*wave,)) for wave in waves)

@@ -27,7 +27,7 @@ EMPTY_DIR_DATA = "emptyDir data"
 class DoubtKind(Enum):
     """What may go wrong if a pod is replaced."""
 
-    NO_OWNER = auto()  # no controller is known to create it again
+    NO_OWNER = auto()  # no controller is known to recreate it
     HOST_PATH = auto()  # its replacement may start on another node, without the data
     EPHEMERAL = auto()  # its generic ephemeral volume is deleted with it
     NOT_ADMITTED = auto()  # admission or a ResourceQuota refuses its replacement
@@ -93,9 +93,9 @@ def forecast(facts: ClusterFacts, *, rollout: bool) -> ReplacementForecast:
 def _of_owner(facts: ClusterFacts, owners: Owners, pod: Pod) -> Iterator[Doubt]:
     owner = pod.controller
     if owner is None or ("workloads" not in facts.unread and owners.missing(owner)):
-        yield Doubt(pod, DoubtKind.NO_OWNER, "no controller", "no controller would create it again")
+        yield Doubt(pod, DoubtKind.NO_OWNER, "no controller", "no controller would recreate it")
     elif replicated(pod) is None and not of_daemon_set(pod):
-        why = f"{owner.kind} {owner.name} may not create it again"
+        why = f"{owner.kind} {owner.name} may not recreate it"
         yield Doubt(pod, DoubtKind.NO_OWNER, f"run by a {owner.kind}", why)
 
 
@@ -155,7 +155,7 @@ def _of_admission(lookup: Lookup, pod: Pod, *, rollout: bool) -> Iterator[Doubt]
         rollout and deployment is not None and deployment.strategy == "RollingUpdate" and not deployment.max_unavailable
     )
     if refusal.outlasts_old_pod or (refusal.by is RefusedBy.QUOTA and needs_extra_pod):
-        why = f"a dry run of its new pod is refused: {shorten(refusal.message, SENTENCE)}"
+        why = f"a dry run of its new pod was rejected: {shorten(refusal.message, SENTENCE)}"
         yield Doubt(pod, DoubtKind.NOT_ADMITTED, "new pod refused", why)
 
 
@@ -174,4 +174,4 @@ def _notes(facts: ClusterFacts) -> tuple[str, ...]:
     unchecked = sorted({key.namespace for key, refusal in facts.refused_pods.items() if refusal.by is RefusedBy.RBAC})
     if not unchecked:
         return ()
-    return (f"not checked whether new pods are admitted: a dry run needs `create pods` in {names(unchecked)}",)
+    return (f"could not check whether new pods would be admitted: a dry run needs `create pods` in {names(unchecked)}",)

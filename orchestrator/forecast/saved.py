@@ -19,7 +19,7 @@ from orchestrator.forecast.saved_objects import (
     DEPLOYMENT,
     NODE,
     POD,
-    SAVE,
+    save_hint,
     WEBHOOKS,
     SavedObjects,
     display_name,
@@ -44,7 +44,7 @@ from orchestrator.kube.recent import RecentReads
 from orchestrator.kube.wirepods import PodObject
 from orchestrator.kube.workloads import LISTED
 
-__all__ = ["SAVE", "ClusterFiles", "read_files"]
+__all__ = ["ClusterFiles", "read_files"]
 
 T = TypeVar("T")
 F = TypeVar("F")
@@ -71,8 +71,8 @@ class ClusterFiles:
             if not any(manifest.get("status") for manifest in found):
                 what = "with a status" if found else "at all"
                 causes = "".join(f" ({problem})" for problem in self._saved.problems)
-                message = f"the files have no {kind[0].lower()}s {what}{causes}"
-                raise BadUsage(message, remedy=f"save them with: {SAVE}")
+                message = f"the files contain no {kind[0].lower()}s {what}{causes}"
+                raise BadUsage(message, remedy=save_hint())
 
     def notes(self) -> tuple[str, ...]:
         """Return what is missing from the files. Call it after the readers: only then are volumes checked."""
@@ -83,7 +83,7 @@ class ClusterFiles:
 
     def _require(self, kind: str, group: str) -> None:
         if not self._saved.has((kind, group)):
-            raise ApiForbidden(f"the files have no {kind}", remedy=SAVE)
+            raise ApiForbidden(f"the files contain no {kind}", remedy=save_hint())
 
     def _read(self, kind: str, group: str, shape: type[T], convert: Callable[[T], F]) -> list[F]:
         """Decode and convert the objects of a kind."""
@@ -93,7 +93,7 @@ class ClusterFiles:
                 found.append(convert(decoder(shape).decode(msgspec.json.encode(manifest))))
             except (msgspec.MsgspecError, ValueError, KeyError, TypeError, RecursionError) as err:
                 cause = f"the field {err} is missing" if isinstance(err, KeyError) else str(err)
-                remedy = f"correct the file, or save it again: {SAVE}"
+                remedy = f"fix the file, or {save_hint()}"
                 raise BadUsage(f"{path}: {kind} {display_name(manifest)}: {cause}", remedy=remedy) from err
         return found
 
@@ -112,7 +112,7 @@ class ClusterFiles:
 
     def workloads(self) -> tuple[Workload, ...]:
         if saved_gaps.lacks_all_controllers(self._saved):
-            raise ApiForbidden("the files have no controllers", remedy=SAVE)
+            raise ApiForbidden("the files contain no controllers", remedy=save_hint())
         found: list[Workload] = []
         for kind, group in sorted(LISTED):
             found += self._read(kind, group, wire.WorkloadObject, partial(wire.WorkloadObject.fact, kind=kind))

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
+from orchestrator import suggest
 from orchestrator.forecast.saved_objects import (
     CONFIG_MAP,
     DEPLOYMENT,
@@ -32,10 +33,9 @@ from orchestrator.kube.model import AUTOSCALER_STATUS, Budget, PersistentVolume,
 from orchestrator.kube.workloads import LISTED
 from orchestrator.text import names
 
-_SAVE_PODS = "Save all pods with: kubectl get pods -A -o json --show-managed-fields > pods.json"
 #: The status field in which a controller counts its pods, if it is not `replicas`.
 _POD_COUNT = {"DaemonSet": "currentNumberScheduled", "Job": "active"}
-#: What the forecast makes of an object without a status.
+#: How the forecast treats an object without a status.
 _WITHOUT_STATUS = {
     NODE: "They count as not Ready.",
     POD: "They count as not Ready.",
@@ -82,12 +82,16 @@ def lacks_all_controllers(saved: SavedObjects) -> bool:
     return not any(map(saved.has, LISTED)) and bool(saved.pods_by_owner)
 
 
+def _save_pods() -> str:
+    return f"Save all pods with: {suggest.kubectl('get pods -A -o json --show-managed-fields')} > pods.json"
+
+
 def _save(*kinds: Kind) -> str:
     commands = []
     for kind, group in kinds:
         resource = f"{kind.lower()}s"
         prefix = f"/apis/{group}" if group else "/api"
-        commands.append(f"kubectl get --raw {prefix}/v1/{resource} > {resource}.json")
+        commands.append(f"{suggest.kubectl('get --raw', f'{prefix}/v1/{resource}')} > {resource}.json")
     return f"Save them and add them with --from: {'; '.join(commands)}"
 
 
@@ -121,7 +125,7 @@ def _missing_namespaces(saved: SavedObjects) -> Iterator[str]:
     # Where controllers were saved, `_missing_pods` checks their pods.
     unchecked = known - saved.namespaces_with(POD, *LISTED) - _NAMESPACES_WITHOUT_PODS
     if POD not in saved.cluster_wide and (unchecked or not known):
-        yield f"{_only_from('pods', with_pods)} Pods in other namespaces are not in the forecast. {_SAVE_PODS}"
+        yield f"{_only_from('pods', with_pods)} Pods in other namespaces are not in the forecast. {_save_pods()}"
     if saved.has(NAMESPACE) and (missing := sorted(with_pods - known)):
         yield f"These Namespaces are not in the files: {names(missing)}. Their labels are unknown. {_save(NAMESPACE)}"
 
@@ -141,7 +145,7 @@ def _missing_pods(saved: SavedObjects, pods: dict[str, list[Pod]], pdbs: Sequenc
         if pdb.selector is not None and covered < pdb.healthy:
             short.append(f"PodDisruptionBudget {pdb.key} ({covered} of {pdb.healthy})")
     if short:
-        yield f"The files contain fewer pods than these objects report: {names(short)}. {_SAVE_PODS}"
+        yield f"The files contain fewer pods than these objects report: {names(short)}. {_save_pods()}"
 
 
 def _missing_nodes(saved: SavedObjects, pods: Sequence[Pod]) -> Iterator[str]:
@@ -154,7 +158,7 @@ def _missing_nodes(saved: SavedObjects, pods: Sequence[Pod]) -> Iterator[str]:
         )
     # With controllers, `_missing_pods` knows whether a node is really empty.
     if not any(map(saved.has, LISTED)) and (empty := sorted(known - used)):
-        yield f"The files contain no pods on {names(empty)}, so these nodes count as empty. {_SAVE_PODS}"
+        yield f"The files contain no pods on {names(empty)}, so these nodes count as empty. {_save_pods()}"
 
 
 def _missing_controllers(saved: SavedObjects) -> Iterator[str]:
@@ -193,7 +197,7 @@ def _missing_autoscaler(saved: SavedObjects, pods: Sequence[Pod]) -> Iterator[st
         yield (
             f"The files do not show whether the ConfigMap {AUTOSCALER_STATUS} exists, so the forecast assumes that "
             "there is no Cluster Autoscaler. Save the ConfigMaps and add them with --from: "
-            "kubectl get configmaps -n kube-system -o json > configmaps.json"
+            f"{suggest.kubectl('get configmaps -n kube-system -o json')} > configmaps.json"
         )
 
 
@@ -210,7 +214,7 @@ def _missing_managed_fields(saved: SavedObjects, pods: Sequence[Pod]) -> Iterato
     if unknown:
         yield (
             "The pods have no managedFields, so the forecast cannot tell whether an operator pins these pods to their "
-            f"nodes: {names(unknown)}. {_SAVE_PODS}"
+            f"nodes: {names(unknown)}. {_save_pods()}"
         )
 
 

@@ -8,8 +8,9 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
+from orchestrator import suggest
 from orchestrator.errors import BadUsage
-from orchestrator.forecast.saved_objects import PDB, POD, SAVE, SERVICE, SavedObjects, kind_of, namespace_of
+from orchestrator.forecast.saved_objects import GET_ALL, PDB, POD, SERVICE, save_hint, SavedObjects, kind_of, namespace_of
 from orchestrator.forecast.saved_values import TEXT_FIELDS, normalize
 from orchestrator.kube.workloads import LISTED
 from orchestrator.resources.layout import ENCRYPTED, LEFT_OUT
@@ -29,7 +30,6 @@ from orchestrator.resources.read_manifests import TOO_DEEP
 from orchestrator.text import names
 
 STDIN = Path("-")
-_SAVE_AGAIN = f"save the objects with: {SAVE}"
 _SUFFIXES = (*MANIFEST_SUFFIXES, ".jsonl", ".ndjson")
 #: Secrets of an export, and the container logs of `kubectl cluster-info dump`.
 _IRRELEVANT = (ENCRYPTED, LEFT_OUT, "/logs.txt")
@@ -60,7 +60,7 @@ def read_sources(sources: Sequence[Path]) -> SavedObjects:
 
 
 def _read_stdin() -> Export:
-    remedy = f"pipe the objects in: {SAVE.partition(' >')[0]} | orchestrator forecast NODE --from -"
+    remedy = f"pipe the objects in: {GET_ALL} | {suggest.orchestrator('forecast NODE --from -')}"
     if sys.stdin is None or sys.stdin.isatty():
         raise BadUsage("--from - reads standard input, which is a terminal or closed", remedy=remedy)
     try:
@@ -90,7 +90,7 @@ def _read_source(saved: SavedObjects, export: Export) -> None:
             else:
                 skipped.append(path)
         except RecursionError as err:
-            raise BadUsage(f"{name}: {TOO_DEEP}", remedy=_SAVE_AGAIN) from err
+            raise BadUsage(f"{name}: {TOO_DEEP}", remedy=save_hint()) from err
     if skipped:
         saved.problems.append(
             f"Skipped files in {export.title} that are empty, have an unknown extension or contain no objects: "
@@ -115,15 +115,15 @@ def _parse(saved: SavedObjects, name: str, content: bytes) -> list[Any]:
     text = _WARNINGS.sub("", text)
     for description, pattern in _NOT_OBJECTS.items():
         if pattern.match(text):
-            raise BadUsage(f"{name} is {description}, not JSON or YAML objects", remedy=_SAVE_AGAIN)
+            raise BadUsage(f"{name} is {description}, not JSON or YAML objects", remedy=save_hint())
     documents = parse_documents(name, text, text_fields=TEXT_FIELDS, split_appended=True)
     if not documents and errors:
-        raise BadUsage(f"{name} contains only an error: {errors[0].strip()[:200]}", remedy=_SAVE_AGAIN)
+        raise BadUsage(f"{name} contains only an error: {errors[0].strip()[:200]}", remedy=save_hint())
     return documents
 
 
 def _is_from_kubernetes(document: Any) -> bool:
-    """Tell objects and API responses from the settings of other tools in the same directory."""
+    """Distinguish objects and API responses from the settings of other tools in the same directory."""
     if isinstance(document, list):
         return any(map(_is_from_kubernetes, document))
     return is_list(document) or _is_watch_event(document) or is_meant_for_clusters(document)
@@ -135,7 +135,7 @@ def _is_watch_event(document: Any) -> bool:
 
 def _add_file(saved: SavedObjects, name: str, documents: list[Any]) -> None:
     if not documents:
-        raise BadUsage(f"{name} is empty", remedy=_SAVE_AGAIN)
+        raise BadUsage(f"{name} is empty", remedy=save_hint())
     unlisted = []
     for document in _flatten(documents):
         if is_list(document):
@@ -190,14 +190,14 @@ def _add(saved: SavedObjects, name: str, document: Any) -> dict[str, Any]:
         case {"metadata": {"name": object_name}}:
             raise BadUsage(
                 f"{name}: cannot tell whether {object_name} is a Pod or another kind: apiVersion or kind is missing",
-                remedy=f"pass the whole API response instead of its items, or {_SAVE_AGAIN}",
+                remedy=f"pass the whole API response instead of its items, or {save_hint()}",
             )
         case _:
             raise _not_an_object(name)
     try:
         manifest = normalize(document)
     except ValueError as err:
-        raise BadUsage(f"{name}: {err}", remedy=_SAVE_AGAIN) from err
+        raise BadUsage(f"{name}: {err}", remedy=save_hint()) from err
     if not is_object(manifest):
         raise _not_an_object(name)
     if kind_of(manifest) in _NAMESPACED and not namespace_of(manifest):
@@ -209,7 +209,7 @@ def _add(saved: SavedObjects, name: str, document: Any) -> dict[str, Any]:
 
 def _not_an_object(name: str) -> BadUsage:
     message = f"{name}: not a Kubernetes object: apiVersion, kind and metadata.name are required"
-    return BadUsage(message, remedy=_SAVE_AGAIN)
+    return BadUsage(message, remedy=save_hint())
 
 
 def _refuse_other_responses(name: str, document: Any) -> None:
@@ -222,4 +222,4 @@ def _refuse_other_responses(name: str, document: Any) -> None:
             problem = f"an error from the API server: {message}"
         case _:
             return
-    raise BadUsage(f"{name} contains {problem}", remedy=_SAVE_AGAIN)
+    raise BadUsage(f"{name} contains {problem}", remedy=save_hint())

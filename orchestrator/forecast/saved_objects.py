@@ -7,13 +7,12 @@ from collections.abc import Iterable, Mapping
 from functools import cached_property
 from typing import Any, NamedTuple
 
+from orchestrator import suggest
 from orchestrator.kube.workloads import LISTED
 
-#: The command that saves everything that a forecast needs.
-SAVE = (
-    "kubectl get nodes,ns,all,pdb,pv,netpol,mutatingwebhookconfigurations,validatingwebhookconfigurations -A -o json "
-    "--show-managed-fields > cluster.json"
-)
+_NEEDED = "nodes,ns,all,pdb,pv,netpol,mutatingwebhookconfigurations,validatingwebhookconfigurations"
+#: The command that prints everything that a forecast needs.
+GET_ALL = suggest.kubectl("get", _NEEDED, "-A", "-o", "json", "--show-managed-fields")
 
 Manifest = Mapping[str, Any]
 #: A kind and its API group.
@@ -27,6 +26,11 @@ WEBHOOKS = (
     ("MutatingWebhookConfiguration", "admissionregistration.k8s.io"),
     ("ValidatingWebhookConfiguration", "admissionregistration.k8s.io"),
 )
+
+
+def save_hint() -> str:
+    """Return the hint that shows how to save a cluster."""
+    return f"save the objects with: {GET_ALL} > cluster.json"
 
 
 class SavedOwner(NamedTuple):
@@ -107,7 +111,7 @@ class SavedObjects:
         return Counter(owner for owner in map(self._owner, pods) if owner)
 
     def _owner(self, pod: Manifest) -> SavedOwner | None:
-        """Return the controller of a pod. A Deployment stands for its ReplicaSets, which need not be saved."""
+        """Return the controller of a pod. A Deployment represents its ReplicaSets, which need not be saved."""
         owner = _controller(pod)
         if owner is None or owner.kind != REPLICA_SET:
             return owner

@@ -20,24 +20,24 @@ from orchestrator.kube.model import Pod
 from orchestrator.kube.scheduling import PodTerm, Spread
 from orchestrator.kube.selectors import Selector
 
-#: Why a node does not take a pod.
+#: Why a node cannot run a pod.
 CORDONED = "cordoned"
-NOT_READY = "not ready"
-TAINT = "a taint"
-SELECTOR = "its node selector"
-VOLUME = "its volume"
-PORT = "its host port"
-SPREAD = "its topology spread"
-AFFINITY = "its pod affinity"
+NOT_READY = "not Ready"
+TAINT = "untolerated taint"
+SELECTOR = "node selector mismatch"
+VOLUME = "volume not available"
+PORT = "host port in use"
+SPREAD = "topology spread"
+AFFINITY = "pod affinity"
 ANTI_AFFINITY = "pod anti-affinity"
-TOO_LITTLE = "too little "
+INSUFFICIENT = "insufficient "
 FULL = "too many pods"
-#: Why nodes take hardly any pods.
+#: Reasons that apply to almost every pod.
 CLOSED_NODES = (NOT_READY, TAINT, CORDONED)
 #: The number of pods on a node counts as a resource. Source: `status.allocatable.pods`.
 PODS = "pods"
 
-#: So many nodes that fit are enough to choose from. The real scheduler stops early in large clusters, too.
+#: This many suitable nodes are enough to choose from. The real scheduler stops early in large clusters, too.
 _ENOUGH = 8
 #: The part of a request by which sums of floats may be off.
 _ROUNDING = 1e-9
@@ -47,7 +47,7 @@ _Filter = Callable[[str], str]
 
 @dataclass(frozen=True, slots=True)
 class Unfit:
-    """Why no node takes a pod."""
+    """Why a pod cannot be scheduled."""
 
     reasons: Mapping[str, int]  # the number of nodes for each reason
     preempts: bool = False  # it would fit in place of pods with a lower priority
@@ -55,7 +55,7 @@ class Unfit:
     @property
     def lacks(self) -> tuple[str, ...]:
         """The reasons that are a matter of room."""
-        return tuple(sorted(why for why in self.reasons if why == FULL or why.startswith(TOO_LITTLE)))
+        return tuple(sorted(why for why in self.reasons if why == FULL or why.startswith(INSUFFICIENT)))
 
     @property
     def shut_out(self) -> bool:
@@ -151,7 +151,7 @@ class Scheduler:
         return sum(free[name] / total[name] for name in ("cpu", "memory") if total.get(name)) / 2
 
     def find(self, pod: Pod) -> list[str] | Unfit:
-        """Return some of the nodes that take a new pod like this one, or why none does."""
+        """Return some of the nodes that can run a new pod like this one, or why none can."""
         if "nodes" in self._lookup.facts.unread:  # nothing is known that would keep the pod off a node
             return [self.node_of(pod) or pod.node]
         among_pods = self._among_pods(pod)
@@ -183,7 +183,7 @@ class Scheduler:
         return id(pod.scheduling), pod.tolerations, *pod.node_selector.items()
 
     def _candidates(self, pod: Pod) -> tuple[str, Sequence[str]]:
-        """Return few nodes, among which are all that take the pod, and what rules out the others."""
+        """Return few nodes, among which are all that can run the pod, and what rules out the others."""
         choices = [(VOLUME, volume.node_terms) for volume in self._lookup.volumes_of(pod)]
         choices += [(SELECTOR, (Selector(pod.node_selector),)), (SELECTOR, pod.scheduling.node_terms)]
         found = ((why, self._lookup.candidates(terms)) for why, terms in choices if terms is not None)
@@ -192,7 +192,7 @@ class Scheduler:
     # ---- filters that look at one node -------------------------------------------------------------------------------
 
     def _refusal(self, pod: Pod, node: str, among_pods: Iterable[_Filter]) -> str:
-        """Say why the node does not take the pod. Room comes last: more of it helps only if no rule objects."""
+        """Describe why the node cannot run the pod. Room comes last: more of it helps only if no rule objects."""
         if why := self._kept_off(pod, node):
             return why
         if not self._lookup.selects(pod, node):
@@ -206,7 +206,7 @@ class Scheduler:
         return next(filter(None, (rule(node) for rule in among_pods)), "") or _short(pod, self._free_on(node))
 
     def _kept_off(self, pod: Pod, node: str) -> str:
-        """Say which cordon or taint the pod does not tolerate."""
+        """Describe which cordon or taint the pod does not tolerate."""
         known = self._lookup.nodes[node]
         if node in self._cordoned and not any(toleration.covers(CORDON) for toleration in pod.tolerations):
             return CORDONED
@@ -228,7 +228,7 @@ class Scheduler:
         priority = pod.scheduling.priority
         if not pod.scheduling.preempts or priority <= self._lookup.lowest_priority:
             return False
-        for node in (name for name, why in refused.items() if why == FULL or why.startswith(TOO_LITTLE)):
+        for node in (name for name, why in refused.items() if why == FULL or why.startswith(INSUFFICIENT)):
             free = dict(self._free_on(node))
             for other in self._pods_on(node).values():
                 _add(free, other, other.scheduling.priority < priority)
@@ -316,15 +316,15 @@ def _counted_nodes(pod: Pod, constraint: Spread) -> tuple[object, ...]:
 
 
 def _add(free: dict[str, float], pod: Pod, times: int) -> None:
-    """Add what the pod requests, so many times."""
+    """Add the pod's requests, multiplied by `times`."""
     for name, amount in (*pod.requests.items(), (PODS, 1.0)):
         if name in free:
             free[name] += times * amount
 
 
 def _short(pod: Pod, free: Mapping[str, float]) -> str:
-    """Say what is short for the pod. A node has nothing of a resource that it does not report."""
+    """Return the resource that is insufficient for the pod. One that the node does not report counts as 0."""
     if free.get(PODS, 1.0) < 1:
         return FULL
     lacks = (name for name, need in pod.requests.items() if need > 0 and need * (1 - _ROUNDING) > free.get(name, 0.0))
-    return next((TOO_LITTLE + name for name in lacks), "")
+    return next((INSUFFICIENT + name for name in lacks), "")

@@ -8,28 +8,28 @@ from orchestrator.output.schema import Document, Shape
 class PodForecastShape(Shape):
     """What happens to one pod."""
 
-    name: str  # `namespace/name` of the pod, or of a claim that no pod uses.
+    name: str  # `namespace/name` of the pod, or of a PVC that no pod uses.
     node: str  # The node that the pod has to leave.
-    verdict: str  # As for the application.
-    why: str  # The reason, for people.
+    verdict: str  # The same values as for the workload.
+    why: str  # The reason, as text.
     given_up_seconds: float | None  # With `--lost`: when Kubernetes deletes the pod. Null if it never does.
-    hangs: bool  # With `--lost`: no new pod runs until the node is back, or `node lost` gives the node up.
+    hangs: bool  # With `--lost`: no new pod runs until the node is back, or is fenced with `node lost`.
     returns: bool  # With `--lost`: the pod, or its new pod, runs on the node when the node is back.
 
 
 class ApplicationForecastShape(Shape):
-    """What happens to one application."""
+    """What happens to one workload."""
 
     namespace: str  # Its namespace.
     kind: str  # The kind of its controller, or `Pod`, or `PersistentVolumeClaim`.
     name: str  # Its name.
-    verdict: str  # `lost`, `never`, `unknown`, `waits`, `down meanwhile`, `moves` or `stays`.
-    why: str  # The reason, for people.
+    verdict: str  # `lost` (data loss), `never` (blocked), `unknown`, `waits`, `down meanwhile`, `moves` or `stays`.
+    why: str  # The reason, as text.
     remedy: str | None  # What would change the verdict.
-    gap_seconds: float | None  # About how long each pod is missing. 0 if a new pod serves first.
-    rounds: int | None  # In how many rounds its disruption budget lets the pods go.
-    stops: bool  # The command would stop because of this application, before it changes anything.
-    flags: list[str]  # The flags with which the command would go on. Some obstacles have none.
+    gap_seconds: float | None  # About how long each pod is unavailable. 0 if its replacement starts first.
+    rounds: int | None  # How many rounds of evictions its PDB requires.
+    stops: bool  # The command would stop because of this workload, before it changes anything.
+    flags: list[str]  # The flags that would let the command continue. Some blockers have none.
     pods: list[PodForecastShape]  # Its pods on the nodes.
 
 
@@ -39,5 +39,5 @@ class Forecast(Document):
     event: str  # `drain`, `reboot`, `remove` or `lost`.
     nodes: list[str]  # The names of the nodes.
     stops: bool  # The command would stop before it changes anything. The exit code is 20 then.
-    applications: list[ApplicationForecastShape]  # All with pods or volumes on the nodes, the worst verdict first.
-    notes: list[str]  # What else matters, such as objects that could not be read.
+    applications: list[ApplicationForecastShape]  # Workloads with pods or volumes on the nodes, the worst first.
+    notes: list[str]  # Caveats, such as objects that could not be read.

@@ -40,9 +40,9 @@ from orchestrator.kube.model import (
 from orchestrator.kube.recent import NODES, RecentReads
 from orchestrator.kube.workloads import ApplicationKey, of_daemon_set, replicated
 
-#: So many workloads get dry runs at a time, the smallest first. The others get theirs when their node is drained.
+#: At most this many workloads get dry runs, the smallest first. The others get theirs when their node is drained.
 MOST_CHECKED = 200
-#: Reads that run at the same time. Each needs a connection of its own.
+#: The number of concurrent reads. Each needs a connection of its own.
 _AT_ONCE = 4
 
 
@@ -210,7 +210,7 @@ def _with_move_checks(
     """Add the network policies and the results of dry runs, as far as the pods on the drained nodes need them."""
     pods = [pod for pod in facts.pods if pod.node in drained and serves(pod) and (pod.move or replicated(pod))]
     rules = MoveRules(Lookup(facts), flags)
-    movable = [pod for pod in pods if rules.wish(pod) is not MoveFirst.NEVER and not rules.obstacle(pod)]
+    movable = [pod for pod in pods if rules.mode(pod) is not MoveFirst.NEVER and not rules.obstacle(pod)]
     if movable:
         facts = _with(facts, recent, policies=source.policies)
     if any(not pod.pre_stop for pod in movable):

@@ -1,1 +1,1 @@
-"""Pods of Deployments start anew on another node before they end, so that their users notice nothing."""
+"""Moving first: a Deployment's new pod starts on another node before the old one is evicted, to avoid downtime."""

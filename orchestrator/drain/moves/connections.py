@@ -1,4 +1,4 @@
-"""Take a pod out of its Services before its eviction, so that a pod that exits at once loses no requests.
+"""Take a pod out of its Services before its eviction, so that a pod that exits immediately loses no requests.
 
 The control plane lists the pods of each Service in EndpointSlices, which can take seconds on a busy cluster. Each node
 follows them on its own, and there is no way to ask when it has. So a pause follows.
@@ -22,14 +22,14 @@ if TYPE_CHECKING:
     from orchestrator.kube.protocols import KubeReader, KubeWriter
 
 #: From the moment at which a pod has left its Services until it is evicted: its last connections arrive, and requests
-#: that have begun get their answers. Nodes with little CPU time were seen to send connections for 2 s more.
+#: that have begun get their answers. Overloaded nodes have kept sending connections for another 2 s.
 QUIET_S = 3.0
 #: The same for clients that find pods by DNS. Source: kubeadm's Corefile, `ttl 30`.
 DNS_S = 30.0
 #: The shortest pause. Source: kube-proxy's `minSyncPeriod` is 1 s by default.
 LEAST_QUIET_S = 1.2
-#: Between two reads of the EndpointSlices, and until a drain continues without the answer that it wants.
-LOOK_S = 0.1
+#: The polling interval for EndpointSlices, and how long to poll before the drain continues anyway.
+POLL_S = 0.1
 PATIENCE_S = 10.0
 
 
@@ -80,7 +80,7 @@ def _await(
     try:
         while not reached(reader.connected_pods(namespace)) and clock.now() < ends_at:
             waited = True
-            clock.sleep(LOOK_S)
+            clock.sleep(POLL_S)
     except ApiForbidden:
         return False
     return waited

@@ -1,4 +1,4 @@
-"""Tell why the replacement of a moving pod is late, how long to wait for it, and what to do then. Pure."""
+"""Determine why the replacement of a moving pod is late, how long to wait for it, and what to do then. Pure."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 #: Source: kubelet, `pkg/kubelet/images/types.go` and `kuberuntime/kuberuntime_container.go`.
 _NO_IMAGE = frozenset({"ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull"})
 _CANNOT_START = frozenset({"CreateContainerConfigError", "CreateContainerError", "RunContainerError"})
-#: A container that crashes is `Running` for a moment between its back-offs. After so many restarts, that counts too.
+#: A container that crashes is `Running` for a moment between its back-offs. After this many restarts, that counts too.
 _CRASH_LOOP = 2
-#: A pod that runs gets so many times as long as the last start took, and at least so many seconds.
+#: A running pod gets this multiple of the last startup time to become ready, and at least this many seconds.
 _SLOWER_START, _LEAST_START_S = 3, 10.0
 
 
@@ -37,13 +37,13 @@ class Delay(IntEnum):
     NOT_ADMITTED = auto()
 
 
-#: The delays that an eviction does not cure, so that the drain keeps the working pod.
+#: The delays that an eviction does not fix, so that the drain keeps the working pod.
 FAILURES = {
-    Delay.CRASHES: "its replacement crashes, perhaps on a lock that the old pod holds",
+    Delay.CRASHES: "its replacement is crashing, possibly because of a lock that the old pod holds",
     Delay.CANNOT_START: "its replacement cannot start",
     Delay.NO_IMAGE: "its replacement cannot pull its image",
     Delay.WEBHOOK_DOWN: "its replacement cannot be created",
-    Delay.NOT_ADMITTED: "its replacement is not admitted",
+    Delay.NOT_ADMITTED: "its replacement is rejected by admission control",
 }
 #: How long a delay may last. The kubelet repeats a pull or a start after 10, 20 and 40 s. A crash gets more time,
 #: because its cause may be a database that is leaving the same node.

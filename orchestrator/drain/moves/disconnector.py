@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from orchestrator.kube.protocols import EvictionAnswer, KubeWriter
 
 #: What a drain does without if the labels of Services may not be changed.
-_DISCONNECTS = "an end of connections before pods end"
-_PDB_BELOW = TryLater("its PDB, which has lost another pod meanwhile", retry_after_s=0.0)
+_DISCONNECTS = "removing pods from their Services before eviction"
+_PDB_BELOW = TryLater("its PDB has lost another pod and no longer allows the eviction", retry_after_s=0.0)
 
 
 @dataclass(slots=True)
@@ -69,18 +69,18 @@ class Disconnector:
         self._ends_at = ends_at
         self._expected: set[str] = set()  # UIDs of the pods for which `prepare` comes before the eviction
         self._leavers: dict[str, _Leaver] = {}  # by UID
-        self._look_at: dict[str, float] = defaultdict(float)  # when to read the EndpointSlices of a namespace
+        self._read_at: dict[str, float] = defaultdict(float)  # when to read the EndpointSlices of a namespace
         self._evictable: set[str] = set()  # Deployments for which a dry run of an eviction has passed
         self._refused: set[str] = set()  # Deployments whose pods may not leave their Services
         self.begun = False  # a pod may have left its Services
 
     def expect(self, pod: Pod) -> None:
-        """Take in that the pod has to be prepared for its eviction, if it is in a Service."""
+        """Record that the pod has to be prepared for its eviction, if it is in a Service."""
         if self._handlings[pod.uid].in_service:
             self._expected.add(pod.uid)
 
     def skip(self, pod: Pod) -> None:
-        """Take in that the pod needs no preparation any more."""
+        """Record that the pod needs no preparation any more."""
         self._expected.discard(pod.uid)
 
     def expects(self, pod: Pod) -> bool:
@@ -90,7 +90,7 @@ class Disconnector:
     def prepare(self, pod: Pod, timeout_s: float, evict: Callable[[Pod], None]) -> None:
         """Wait until the replacement gets connections, and take the pod out of its Services if that is safe.
 
-        `evict` follows at once, or `due` yields the pod after its pause. A pod without these labels counts for no PDB
+        `evict` follows immediately, or `due` yields the pod after its pause. A pod without these labels counts for no PDB
         and may escape a webhook, so a dry run of the eviction has to succeed first.
         """
         handling, workload, others = self._handlings[pod.uid], workload_of(pod), self._moves.ready(pod)
@@ -140,8 +140,8 @@ class Disconnector:
         The API server cannot check the PDB of such a pod. If that has too few pods by now, the pod serves again.
         """
         for namespace in self._listed():
-            if self._look_at[namespace] <= now:
-                self._look(namespace)
+            if self._read_at[namespace] <= now:
+                self._read_endpoints(namespace)
         for leaver in tuple(self._leavers.values()):
             if self._due_at(leaver) > now:
                 continue
@@ -153,7 +153,7 @@ class Disconnector:
 
     def next_at(self) -> float | None:
         """Return when `due` has something to do; None if it has not."""
-        times = (*map(self._due_at, tuple(self._leavers.values())), *(self._look_at[each] for each in self._listed()))
+        times = (*map(self._due_at, tuple(self._leavers.values())), *(self._read_at[each] for each in self._listed()))
         return min((at for at in times if at < math.inf), default=None)
 
     def is_out(self, pod: Pod) -> bool:
@@ -163,7 +163,7 @@ class Disconnector:
     def restore(self, pod: Pod) -> None:
         """Restore the labels of the pod, if they were changed. Sends a request, so call it in a worker."""
         if leaver := self._leavers.pop(pod.uid, None):
-            with suppress(ApiError):  # the pod's record has them, for `resume` and `release`
+            with suppress(ApiError):  # the pod's record has them, for `resume` and `undo`
                 connections.restore(self._writer, leaver.pod, leaver.record, leaver.labels)
 
     def restore_then(self, pod: Pod, then: Callable[[], None]) -> Callable[[], None]:
@@ -181,22 +181,22 @@ class Disconnector:
         """Return the namespaces with pods that an EndpointSlice may still list."""
         return {each.pod.namespace for each in tuple(self._leavers.values()) if each.evict_at is None}
 
-    def _look(self, namespace: str) -> None:
+    def _read_endpoints(self, namespace: str) -> None:
         """Read the EndpointSlices once for all pods of the namespace."""
-        self._look_at[namespace] = math.inf
+        self._read_at[namespace] = math.inf
 
         def read() -> Callable[[], None]:
             try:
                 connected = self._writer.connected_pods(namespace)
             except ApiError:  # without them, the pause has to be enough
                 connected = frozenset()
-            return lambda: self._looked(namespace, connected)
+            return lambda: self._endpoints_read(namespace, connected)
 
         self._workers.submit("look", read)
 
-    def _looked(self, namespace: str, connected: frozenset[str]) -> None:
+    def _endpoints_read(self, namespace: str, connected: frozenset[str]) -> None:
         now = self._clock.now()
-        self._look_at[namespace] = now + connections.LOOK_S
+        self._read_at[namespace] = now + connections.POLL_S
         for uid, leaver in tuple(self._leavers.items()):
             if leaver.pod.namespace == namespace and leaver.evict_at is None and uid not in connected:
                 leaver.evict_at = now + leaver.pause_s

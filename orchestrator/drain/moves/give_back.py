@@ -1,4 +1,4 @@
-"""End moves that a run has begun: no pod without a controller stays behind."""
+"""Clean up unfinished moves, so that no pod is left without a controller."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ if TYPE_CHECKING:
     from orchestrator.kube.model import Pod
     from orchestrator.kube.protocols import KubeReader, KubeWriter
 
-#: For one request.
+#: The timeout of one request.
 TIMEOUT_S = 30.0
 
 
 def moving_pods(reader: KubeReader, node: str) -> tuple[Pod, ...]:
-    """Return the pods on `node` that left their ReplicaSets, and that nobody deletes."""
+    """Return the pods on `node` that left their ReplicaSets, and are not terminating."""
     return tuple(p for p in reader.pods_on(node).pods if p.move and p.deleting_since is None and not p.finished)
 
 

@@ -31,10 +31,10 @@ if TYPE_CHECKING:
 
 #: How long a ReplicaSet and the disruption controller take to react to a change of pods.
 SETTLED_S = 2.0
-#: Between two reads of a Deployment whose pod is moving: it may be scaled, changed or deleted meanwhile.
+#: Between two reads of a Deployment whose pod is moving: it may be scaled, changed or deleted in the meantime.
 READ_S = 2.0
 #: What a drain does without if pods may not leave their ReplicaSets.
-MOVES = "new pods that serve before the old ones end"
+MOVES = "starting replacements before eviction"
 
 
 class Mover:
@@ -61,7 +61,7 @@ class Mover:
         self._records = {uid: record_of_move(pod, 0, "", 0.0) for uid, (pod, _) in pods.items() if pod.move}
         self._read_at: dict[WorkloadKey, float] = {}
         self._warned: set[str] = set()  # namespaces
-        self._relabeling = 0  # requests under way that change labels outside of an eviction
+        self._relabeling = 0  # requests in progress that change labels outside of an eviction
         self._moving: set[str] = set()  # UIDs of the pods that serve without their ReplicaSets
         self._moves = MoveQueue(
             pods.values(),
@@ -89,7 +89,7 @@ class Mover:
 
     @property
     def relabeling(self) -> bool:
-        """Whether a change of labels is under way."""
+        """Whether a change of labels is in progress."""
         return self._relabeling > 0
 
     def _relabel(self, pod: Pod, request: Callable[[], Callable[[], None]]) -> None:
@@ -135,7 +135,7 @@ class Mover:
         return self._moves.next_at(now)
 
     def pod_changed(self, change: PodChange, now: float) -> None:
-        """Take in a change of any pod. A pod that does not serve any more has nothing to wait for."""
+        """Record a change of any pod. A pod that does not serve any more has nothing to wait for."""
         pod = change.pod
         if self._moves.pod_changed(change, now):
             self._report_moved(pod)
@@ -206,7 +206,7 @@ class Mover:
         deployments = {each.name: each for each in self._writer.deployments(namespace)}
         refusals = {name: self._writer.creation_failure(namespace, own) for name, own in replica_sets.items() if own}
 
-        def take_in() -> None:
+        def update() -> None:
             now = self._run.clock.now()
             for name in replica_sets:
                 self._read_at[namespace, name] = now + READ_S
@@ -214,7 +214,7 @@ class Mover:
                 for pod in stopped:
                     self._stop_moving(pod)
 
-        return take_in
+        return update
 
     def _give_up(self, late: Overdue) -> None:
         """Keep the working pods of a Deployment whose replacement fails; evict them in all other cases."""
@@ -225,8 +225,8 @@ class Mover:
             self.kept[name] = [pod.key for pod in late.pods if self._handlings[pod.uid].moves_first], why
             self._run.emit("drain.degraded", level="warning", what=f"evicting {name}", why=why)
         elif late.new or late.delay is not Delay.STARTING:  # otherwise the replacement is ready, and time is up
-            why = unready(late.new, self._run.clock.wall()) or says or "there are none"
-            self._run.emit("drain.degraded", level="warning", what=f"ready new pods of Deployment {name}", why=why)
+            why = unready(late.new, self._run.clock.wall()) or says or "no new pod was created"
+            self._run.emit("drain.degraded", level="warning", what=f"a Ready new pod of Deployment {name}", why=why)
         for pod in late.pods:
             if not self._handlings[pod.uid].moves_first:  # it has only waited for its turn
                 self._evict_as_usual([pod])
@@ -261,7 +261,7 @@ class Mover:
         self._relabel(pod, give_back)
 
     def answered(self, pod: Pod, answer: EvictionAnswer, now: float) -> None:
-        """Take in the API server's answer to an eviction."""
+        """Record the API server's answer to an eviction."""
         if pod.uid not in self._handlings:
             return
         if isinstance(answer, Evicted | Gone):

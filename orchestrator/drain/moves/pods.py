@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from orchestrator import suggest
 from orchestrator.kube.model import MoveRecord
 
 if TYPE_CHECKING:
@@ -71,7 +72,7 @@ def lost_service_labels(pod: Pod) -> dict[str, str]:
 
 
 def record_of_move(pod: Pod, serving: int, run: str, now: float) -> MoveRecord:
-    """Return the record of a pod that has lost only its hash. That of an earlier run keeps its values."""
+    """Return the record of a pod that has lost only its hash. A record from an earlier run keeps its values."""
     labels = {HASH_LABEL: original_labels(pod)[HASH_LABEL]}
     if earlier := pod.move:
         return MoveRecord(earlier.replica_set, labels, earlier.serving, earlier.run, earlier.at)
@@ -79,8 +80,8 @@ def record_of_move(pod: Pod, serving: int, run: str, now: float) -> MoveRecord:
 
 
 def way_back(pod: Pod) -> str:
-    """Return the command that gives a pod back to its ReplicaSet; "" unless it has left it."""
+    """Return the command that returns a pod to its ReplicaSet; "" if it has not left it."""
     if pod.move is None:
         return ""
-    labels = " ".join(f"{key}={value}" for key, value in sorted(pod.move.labels.items()))
-    return f"kubectl label --overwrite pod -n {pod.namespace} {pod.name} {labels}"
+    labels = [f"{key}={value}" for key, value in sorted(pod.move.labels.items())]
+    return str(suggest.kubectl("label --overwrite pod -n", pod.namespace, pod.name, *labels))

@@ -33,7 +33,7 @@ class MoveState(StrEnum):
     """The progress of one pod."""
 
     WAITING = "waiting"  # in its ReplicaSet
-    ASKED = "asked"  # the request to leave its ReplicaSet is under way
+    ASKED = "asked"  # the request to leave its ReplicaSet is in progress
     REPLACING = "replacing"  # serves until a new pod does
     GOING = "going"  # may leave its Services, and be evicted
     OVER = "over"  # terminating, or left to an ordinary eviction
@@ -92,7 +92,7 @@ class _Workload:
         return settled + len(self.having(MoveState.ASKED, MoveState.REPLACING)) - self.serving
 
     def see(self, pod: Pod, now: float, *, gone: bool = False) -> None:
-        """Take in the state of one of its pods."""
+        """Record the state of one of its pods."""
         move = self.moves.get(pod.uid)
         released = pod.move is not None or (move is not None and move.state in _UNDER_WAY)
         if gone or released or pod.finished or pod.deleting_since is not None:
@@ -132,7 +132,7 @@ class MoveQueue:
         pods: Iterable[tuple[Pod, Handling]],  # the pods whose labels change
         others: Iterable[Pod],  # all pods of their namespaces
         *,
-        most: int,  # how many pods may start at once, of all Deployments together
+        most: int,  # how many pods may start concurrently, of all Deployments together
         patience_s: float,  # how long a Deployment waits for its next replacement at most
         ends_at: float,  # when all stop waiting, to leave time for the evictions
         fails_at: float = math.inf,  # the same for pods that would be kept, and so need no such time
@@ -205,7 +205,7 @@ class MoveQueue:
         return due
 
     def overdue(self, now: float) -> Iterator[Overdue]:
-        """Yield the Deployments whose replacements are given up."""
+        """Yield the Deployments that have waited too long for their replacements."""
         for workload in self._workloads.values():
             if now >= self._gives_up_at(workload):
                 handling = workload.having(MoveState.REPLACING)[0].handling
@@ -247,7 +247,7 @@ class MoveQueue:
     # ---- what has happened -------------------------------------------------------------------------------------------
 
     def left_replica_set(self, pod: Pod, now: float) -> None:
-        """Take in that `pod` has left its ReplicaSet."""
+        """Record that `pod` has left its ReplicaSet."""
         workload = self._by_uid[pod.uid]
         move = workload.moves[pod.uid]
         if move.state is MoveState.ASKED:
@@ -256,7 +256,7 @@ class MoveQueue:
             workload.diagnose(now)
 
     def finish(self, pod: Pod, now: float) -> None:
-        """Take in that `pod` is terminating, so that the next pod of its Deployment may begin.
+        """Record that `pod` is terminating, so that the next pod of its Deployment may begin.
 
         Source: `pkg/controller/controller_utils.go`, FilterActivePods: a Deployment does not count terminating pods.
         """
@@ -268,14 +268,14 @@ class MoveQueue:
                 other.delayed_since = now  # the quota will have room again
 
     def abandon(self, refused: Pod) -> tuple[Pod, ...]:
-        """Take in that a change of this pod is refused. Return the pods of its Deployment that have not begun."""
+        """Record that a change of this pod is refused. Return the pods of its Deployment that have not begun."""
         workload = self._by_uid[refused.uid]
         workload.moves[refused.uid].state = MoveState.OVER
         workload.see(refused, -math.inf)
         return self._end(workload, MoveState.WAITING)
 
     def pod_changed(self, change: PodChange, now: float) -> bool:
-        """Take in a change of any pod. Return True if one of this queue's pods does not serve any more."""
+        """Record a change of any pod. Return True if one of this queue's pods does not serve any more."""
         pod = change.pod
         workload = self._by_uid.get(pod.uid) or self._workloads.get(_key(pod))
         if workload is None:
@@ -292,7 +292,7 @@ class MoveQueue:
     def deployment_read(
         self, key: WorkloadKey, deployment: Deployment | None, refusal: Refusal | None, now: float
     ) -> tuple[Pod, ...]:
-        """Take in the Deployment as it is now. Return the pods that stop moving, because it allows no extra pod."""
+        """Record the Deployment as it is now. Return the pods that stop moving, because it allows no extra pod."""
         workload = self._workloads[key]
         if deployment is None or deployment.max_surge < 1:
             return self._end(workload, MoveState.WAITING, MoveState.REPLACING)

@@ -1,4 +1,4 @@
-"""The step of a release that ends the moves of a drain."""
+"""The undo step that cleans up the unfinished moves of a drain."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from orchestrator.engine.runner import StepContext
     from orchestrator.kube.protocols import KubeReader, KubeWriter
 
-#: A drain in which only those pods move that have begun to.
+#: A drain in which no further pod starts to move.
 _FLAGS = DrainParams(
     force=False,
     ignore_daemonsets=True,
@@ -28,13 +28,13 @@ _FLAGS = DrainParams(
 
 
 class EndMovesParams(Params, frozen=True):
-    """End the moves that a drain has begun."""
+    """Clean up the moves that a drain has started."""
 
     ACTION = "node.end_moves"
 
 
 class EndMoves:
-    """Leave no pod of the node without a controller, if a run took its ReplicaSet from it."""
+    """Return the pods that a run took out of their ReplicaSets, or evict them if they have been replaced."""
 
     params = EndMovesParams
 
@@ -45,7 +45,7 @@ class EndMoves:
         """Return Needed while a pod is without its ReplicaSet."""
         count = len(facts["moving"])
         if not count:
-            return Done("all pods have their controllers")
+            return Done("no pod has left its ReplicaSet")
         left = "1 pod has left its ReplicaSet" if count == 1 else f"{count} pods have left their ReplicaSets"
         return Needed(left, again=True)
 

@@ -1,7 +1,7 @@
-"""Play a command through in memory: evict pods as their budgets allow, and place the new ones. Pure.
+"""Simulate a command in memory: evict pods as their PDBs allow, and place the new ones. Pure.
 
-The order of the pods and the choice among nodes that fit are not known beforehand. So there are several trials, each
-with another order and another choice. What differs between them is something that only the scheduler knows.
+The order of the pods and the choice among nodes that fit are not known beforehand. So there are several simulations,
+each with a different order and choice. Whatever differs between them cannot be predicted.
 """
 
 from __future__ import annotations
@@ -20,23 +20,23 @@ from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.scheduling import HOSTNAME
 from orchestrator.kube.workloads import ApplicationKey
 
-#: Fewer trials for more evictions: about so many are played in all.
+#: About this many evictions are simulated in total, so large drains get fewer simulations.
 _EVICTIONS = 2000
-_LEAST_TRIALS, _MOST_TRIALS = 2, 24
-#: The end of the name of a node that takes the place of another.
+_LEAST_SIMULATIONS, _MOST_SIMULATIONS = 2, 24
+#: The suffix in the name of a node that replaces another.
 _NEW = " (new)"
 
 
-class Way(Enum):
+class Removal(Enum):
     """How a pod leaves its node."""
 
     MOVES_OR_STAYS = auto()  # only after its new pod serves
-    MOVES_FIRST = auto()  # the same if that helps and a node takes the new pod, else it is evicted
+    MOVES_FIRST = auto()  # the same if that helps and a node can run the new pod, else it is evicted
     EVICTED = auto()
-    EVICTED_FOR_GOOD = auto()  # without a new pod
+    DELETED = auto()  # without a new pod
     RETURNS = auto()  # its new pod starts on the same node, without the scheduler
-    ENDS = auto()  # by itself
-    ASKED = auto()  # as its responders see fit, whatever its budget says
+    FINISHES = auto()  # by itself
+    ASKED = auto()  # when its responders decide, regardless of its PDB
 
 
 @dataclass(slots=True)
@@ -45,22 +45,22 @@ class Departure:
 
     pod: Pod
     node: str
-    way: Way
+    removal: Removal
     budget: Budget | None
-    alone: bool  # no ready pod of its application stays on another node
-    together: int  # the number of ready pods of its application that leave in this stage
+    alone: bool  # no ready pod of its workload stays on another node
+    together: int  # the number of ready pods of its workload that leave in this stage
     needs_move: bool = False  # its workload has no ready pod on a node that stays in service, or its PDB is closed
     left: bool = False
-    no_surge: bool = False  # no node takes its new pod while the old one runs
+    no_surge: bool = False  # no node can run its new pod while the old one runs
     moved_first: bool = False
-    unfit: Unfit | None = None  # why no node took its new pod, or that of a pod for which its budget waits
+    unfit: Unfit | None = None  # why no node could run its new pod, or that of a pod for which its PDB waits
     replaced: bool = False  # its new pod has a node, at the latest at the end of the command
     rounds: int = 0
 
     @property
     def tries_move(self) -> bool:
         """Whether its new pod should start first."""
-        return self.way is Way.MOVES_OR_STAYS or (self.way is Way.MOVES_FIRST and self.needs_move)
+        return self.removal is Removal.MOVES_OR_STAYS or (self.removal is Removal.MOVES_FIRST and self.needs_move)
 
 
 def with_new_nodes(facts: ClusterFacts, stages: Sequence[NodeStage]) -> ClusterFacts:
@@ -83,23 +83,23 @@ def with_new_nodes(facts: ClusterFacts, stages: Sequence[NodeStage]) -> ClusterF
     return replace(facts, nodes=(*facts.nodes, *nodes), pods=(*facts.pods, *pods))
 
 
-def play(
-    lookup: Lookup, stages: Sequence[NodeStage], ways: Mapping[str, Way], *, budgets: bool
+def simulate(
+    lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal], *, budgets: bool
 ) -> Iterator[list[Departure]]:
-    """Yield the departures of each trial. `ways` has the pods that leave, by key; `budgets`: these are respected."""
-    trials = min(_MOST_TRIALS, max(_LEAST_TRIALS, _EVICTIONS // max(1, len(ways))))
-    if trials > _LEAST_TRIALS and _fit_in_any_order(lookup, stages, ways):
-        trials = _LEAST_TRIALS
-    for number in range(trials):
-        yield _Trial(lookup, stages, ways, number, budgets=budgets).play()
+    """Yield the departures of each simulation. `removals` has the pods that leave, by key; `budgets`: these are respected."""
+    simulations = min(_MOST_SIMULATIONS, max(_LEAST_SIMULATIONS, _EVICTIONS // max(1, len(removals))))
+    if simulations > _LEAST_SIMULATIONS and _fit_in_any_order(lookup, stages, removals):
+        simulations = _LEAST_SIMULATIONS
+    for number in range(simulations):
+        yield _Simulation(lookup, stages, removals, number, budgets=budgets).run()
 
 
-def _fit_in_any_order(lookup: Lookup, stages: Sequence[NodeStage], ways: Mapping[str, Way]) -> bool:
+def _fit_in_any_order(lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal]) -> bool:
     """Return whether all pods leave at once, none has a rule about others, and each finds a node with room for all."""
     drains = [stage.drained for stage in stages if stage.drained]
     if len(drains) != 1 or any(stage.replaced for stage in stages):
         return False
-    pods = [pod for node in drains[0] for pod in lookup.pods_on.get(node, ()) if pod.key in ways]
+    pods = [pod for node in drains[0] for pod in lookup.pods_on.get(node, ()) if pod.key in removals]
     scheduler, total = Scheduler(lookup), {PODS: float(len(pods))}
     for node in {*drains[0], *(node for stage in stages for node in stage.cordoned)}:
         scheduler.set_cordoned(node, cordoned=True)
@@ -107,30 +107,30 @@ def _fit_in_any_order(lookup: Lookup, stages: Sequence[NodeStage], ways: Mapping
         rules = pod.scheduling
         if rules.affinity or rules.anti_affinity or rules.spread or rules.ports:
             return False
-        if ways[pod.key] is Way.EVICTED_FOR_GOOD:  # which of them a budget lets go depends on the order
+        if removals[pod.key] is Removal.DELETED:  # which of them a PDB lets go depends on the order
             return False
         for resource, amount in pod.requests.items():
             total[resource] = total.get(resource, 0.0) + amount
     return not any(isinstance(scheduler.find(replace(pod, requests=total)), Unfit) for pod in pods)
 
 
-class _Trial:
-    """One way in which a command may go."""
+class _Simulation:
+    """One possible course of a command."""
 
     def __init__(
-        self, lookup: Lookup, stages: Sequence[NodeStage], ways: Mapping[str, Way], number: int, *, budgets: bool
+        self, lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal], number: int, *, budgets: bool
     ) -> None:
         self._lookup = lookup
         self._stages = stages
-        self._ways = ways
+        self._removals = removals
         self._number = number
         self._budgets = budgets
         self._scheduler = Scheduler(lookup, (name + _NEW for stage in stages for name in stage.replaced))
-        self._missing: Counter[str] = Counter()  # budget -> ready pods that have left, and have no new ones
+        self._missing: Counter[str] = Counter()  # PDB -> ready pods that have left, and have no new ones
         self._pending: list[Departure] = []
         self._lingering: dict[ApplicationKey, list[Callable[[], None]]] = defaultdict(list)  # each ends an old pod
 
-    def play(self) -> list[Departure]:
+    def run(self) -> list[Departure]:
         departures = []
         for stage in self._stages:
             for node in stage.replaced:
@@ -165,9 +165,9 @@ class _Trial:
         return departures
 
     def _departures(self, nodes: Sequence[str]) -> list[Departure]:
-        """Return the pods that have to leave these nodes, in the order of this trial."""
+        """Return the pods that have to leave these nodes, in the order of this simulation."""
         scheduler, lookup = self._scheduler, self._lookup
-        places = {pod.key: (pod, n) for n in nodes for pod in scheduler.pods_on(n) if pod.key in self._ways}
+        places = {pod.key: (pod, n) for n in nodes for pod in scheduler.pods_on(n) if pod.key in self._removals}
         ready = Counter(application(pod) for pod, _ in places.values() if pod.ready)
         alone = {
             identity: not any(
@@ -178,18 +178,18 @@ class _Trial:
         exposed = {identity for identity in ready if not any(map(self._stays_ready, lookup.members[identity]))}
         found = []
         for pod, node in places.values():
-            # Source: `pkg/registry/core/pod/storage/eviction.go`: budgets do not keep pods that are pending.
+            # Source: `pkg/registry/core/pod/storage/eviction.go`: PDBs do not keep pods that are pending.
             budgets = lookup.budgets_of(pod) if self._budgets and pod.phase != "Pending" else []
             identity = application(pod)
-            budget, way = next(iter(budgets), None), self._ways[pod.key]
+            budget, removal = next(iter(budgets), None), self._removals[pod.key]
             closed = budget is not None and self._spare(budget) <= 0
             needs_move = identity in exposed or closed or pod.move is not None
-            found.append(Departure(pod, node, way, budget, alone.get(identity, False), ready[identity], needs_move))
+            found.append(Departure(pod, node, removal, budget, alone.get(identity, False), ready[identity], needs_move))
         covered = Counter(each.budget.key for each in found if each.budget and each.pod.ready)
         for each in found:
             if each.budget:
                 each.rounds = math.ceil(covered[each.budget.key] / max(1, self._spare(each.budget)))
-                # Hard spread counts the cordoned node, so a replacement may stay pending and keep the budget closed.
+                # Hard spread counts the cordoned node, so a replacement may stay pending and keep the PDB closed.
                 each.needs_move |= each.rounds > 1 and bool(each.pod.scheduling.spread)
         return sorted(found, key=lambda each: self._order(each.pod))
 
@@ -199,29 +199,29 @@ class _Trial:
         return pod.ready and bool(node) and not self._scheduler.is_cordoned(node)
 
     def _leave(self, departure: Departure) -> bool:
-        """Take the pod off its node, if its budget allows that. Return whether it has left."""
-        pod, budget, way = departure.pod, departure.budget, departure.way
+        """Take the pod off its node, if its PDB allows that. Return whether it has left."""
+        pod, budget, removal = departure.pod, departure.budget, departure.removal
         if departure.tries_move and (budget is None or self._spare(budget) >= 0):
             departure.left = departure.moved_first = self._move_first(departure)
             departure.no_surge = not departure.left
-            if departure.left or way is Way.MOVES_OR_STAYS:
+            if departure.left or removal is Removal.MOVES_OR_STAYS:
                 return departure.left
-        if budget and way not in (Way.ENDS, Way.ASKED) and not self._allows(budget, pod):
+        if budget and removal not in (Removal.FINISHES, Removal.ASKED) and not self._allows(budget, pod):
             return False
         departure.left = True
-        if way is Way.RETURNS:
+        if removal is Removal.RETURNS:
             return True
         self._scheduler.move(pod, "")
         self._count(departure, 1)
-        # In half of the trials, each new pod is placed before the next pod is evicted.
-        if way not in (Way.EVICTED_FOR_GOOD, Way.ENDS) and (self._number % 2 or not self._replace(departure)):
+        # In half of the simulations, each new pod is placed before the next pod is evicted.
+        if removal not in (Removal.DELETED, Removal.FINISHES) and (self._number % 2 or not self._replace(departure)):
             self._pending.append(departure)
         return True
 
     def _move_first(self, departure: Departure) -> bool:
-        """Place a new pod while the old one runs. Return whether a node takes it.
+        """Place a new pod while the old one runs. Return whether a node can run it.
 
-        Topology spread counts the old pods of all moves that are under way: as many as `maxSurge` allows.
+        Topology spread counts the old pods of all moves that are in progress: as many as `maxSurge` allows.
         """
         if departure.pod.move:  # its new pod exists already
             self._scheduler.move(departure.pod, "")
@@ -232,7 +232,7 @@ class _Trial:
             identity, deployment = application(pod), self._lookup.deployment(pod)
             self._lingering[identity].append(self._scheduler.linger(pod, departure.node))
             if len(self._lingering[identity]) >= (deployment.max_surge if deployment else 1):
-                # In half of the trials, the next move begins before the last old pod has ended.
+                # In half of the simulations, the next move begins before the last old pod has ended.
                 self._end_lingering(identity, but=self._number % 2)
         return placed
 
@@ -241,7 +241,7 @@ class _Trial:
             self._lingering[identity].pop(0)()
 
     def _spare(self, budget: Budget) -> int:
-        """Return how many ready pods the budget has beyond those that it needs."""
+        """Return how many ready pods the PDB has beyond those that it needs."""
         counted = budget.observed and budget.expected and not budget.failed
         return budget.healthy - budget.needed - self._missing[budget.key] if counted else -1
 
@@ -282,7 +282,7 @@ class _Trial:
         return {0: -size, 1: size}.get(self._number, self._chance(pod.key)), pod.key
 
     def _choice(self, pod: Pod, node: str) -> tuple[float, int]:
-        """The emptiest node, as by default. Each third trial takes any: preferences of pods can outweigh room."""
+        """The emptiest node, as by default. Each third simulation takes any: preferences of pods can outweigh room."""
         return 0.0 if self._number % 3 == 2 else -self._scheduler.room(node), self._chance(pod.key + node)
 
     def _chance(self, text: str) -> int:
