@@ -79,6 +79,7 @@ def explained(budget: Budget) -> str:
     state = f"allows {budget.allowed} at a time" if budget.allowed else "blocks eviction"
     return f"PDB {budget.key} ({budget.rule}) {state}: {shut.why if shut else _numbers(budget)}"
 
+
 def permanent_blocker(pod: Pod, budgets: Iterable[Budget], now: float) -> ClosedBudget | None:
     """Explain which PDBs will never let the API server evict `pod`; None if it may be evicted."""
     # Source: `pkg/registry/core/pod/storage/eviction.go`: pods that are pending, finished or terminating bypass PDBs;

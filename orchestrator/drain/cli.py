@@ -13,17 +13,17 @@ from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import (
     Despite,
     EmptyDir,
-    Force,
-    Grace,
-    drain_option,
     EvictionRequests,
     EvictLast,
+    Force,
+    Grace,
     MaxUnavailable,
     MoveFirstOf,
     MoveFirstOption,
     ReplacementTimeout,
     WaitForJobs,
     accepted_risks,
+    drain_option,
     exceptions,
     jobs_wait_s,
     last_groups,
@@ -55,11 +55,15 @@ Timeout = Annotated[
         help="Time limit for each node, such as 5m; 0 means no limit. --drain-timeout is a synonym.",
     ),
 ]  # fmt: skip
-PodSelector = Annotated[str, drain_option("--pod-selector", metavar="LABELS", help="Evict only pods with these labels.")]
+PodSelector = Annotated[
+    str, drain_option("--pod-selector", metavar="LABELS", help="Evict only pods with these labels.")
+]
 DisableEviction = Annotated[
     bool,
     typer.Option(
-        "--disable-eviction", rich_help_panel=_ADVANCED, help="Delete pods instead of evicting them. This bypasses PDBs."
+        "--disable-eviction",
+        rich_help_panel=_ADVANCED,
+        help="Delete pods instead of evicting them. This bypasses PDBs.",
     ),
 ]
 SkipWait = Annotated[

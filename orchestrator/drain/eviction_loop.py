@@ -404,6 +404,7 @@ class NodeDrain:
             with_flags=flags,
         )
 
+
 def _denied(node: str, denied: tuple[tuple[str, str, str], ...]) -> Refused:
     lines = [f"  {key}: {why}" for key, why, _ in denied]
     remedies = Counter(remedy for _, _, remedy in denied)

@@ -55,6 +55,7 @@ _MOVES = {
     State.QUIET: f"{WAITING_FOR}in-flight requests to finish",
 }
 
+
 @dataclass(slots=True, eq=False)
 class _Item:
     """A pod to evict. `covers` names the accounts that count the pod, `line` those that have to allow its eviction."""

@@ -44,7 +44,9 @@ def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Seque
         },
         "stay": {key: [why] for key, why in obstacles.items() if handlings[key].required},
         "notes": _always_blocking([pod for pod in blocked if not handlings[pod.key].moves_first], survey.facts.budgets),
-        "without": {f"another node for {count(len(unschedulable), 'pod')}": why_no_node(others)} if unschedulable else {},
+        "without": {f"another node for {count(len(unschedulable), 'pod')}": why_no_node(others)}
+        if unschedulable
+        else {},
     }
     return {name: value for name, value in found.items() if value}
 

@@ -79,7 +79,8 @@ class AwaitJobs:
         """Return Needed while a Job runs; Blocked if new Jobs can start on the node."""
         if not facts["jobs"]:
             return Done("no Jobs are running")
-        what = f"{count(len(facts['jobs']), 'Job')} to finish within {elapsed(step.timeout_s or 0)}: {names(facts['jobs'])}"
+        jobs = facts["jobs"]
+        what = f"{count(len(jobs), 'Job')} to finish within {elapsed(step.timeout_s or 0)}: {names(jobs)}"
         if not facts["unschedulable"]:
             remedy = f"resume the run, or cordon the node yourself: {suggest.orchestrator('cordon', step.node)}"
             why = f"{step.node} is not cordoned, so new Jobs could start on it"

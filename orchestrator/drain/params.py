@@ -47,7 +47,9 @@ class DrainParams(Params, frozen=True):
     move_first_of: tuple[str, ...] = ()  # the same for single Deployments, such as `shop/db=never`
     #: The subjects of `--accept ApplicationsAtRisk`: the verdicts `never` and `lost`, or workloads as `NAMESPACE/NAME`.
     despite: tuple[str, ...] = ()
-    wait_for_jobs_s: float = NO_WAIT  # how long running Jobs may take to finish before any pod is evicted; 0 evicts them
+    wait_for_jobs_s: float = (
+        NO_WAIT  # how long running Jobs may take to finish before any pod is evicted; 0 evicts them
+    )
     evict_last: tuple[str, ...] = ()  # label selectors of the pods that go after all others, in this order
     eviction_requests: bool = False  # use EvictionRequests where the API server serves them
 

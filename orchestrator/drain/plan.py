@@ -84,7 +84,7 @@ def undo(run: str, plan: Plan, previous: Past) -> Plan:
     )
     if started:
         build.wave(*([step] for step in steps))
-    return build.plan("release", f"undo {run}")
+    return build.plan("release", f"release {run}")
 
 
 def end_moves(build: PlanBuilder, plan: Plan, previous: Past) -> None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from orchestrator import suggest
 from orchestrator.drain.conditions import DrainConditions
 from orchestrator.drain.cordon import CordonParams, RestoreSchedulingParams, UncordonParams
-from orchestrator.drain.eviction_loop import SharedState, NodeDrain
+from orchestrator.drain.eviction_loop import NodeDrain, SharedState
 from orchestrator.drain.eviction_requests import withdraw
 from orchestrator.drain.expectations import expectations
 from orchestrator.drain.filters import DAEMON_SET, EMPTY_DIR, NO_CONTROLLER, PodAction, PodVerdict, daemon_sets, judge
@@ -166,7 +166,11 @@ class Drain:
             return _refusal(step.node, refused, facts)
         if stay := facts.get("stay"):
             flag = "--move-first-of NAMESPACE/NAME=auto" if step.params.move_first_of else "--move-first auto"
-            return _refusal(step.node, stay, {"flags": (), "remedies": [f"to evict these pods without replacing them first, use {flag}"]})
+            return _refusal(
+                step.node,
+                stay,
+                {"flags": (), "remedies": [f"to evict these pods without replacing them first, use {flag}"]},
+            )
         back = returned(facts["returning"], previous.get(step.id))
         left = len(facts["evict"]) + len(facts["waits"]) + len(facts["refused"]) - len(back)
         lacks = [f"without {what}: {why}" for what, why in facts["without"].items()]
@@ -274,6 +278,7 @@ def _moving(facts: Facts) -> list[str]:
     for name, why in sorted(facts.get("down", {}).items()):
         parts.append(f"{name} is down until its new pod is Ready: {why}")
     return parts
+
 
 def _returning(facts: Facts, back: Mapping[str, str]) -> list[str]:
     """Describe the pods that ignore the cordon: those that may return to the node, and those that have."""

@@ -141,9 +141,7 @@ def _lost(pod: Pod, kind: UnmanagedKind) -> Consequence:
     # default), and what is left when the Node object goes; only a controller makes new ones. A kubelet that does come
     # back starts its static pods from their files.
     if kind is UnmanagedKind.STATIC:
-        return Consequence(
-            PodOutcome.WITH_NODE, "lost with the node; its kubelet restarts it if the node returns"
-        )
+        return Consequence(PodOutcome.WITH_NODE, "lost with the node; its kubelet restarts it if the node returns")
     if kind is UnmanagedKind.CUSTOM:
         text = f"lost{_DATA[pod.empty_dir]}; its owner decides whether to recreate it"
         return Consequence(PodOutcome.OWNER_DECIDES, text, pod.empty_dir)

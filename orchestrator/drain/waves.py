@@ -28,7 +28,9 @@ class WaveSize:
 def parse_size(text: str) -> WaveSize:
     """Read a value such as `3` or `10%`."""
     if not (found := re.fullmatch(r"([1-9][0-9]{0,5})|(100|[1-9][0-9]?) ?%", text.strip())):
-        raise BadUsage(f'invalid --max-unavailable "{text}"', remedy="use a number such as 3, or a percentage such as 10%")
+        raise BadUsage(
+            f'invalid --max-unavailable "{text}"', remedy="use a number such as 3, or a percentage such as 10%"
+        )
     return WaveSize(int(found[1] or found[2]), percent=bool(found[2]))
 
 

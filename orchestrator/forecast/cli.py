@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated, cast
 
 import typer
 
-from orchestrator.cli.context import application, split
 from orchestrator.accepting import accepted_names
+from orchestrator.cli.context import application, split
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import (
     Despite,
@@ -41,8 +41,8 @@ from orchestrator.output.text import room
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from orchestrator.kube.model import Node
     from orchestrator.forecast.saved import ClusterFiles
+    from orchestrator.kube.model import Node
 
 _EVENT = "What to simulate"
 

@@ -69,6 +69,8 @@ def _report(app: Connection, forecast: NodeForecast) -> None:
         app.sink.emit(Event("forecast.application", fields, "warning"))
     notes = list(forecast.notes)
     if len(noticed) > SHOWN:
-        notes.insert(0, f"and {len(noticed) - SHOWN} more; to list them, see `{suggest.orchestrator('forecast --help')}`")
+        notes.insert(
+            0, f"and {len(noticed) - SHOWN} more; to list them, see `{suggest.orchestrator('forecast --help')}`"
+        )
     for note in notes:
         app.sink.emit(Event("forecast.note", {"why": note}))

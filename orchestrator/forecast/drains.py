@@ -50,10 +50,16 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
     removals = {p.key: _removal(lookup, p, flags, rules) for p in pods if not _stays(judged[p.key])}
     removed = {node for stage in stages for node in stage.removed}
     # A pod that finishes by itself needs none of kubectl's flags.
-    judged |= {key: PodVerdict(judged[key].pod, PodAction.EVICT) for key, removal in removals.items() if removal is Removal.FINISHES}
+    judged |= {
+        key: PodVerdict(judged[key].pod, PodAction.EVICT)
+        for key, removal in removals.items()
+        if removal is Removal.FINISHES
+    }
     fates = Fates(lookup, flags, rules, removed)
     simulations = list(simulate(lookup, stages, removals, budgets=not flags.disable_eviction))
-    found: _ByApplication = defaultdict(list, agree([_by_application(fates, simulation, judged) for simulation in simulations]))
+    found: _ByApplication = defaultdict(
+        list, agree([_by_application(fates, simulation, judged) for simulation in simulations])
+    )
     for pod in pods:
         if pod.key not in removals:
             why = "static pod" if pod.mirror else "DaemonSet pod"

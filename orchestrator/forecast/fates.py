@@ -80,7 +80,7 @@ def _needs_labels(lookup: Lookup, selector: Selector | None) -> bool:
 
 
 def job_fails(lookup: Lookup, pod: Pod, pods: int, *, disrupted: bool) -> str:
-    """Describe why the pod's Job fails if it loses this many pods; "" if it does not. `disrupted`: they get that condition."""
+    """Return the rule that fails the pod's Job if it loses `pods` pods, or "". `disrupted`: they are evicted."""
     workload = lookup.workload(pod)
     if workload is None or workload.job is None:
         return ""
@@ -200,7 +200,9 @@ class Fates:
     def _placed(self, fate: Fate, departure: Departure, start_s: float | None) -> Fate:
         pod = departure.pod
         if departure.removal is Removal.ASKED:
-            return replace(fate, verdict=Verdict.WAITS, why=f"the drain waits for its responders: {names(pod.responders)}")
+            return replace(
+                fate, verdict=Verdict.WAITS, why=f"the drain waits for its responders: {names(pod.responders)}"
+            )
         if departure.moved_first:
             return replace(fate, why=self._why_moved(pod), gap_s=0.0)
         if application(pod).kind == "Job":
@@ -313,10 +315,15 @@ class Fates:
         # is deleted when the first is down. Longhorn, `controller/instance_manager_controller.go`: only the pod has an
         # owner, not its PDB.
         if operator := f"{budget.owner.kind} {budget.owner.name}" if budget.owner else self._lookup.operator(pod):
-            why, volumes = f"{named} blocks until the operator of {operator} allows the eviction", self._lookup.volumes_of(pod)
+            why, volumes = (
+                f"{named} blocks until the operator of {operator} allows the eviction",
+                self._lookup.volumes_of(pod),
+            )
             if budget.expected > 1 or others or all(volume.shared for volume in volumes):
                 return replace(waits, why=why)
-            return replace(waits, why=f"{why}; that may never happen, because no other pod can take over", remedy=_ADD_INSTANCE)
+            return replace(
+                waits, why=f"{why}; that may never happen, because no other pod can take over", remedy=_ADD_INSTANCE
+            )
         # Pods of one template differ only in labels that somebody sets while they run, such as that of the primary.
         # Source: Zalando's postgres-operator, `pkg/controller/node.go`: the cordon moves the label `spilo-role`.
         if spared := [p.name for p in others if p.controller == pod.controller and p.ready and not budget.covers(p)]:
@@ -342,7 +349,9 @@ class Fates:
         if missing:
             return replace(waits, why=f"{named} blocks until its {count(missing, 'missing pod')} can be created")
         if budget.allowed > 0:
-            return replace(never, why=f"{named} blocks the last evictions, because evicted pods are not replaced", remedy=_REPLACE)
+            return replace(
+                never, why=f"{named} blocks the last evictions, because evicted pods are not replaced", remedy=_REPLACE
+            )
         return replace(waits, why=f"{named} blocks until its status is up to date")
 
 
@@ -352,7 +361,11 @@ def agree(simulations: Sequence[Mapping[ApplicationKey, list[Fate]]]) -> dict[Ap
     def trouble(fates: Sequence[Fate]) -> tuple[bool, bool]:
         return any(fate.stops for fate in fates), any(fate.pending for fate in fates)
 
-    unsure = {identity for identity in simulations[0] if len({trouble(simulation[identity]) for simulation in simulations}) > 1}
+    unsure = {
+        identity
+        for identity in simulations[0]
+        if len({trouble(simulation[identity]) for simulation in simulations}) > 1
+    }
     # If each simulation has some workload that goes wrong, one will: nobody knows which, but commands stop.
     short = all(any(trouble(simulation[identity])[0] for identity in unsure) for simulation in simulations)
     found = {}

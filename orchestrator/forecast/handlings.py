@@ -19,7 +19,7 @@ _NO_SURGE = Obstacle("no other node has room for an extra pod")
 def handlings(
     lookup: Lookup, rules: MoveRules, simulations: Iterable[Sequence[Departure]]
 ) -> dict[str, dict[str, Handling]]:
-    """Return the handling of each pod that leaves, by its node and its key. A pod moves if it does in any simulation."""
+    """Return the handling of each pod that leaves, by node and key. A pod moves if it does in any simulation."""
     tried: dict[tuple[str, str], list[Departure]] = defaultdict(list)
     for simulation in simulations:
         for departure in simulation:

@@ -1,6 +1,6 @@
 """Forecast what happens, and when, if nodes lose power. Pure.
 
-Source: Kubernetes, "Taints and Tolerations", "Taint based Evictions"; `docs/how-to/node-down.md` describes the recovery.
+Source: Kubernetes, "Taints and Tolerations", "Taint based Evictions". See also `docs/how-to/node-down.md`.
 """
 
 from __future__ import annotations
@@ -110,7 +110,8 @@ class _Loss:
         """Return the fate of a pod whose new pod cannot start until the kubelet confirms that the old one is gone."""
         workload, shared = self._lookup.workload(pod), {v.claim for v in self._lookup.volumes_of(pod) if v.shared}
         reasons = {
-            "a StatefulSet starts no new pod while the old one may still be running": application(pod).kind == "StatefulSet",
+            "a StatefulSet starts no new pod while the old one may still be running": application(pod).kind
+            == "StatefulSet",
             "its Job starts no new pod while the old one may still be running": workload
             and workload.job
             and not workload.job.replaces_early,

@@ -43,7 +43,9 @@ def _accept_flags(stopping: Sequence[ApplicationForecast]) -> list[str]:
     if len(stopping) <= _MOST_ACCEPTED:
         subjects = list(dict.fromkeys(each.name for each in stopping))
     else:
-        subjects = sorted({fate.stops.shown.replace(" ", "-") for each in stopping for fate in each.fates if fate.stops})
+        subjects = sorted(
+            {fate.stops.shown.replace(" ", "-") for each in stopping for fate in each.fates if fate.stops}
+        )
     return [accept_flag(AT_RISK, subject) for subject in subjects]
 
 
@@ -151,6 +153,7 @@ def _timeline(forecast: NodeForecast, width: int | None) -> list[str]:
     later = f"the node runs only {names(returning)}" if returning else "the node is empty"
     rows.append(("back later", f"{later}; stuck pods are replaced, possibly on this node" if stuck else later))
     return columns(("AFTER POWER LOSS", "WHAT HAPPENS"), rows, width, wide=width is None)
+
 
 def document(forecast: NodeForecast, event: str) -> dict[str, Any]:
     """Return the document `Forecast`."""

@@ -14,7 +14,7 @@ _JOIN, _REMOVE = "machine.join", "remove.node"
 
 
 def stages_of(plan: Plan) -> tuple[NodeStage, ...]:
-    """Return a stage for each wave that changes which nodes are schedulable. Nodes that join replace those that leave."""
+    """Return a stage for each wave that changes which nodes are schedulable. New nodes replace removed ones."""
     replaces = any(step.action == _JOIN for step in plan.steps())
     stages = (_stage(wave, replaces=replaces) for wave in plan.waves)
     return tuple(stage for stage in stages if stage != NodeStage())

@@ -19,10 +19,10 @@ from orchestrator.forecast.saved_objects import (
     DEPLOYMENT,
     NODE,
     POD,
-    save_hint,
     WEBHOOKS,
     SavedObjects,
     display_name,
+    save_hint,
 )
 from orchestrator.kube import wire, wirescheduling
 from orchestrator.kube.admission import Refusal

@@ -10,7 +10,16 @@ from typing import Any
 
 from orchestrator import suggest
 from orchestrator.errors import BadUsage
-from orchestrator.forecast.saved_objects import GET_ALL, PDB, POD, SERVICE, save_hint, SavedObjects, kind_of, namespace_of
+from orchestrator.forecast.saved_objects import (
+    GET_ALL,
+    PDB,
+    POD,
+    SERVICE,
+    SavedObjects,
+    kind_of,
+    namespace_of,
+    save_hint,
+)
 from orchestrator.forecast.saved_values import TEXT_FIELDS, normalize
 from orchestrator.kube.workloads import LISTED
 from orchestrator.resources.layout import ENCRYPTED, LEFT_OUT

@@ -86,7 +86,7 @@ def with_new_nodes(facts: ClusterFacts, stages: Sequence[NodeStage]) -> ClusterF
 def simulate(
     lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal], *, budgets: bool
 ) -> Iterator[list[Departure]]:
-    """Yield the departures of each simulation. `removals` has the pods that leave, by key; `budgets`: these are respected."""
+    """Yield the departures of each simulation. `removals` is by pod key. With `budgets`, PDBs are respected."""
     simulations = min(_MOST_SIMULATIONS, max(_LEAST_SIMULATIONS, _EVICTIONS // max(1, len(removals))))
     if simulations > _LEAST_SIMULATIONS and _fit_in_any_order(lookup, stages, removals):
         simulations = _LEAST_SIMULATIONS
@@ -118,7 +118,13 @@ class _Simulation:
     """One possible course of a command."""
 
     def __init__(
-        self, lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal], number: int, *, budgets: bool
+        self,
+        lookup: Lookup,
+        stages: Sequence[NodeStage],
+        removals: Mapping[str, Removal],
+        number: int,
+        *,
+        budgets: bool,
     ) -> None:
         self._lookup = lookup
         self._stages = stages

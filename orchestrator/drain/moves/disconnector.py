@@ -90,7 +90,7 @@ class Disconnector:
     def prepare(self, pod: Pod, timeout_s: float, evict: Callable[[Pod], None]) -> None:
         """Wait until the replacement gets connections, and take the pod out of its Services if that is safe.
 
-        `evict` follows immediately, or `due` yields the pod after its pause. A pod without these labels counts for no PDB
+        `evict` is called next, or `due` yields the pod after its pause. A pod without these labels counts for no PDB
         and may escape a webhook, so a dry run of the eviction has to succeed first.
         """
         handling, workload, others = self._handlings[pod.uid], workload_of(pod), self._moves.ready(pod)
