@@ -1,5 +1,5 @@
-# Ask about all members. `etcdctl` may be that of external_member.sh.
-# A single member is asked where its API server reaches it, because the address that it advertises may not work.
+# Query all members. `etcdctl` may be the function from external_member.sh.
+# A single member is queried at the address that its API server uses, because its advertised address may not work.
 # Source: kind's entrypoint gives the manifests a node's new address, but does not renew etcd's certificate.
 # Source: seen on etcd 3.5 and 3.6: the result of a failed TLS handshake is a timeout; the cause is only in the log.
 . ./cluster/facts/frame.sh; . ./etcd/member.sh

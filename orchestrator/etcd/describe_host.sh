@@ -1,15 +1,15 @@
-# Everything about the member on a host: how it was started, where its data are, what it measured.
-# With `moved` as $1, also the manifests that are missing from the kubelet's directory, and where they are. If there is
-# a single one for a component, the host is described as if it were in place.
-# Source: proc(5); etcd reads each flag from the environment, too, as ETCD_NAME; the hostPath of `etcd-data` is the
-# directory that the container has at --data-dir. kubeadm leaves etcd's metrics as plain HTTP on loopback.
+# Describe the member on this host: how it was started, where its data is, and its metrics.
+# With `moved` as $1, also report manifests that are missing from the kubelet's directory, and where they are. If a
+# component has exactly one such manifest, describe the host as if that manifest were in place.
+# Source: proc(5); etcd also reads flags from variables such as ETCD_NAME; the hostPath of `etcd-data` is the
+# directory mounted at --data-dir. kubeadm exposes etcd's metrics as plain HTTP on loopback.
 . ./cluster/facts/frame.sh; . ./cluster/facts/data_of.sh; . ./cluster/facts/places.sh; . ./etcd/member.sh
 . ./cluster/facts/layout.sh; . ./cluster/facts/stray_manifests.sh; . ./etcd/manifests.sh
 etcd_manifest=$pods/etcd.yaml server_manifest=$pods/kube-apiserver.yaml servers=$(server etcd-servers)
 is_absent() { [ ! -f "$pods/$1.yaml" ] && [ -z "$(services "$1")$(server_unit "$1")" ]; }
 stopped_by_hand=
 report_absent() { stopped_by_hand=yes; head absent "$1"; moved_manifests "$1" | body; }
-# Only a control plane node of kubeadm has this certificate.
+# Only a kubeadm control plane node has this certificate.
 if [ "${1:-}" = moved ] && [ -f "$pki/apiserver.crt" ]; then
   if is_absent kube-apiserver; then
     report_absent kube-apiserver
@@ -90,7 +90,7 @@ if [ -n "$pid$service" ]; then
   done
   [ -z "$home" ] || head home "$home"
 fi
-# A script of that name may start a container.
+# A file with that name may be a script that starts a container.
 if [ -z "$pid" ] && [ -n "$service" ] && compiled "$home/etcd"; then ask version "$home/etcd" --version; fi
 if [ -n "$pid" ]; then
   ask cgroup cat "/proc/$pid/cgroup"

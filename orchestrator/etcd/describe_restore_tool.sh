@@ -1,6 +1,6 @@
 # Report the tool that would restore a snapshot on this host. An image is mounted read-only, and only for a moment.
-# $1 the image of the etcd that will run on the data, or the path of its manifest; nothing for this host's member, whose
-# etcd and etcdctl are needed too, for the rehearsal
+# $1 the image of the etcd that will run on the data, or the path of its manifest. Omit it for this host's member; the
+# test restore then also needs that member's etcd and etcdctl.
 . ./at_exit.sh; . ./cluster/facts/frame.sh; . ./etcd/member_tools.sh
 at_exit packed
 case ${1:-} in

@@ -1,4 +1,4 @@
-"""Read the etcd that k3s and RKE2 run themselves. Each host tells of its own member."""
+"""Read the embedded etcd of k3s and RKE2. Each host reports on its own member."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from orchestrator.shell import script
 #: The name, health and role of the member on this host, and its list of all members. Empty without a member.
 EMBEDDED = define("etcd-embedded", script(__file__, "embedded.sh"), 60.0)
 
-#: Source: k3s, `pkg/etcd/etcd.go`, `setName`: a member has the name of its node, and eight digits of a UUID.
+#: Source: k3s, `pkg/etcd/etcd.go`, `setName`: a member's name is its node's name plus eight digits of a UUID.
 _SUFFIX = re.compile(r"-[0-9a-f]{8}$")
 _VERSION = re.compile(r'server_version="([^"]+)"')
 
@@ -41,13 +41,13 @@ class _OwnHealth(msgspec.Struct):
 
 
 def read_embedded(reader: ClusterReader, servers: Iterable[str]) -> EtcdFacts:
-    """Read all members, by the names of their nodes. A member whose host cannot be asked does not answer."""
+    """Read all members, named after their nodes. A member on an unreachable host counts as not responding."""
     hosts = {}
     for outcome in attempt_all(tuple(servers), lambda name: sections(reader.ask(name, EMBEDDED))):
         if outcome.error and not isinstance(outcome.error, HostError):
             raise outcome.error
         if outcome.value and "missing" in outcome.value:
-            text = f"{outcome.item} has no curl, so nobody can ask whether etcd has a quorum"
+            text = f"cannot check etcd's quorum: curl is not installed on {outcome.item}"
             raise Refused(text, remedy=f"install curl on {outcome.item}")
         if outcome.value:
             hosts[outcome.item] = outcome.value
@@ -55,15 +55,15 @@ def read_embedded(reader: ClusterReader, servers: Iterable[str]) -> EtcdFacts:
 
 
 def why_not_stop(etcd: EtcdFacts, node: str) -> str:
-    """Return why the member of a node must not stop; "" if the others are a quorum, or never can be."""
+    """Return why a node's member must not stop; "" if the others keep quorum, or are too few to ever keep it."""
     if not etcd.members:
-        return "no etcd member answers"
+        return "no etcd member responds"
     return has_quorum_without(etcd, [member.id for member in etcd.members if member.name == node])
 
 
 def _facts(hosts: Mapping[str, Sections]) -> EtcdFacts:
     health = {node: why for node, parts in hosts.items() if (why := _health(parts)) is not None}
-    # A member that is cut off may have an old list.
+    # A partitioned member may have an outdated list.
     lists = (_peers(hosts[node]) for node in sorted(health, key=lambda node: bool(health[node])))
     peers = next(filter(None, lists), ())
     nodes = {parts.text("name"): node for node, parts in hosts.items()}
@@ -84,12 +84,12 @@ def _facts(hosts: Mapping[str, Sections]) -> EtcdFacts:
 
 
 def _health(parts: Sections) -> str | None:
-    """Return why the member is not healthy; "" if it is, None if it does not answer."""
+    """Return why the member is not healthy; "" if it is, None if it does not respond."""
     try:
         own = decoder(_OwnHealth).decode(parts.text("health"))
     except msgspec.MsgspecError:
         return None
-    return "" if own.health == "true" else own.reason or "etcd gives no reason"
+    return "" if own.health == "true" else own.reason or "no reason given"
 
 
 def _peers(parts: Sections) -> tuple[_Peer, ...]:

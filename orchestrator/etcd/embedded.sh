@@ -1,6 +1,6 @@
 # Source: k3s, `pkg/etcd/etcd.go`, `cluster`: k3s and RKE2 write the member's settings to this file. Neither installs
-# etcdctl. etcd, `etcdhttp`: the port for peers lists all members, and the port for metrics has `/health`, which reads
-# through the quorum.
+# etcdctl. etcd, `etcdhttp`: the peer port lists all members, and the metrics port serves `/health`, which does a
+# quorum read.
 . ./cluster/facts/frame.sh; . ./etcd/embedded_settings.sh
 has_embedded_etcd || exit 0
 command -v curl > /dev/null || { head missing curl; exit 0; }
@@ -9,7 +9,7 @@ setting() {
     /^[^ ]/ { section = NF == 1 ? $1 : "" }
     $1 == key && section == wanted { sub(/^[^:]*: */, ""); gsub(/"/, ""); print; exit }' "$embedded"
 }
-# Seen on etcd 3.5: the port for peers offers HTTP/2, and breaks such requests off.
+# Seen on etcd 3.5: the peer port offers HTTP/2, but aborts HTTP/2 requests.
 get() { curl -q -s --http1.1 --max-time 6 --noproxy '*' "$@"; }
 peer() { setting "$1" peer-transport-security:; }
 metrics=$(setting listen-metrics-urls | cut -d , -f 1 | sed 's#//0\.0\.0\.0:#//127.0.0.1:#')

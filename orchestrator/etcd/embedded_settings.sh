@@ -1,3 +1,3 @@
-# `has_embedded_etcd` is true on a server of k3s or RKE2 that has a member, and sets `embedded` to its settings.
+# `has_embedded_etcd` succeeds on a k3s or RKE2 server with an etcd member, and sets `embedded` to its config file.
 . ./cluster/facts/node_programs.sh
 has_embedded_etcd() { find_rancher && embedded=$rancher_data/server/db/etcd/config && [ -f "$embedded" ]; }

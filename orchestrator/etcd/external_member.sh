@@ -1,5 +1,5 @@
-# If etcd is on other machines, `etcdctl` asks it as the API server of this host does: `remote` has its URLs, `endpoint`
-# a healthy one, if there is any. If etcd runs here, or should, nothing changes.
+# For an external etcd, make `etcdctl` connect the way this host's API server does. `remote` holds the URLs, and
+# `endpoint` a healthy one if there is any. Nothing changes if etcd runs on this host, or is supposed to.
 # Source: kube-apiserver's `--etcd-…` flags; etcdctl, `endpoint health`: a learner is not healthy.
 . ./etcd/member.sh
 remote=; endpoint=

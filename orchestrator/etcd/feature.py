@@ -1,4 +1,4 @@
-"""`etcd`: what its commands have in common, and `etcd status`, `defrag` and `disarm`."""
+"""Declares the `etcd` group, and `etcd status`, `defrag` and `disarm`."""
 
 from orchestrator.features import Actions, Command, Feature, Tools
 from orchestrator.kube import permissions as need
@@ -13,15 +13,15 @@ def _actions(_: Tools) -> Actions:
 FEATURE = Feature(
     commands=(
         Command("etcd", "Back up, restore and maintain etcd", group=True),
-        Command("etcd status", "Show the members of etcd and their health", "etcd.cli:status"),
-        Command("etcd defrag", "Defragment databases, one member at a time", "etcd.cli:defrag"),
-        Command("etcd disarm", "Free space and clear the alarm NOSPACE", "etcd.cli:disarm"),
+        Command("etcd status", "Show etcd members and their health", "etcd.cli:status"),
+        Command("etcd defrag", "Defragment etcd, one member at a time", "etcd.cli:defrag"),
+        Command("etcd disarm", "Free space and clear the NOSPACE alarm", "etcd.cli:disarm"),
     ),
     permissions={"etcd": (*need.rules("", "nodes", "get list"), *need.LEASE, *need.KUBEADM)},
     steps={
         "etcd.defragment": "defragment etcd",
         "etcd.compact": "compact etcd",
-        "etcd.disarm": "disarm etcd's alarms",
+        "etcd.disarm": "clear the NOSPACE alarm",
     },
     actions=_actions,
 )

@@ -1,4 +1,4 @@
-# `flush_moves` writes the entries of the directories in which etcd's data and manifests were renamed to the disk.
+# `flush_moves` syncs the directories in which etcd's data and manifests were renamed.
 # Source: sync(2): a plain `sync` also waits for network file systems, whose server may be down in a disaster.
 . ./steps/etcd_data.sh
 flush_moves() (

@@ -1,4 +1,4 @@
-"""Parse what a host says about its etcd member: how it runs, its data, files and latencies. Pure."""
+"""Parse a host's report on its etcd member: how it runs, its data, files and latencies. Pure."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import re
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
+from orchestrator import suggest
 from orchestrator.cluster.facts import kubeadm
 from orchestrator.cluster.facts.emulation import Trial, running_trial
 from orchestrator.cluster.facts.host import Disk
@@ -17,7 +18,6 @@ from orchestrator.errors import Refused
 from orchestrator.etcd import members
 from orchestrator.etcd.members import EtcdFacts, Member, MemberHash, MemberStatus
 from orchestrator.kube.expiry import of_certificate
-from orchestrator.kube.failures import RENEWAL
 from orchestrator.kube.pem import load_certificates
 from orchestrator.kube.versions import Version, parse
 from orchestrator.text import names
@@ -27,13 +27,13 @@ _VERSION = re.compile(r"etcd Version: (\S+)")
 _FLAG = re.compile(r"^\s*- \"?--([a-z-]+)=([^\s\"]*)", re.MULTILINE)
 _METRIC = re.compile(r"^(\w+)(?:\{[^}]*\})? ([0-9.e+-]+)$", re.MULTILINE)
 _ADDRESS = re.compile(r"://(\[[^]]+\]|[^:/,]+)")
-#: What every host has.
+#: Addresses that are valid on every host.
 _ANYWHERE = frozenset({"0.0.0.0", "::", "localhost"})  # noqa: S104  nothing listens there
 #: A line of `ip -o address`.
 _OWN = re.compile(r"\sinet6? ([0-9a-f.:]+)")
-#: The remedy for a control plane with another address than its manifests.
-OLD_ADDRESS = "give the machine its old address back: the data are whole, and a restore would not help"
-_ISSUE_AGAIN = "issue new ones with etcd's CA, then restart one member after another"
+#: The hint for a control plane node whose address no longer matches its manifests.
+OLD_ADDRESS = "give the machine its old address back: the data is intact, and a restore would not help"
+_ISSUE_AGAIN = "issue new certificates with etcd's CA, then restart the members one at a time"
 _MANIFESTS = "/etc/kubernetes/manifests"
 _LOCAL = re.compile(r"//(127\.|localhost|\[::1\])")
 
@@ -55,12 +55,12 @@ class EtcdService:
     """A member that systemd starts."""
 
     unit: str
-    data: str  # the data directory, without links; it need not exist
-    home: str  # the directory of etcd's program
-    files: tuple[str, ...] = ()  # its --config-file, and its unit's files of variables
-    lacks: tuple[str, ...] = ()  # certificates and keys that it names, and that are missing
+    data: str  # the data directory, with symlinks resolved; it may not exist
+    home: str  # the directory of the etcd binary
+    files: tuple[str, ...] = ()  # its --config-file, and its unit's environment files
+    lacks: tuple[str, ...] = ()  # configured certificates and keys that are missing
     forced: bool = False  # it has --force-new-cluster
-    wrapped: bool = False  # a shell or a script gives it --initial-cluster, so a drop-in cannot give it another
+    wrapped: bool = False  # a shell or script passes --initial-cluster, so a drop-in cannot override it
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +78,7 @@ class EtcdHost:
 
     node: str
     how: str = ""  # `static pod`, `service` or `process`; `stopped` without a process; "" if there is no etcd
-    version: str = ""  # the version of the running program
+    version: str = ""  # the version of the running binary
     flags: Mapping[str, str] = field(default_factory=dict)  # name -> value, from the command line or the environment
     manifest: Manifest | None = None  # the static pod's manifest; None if there is none
     servers: str = ""  # `--etcd-servers` of this host's API server
@@ -86,23 +86,23 @@ class EtcdHost:
     authority: str = ""  # SHA-256 of the cluster's CA certificate; "" if there is no such file
     tools: Mapping[str, str] = field(default_factory=dict)  # `etcdctl` and `etcdutl` -> path, if they exist
     place: Place | None = None  # the data directory; None if it does not exist
-    status: MemberStatus | None = None  # the member's own answer; None if it does not answer
-    health: str = "it was not asked"  # "" if the member is healthy, else the reason
-    took_s: float | None = None  # how long the answer about its health took
-    #: Mean time of a write to the log since the start; None if unknown. `commit_s`: of a commit.
+    status: MemberStatus | None = None  # the member's own status; None if it does not respond
+    health: str = "not checked"  # "" if the member is healthy, else the reason
+    took_s: float | None = None  # how long the health check took
+    #: Mean WAL fsync time and mean commit time since etcd started; None if unknown.
     sync_s: float | None = None
     commit_s: float | None = None
-    #: When this program last defragmented the member, in seconds since the epoch; None if never.
+    #: When this tool last defragmented the member, in seconds since the epoch; None if never.
     defragmented_at: float | None = None
     defragmented: int = 0  # how often the member was defragmented since it started, by anybody
-    #: Name and file of second manifests of static pods, which the kubelet reads, too.
+    #: Component and path of duplicate static pod manifests, which the kubelet also reads.
     copies: tuple[tuple[str, str], ...] = ()
-    certificate_end: float | None = None  # when the certificate of etcd's server ends; None if unknown
+    certificate_end: float | None = None  # when etcd's server certificate expires; None if unknown
     addresses: tuple[str, ...] = ()  # all addresses of the host, with loopback; empty if unknown
     prefix: str = ""  # `--etcd-prefix` of this host's API server
-    units: Mapping[str, str] = field(default_factory=dict)  # component -> unit, of those that are services
-    holds: tuple[str, ...] = ()  # the drop-ins by which an unfinished run keeps these units down
-    loose: tuple[str, ...] = ()  # Kubernetes components that run, and are neither static pods nor services
+    units: Mapping[str, str] = field(default_factory=dict)  # component -> unit, for components that systemd starts
+    holds: tuple[str, ...] = ()  # the drop-ins with which an unfinished run keeps these units stopped
+    loose: tuple[str, ...] = ()  # Kubernetes components that are running but are neither static pods nor services
     service: EtcdService | None = None  # None unless systemd starts etcd
     #: Component -> the files that may be its manifest, if the kubelet's directory lacks it. Only read for a restore.
     absent: Mapping[str, tuple[MovedManifest, ...]] = field(default_factory=dict)
@@ -124,12 +124,12 @@ class EtcdHost:
 
     @property
     def renewal(self) -> str:
-        """The remedy for a certificate of etcd that has expired, or lacks an address."""
-        return _ISSUE_AGAIN if self.service else RENEWAL
+        """The hint for an etcd certificate that has expired or lacks an address."""
+        return _ISSUE_AGAIN if self.service else str(suggest.orchestrator("certificates renew"))
 
     @property
     def moved(self) -> str:
-        """Why etcd cannot listen: its manifest has an address that the host does not have any more. "" if it can."""
+        """Why etcd cannot listen: its manifest has an address that the host no longer has. "" if it can."""
         # Source: etcd 3.6, `embed/config.go`: URLs to listen on have an IP address, or `localhost`.
         urls = ",".join(self.flags.get(name, "") for name in ("listen-client-urls", "listen-peer-urls"))
         wanted = {address.strip("[]") for address in _ADDRESS.findall(urls)} - _ANYWHERE
@@ -137,7 +137,7 @@ class EtcdHost:
         if not self.addresses or not lost:
             return ""
         own = [address for address in self.addresses if not address.startswith(("127.", "::1", "fe80:"))]
-        return f"etcd is to listen on {', '.join(lost)}, and {self.node} has only {names(own, 3)}"
+        return f"etcd is configured to listen on {', '.join(lost)}, but {self.node} has only {names(own, 3)}"
 
     @property
     def runs(self) -> bool:
@@ -149,12 +149,12 @@ class EtcdHost:
 
     @property
     def program(self) -> Version | None:
-        """The version of the running program, or else the one in the manifest; None if unknown."""
+        """The version of the running binary, or else the one in the manifest; None if unknown."""
         return parse(self.version) or (self.manifest.version if self.manifest else None)
 
     @property
     def listed(self) -> tuple[tuple[str, str], ...]:
-        """Name and peer URL of each member in the manifest: those at the time when this member joined, and itself."""
+        """Name and peer URL of each member in the manifest: this member, and those that existed when it joined."""
         # Source: kubeadm 1.36 and 1.37, `phases/etcd/local.go`: it writes `--initial-cluster` once, when a member
         # joins.
         text = self.manifest.flag("initial-cluster") if self.manifest else self.flags.get("initial-cluster", "")
@@ -167,37 +167,37 @@ class EtcdHost:
 
     @property
     def managed(self) -> bool:
-        """Whether this program can stop and start the member: it is a static pod or a service."""
+        """Whether this tool can stop and start the member: it is a static pod or a service."""
         return self.manifest is not None or self.service is not None
 
     @property
     def data(self) -> str:
-        """The data directory on the host; "" if it is unknown, or that of a static pod does not exist."""
+        """The data directory on the host; "" if it is unknown, or if a static pod's directory does not exist."""
         return self.service.data if self.service else self.place.path if self.place else ""
 
     @property
     def stacked(self) -> bool:
-        """Whether the host is a control plane of kubeadm with its own etcd."""
+        """Whether the host is a kubeadm control plane node with a stacked etcd."""
         return self.manifest is not None and bool(self.servers)
 
     @property
     def settings(self) -> str:
-        """Where etcd's flags are, for people."""
+        """Where etcd's flags are configured, for messages."""
         return self.service.unit if self.service else "etcd.yaml"
 
     @property
     def unit_words(self) -> tuple[str, ...]:
-        """The units as steps take them."""
+        """The units in the form that steps accept."""
         return tuple(f"{name}={unit}" for name, unit in self.units.items())
 
     def install(self, program: str) -> str:
-        """Return the remedy for a missing etcdctl or etcdutl."""
-        # Source: the archives of etcd's releases have etcd, etcdctl, and since 3.5 etcdutl.
+        """Return the hint for a missing etcdctl or etcdutl."""
+        # Source: etcd's release archives contain etcd, etcdctl, and since 3.5 etcdutl.
         home = self.service.home if self.service else "/usr/local/bin"
         return f"copy {program} from etcd-v{self.version or 'VERSION'}-linux-*.tar.gz to {home} on {self.node}"
 
     def foreign(self, ours: Collection[str]) -> bool:
-        """Whether the host is in another cluster: its certificate authority is none of these, if there are any."""
+        """Whether the host belongs to a different cluster: its CA is not in `ours`. False if `ours` is empty."""
         return bool(ours) and self.authority not in ("", *ours)
 
     @property
@@ -210,11 +210,11 @@ class EtcdHost:
 class Etcd:
     cluster: str  # the cluster's name in kubeadm's configuration; "" if unknown
     at: float  # when it was read, in seconds since the epoch
-    hosts: Mapping[str, EtcdHost]  # node -> host, of control planes and of other nodes with a member
+    hosts: Mapping[str, EtcdHost]  # node -> host, for control plane nodes and other nodes with a member
     facts: EtcdFacts
     external: str = ""  # `--etcd-servers` of the API servers, if etcd is on other machines
-    through: str = ""  # the control plane from whose host an external etcd was asked; "" if it was not
-    unreached: Mapping[str, str] = field(default_factory=dict)  # node -> why its host could not be asked
+    through: str = ""  # the control plane node from which an external etcd was queried; "" if none
+    unreached: Mapping[str, str] = field(default_factory=dict)  # node -> why its host could not be reached
 
     def node_of(self, member: Member) -> str:
         """Return the member's node; "" if it is unknown."""
@@ -227,22 +227,23 @@ class Etcd:
     def troubles(self) -> tuple[str, ...]:
         facts = self.facts
         hosts = tuple(f"{host.moved}: {OLD_ADDRESS}" for host in self.hosts.values() if host.moved)
-        ended = [name for name, host in self.hosts.items() if host.certificate_end and host.certificate_end <= self.at]
-        if ended:
-            hosts += (f"the certificates of etcd on {', '.join(ended)} have ended: {self.hosts[ended[0]].renewal}",)
+        expired = [n for n, host in self.hosts.items() if host.certificate_end and host.certificate_end <= self.at]
+        if expired:
+            hosts += (f"etcd's certificates on {', '.join(expired)} have expired: {self.hosts[expired[0]].renewal}",)
         for name, host in self.hosts.items():
             if host.certificate_mismatch and len(facts.members or self.hosts) > 1:
                 hosts += (f"{host.certificate_mismatch}: {host.renewal}",)
             if host.service and host.runs and "etcdctl" not in host.tools:
-                hosts += (f"{name} has no etcdctl to ask its member: {host.install('etcdctl')}",)
+                hosts += (f"{name} has no etcdctl to query its member: {host.install('etcdctl')}",)
             if host.holds:
-                hosts += (f"{name}: `cluster stop` or an unfinished run keeps services down: orchestrator status",)
+                status = suggest.orchestrator("status")
+                hosts += (f"{name}: `cluster stop` or an unfinished run keeps its services stopped; see `{status}`",)
         if facts.members:
             return (*hosts, *members.find_problems(facts))
         # Without a quorum no member lists the others, but each reports its own health.
-        unhealthy = [f"{name}: etcd runs, but {host.health or 'lists no members'}" for name, host in self.running]
+        unhealthy = [f"{n}: etcd is running, but: {host.health or 'it lists no members'}" for n, host in self.running]
         without = () if self.external else (n for n, host in self.hosts.items() if not host.how and not host.external)
-        return (*hosts, *unhealthy, *(f"{name}: there is neither an etcd process nor a manifest" for name in without))
+        return (*hosts, *unhealthy, *(f"{name}: no etcd process or manifest found" for name in without))
 
     @property
     def running(self) -> tuple[tuple[str, EtcdHost], ...]:
@@ -250,7 +251,7 @@ class Etcd:
 
 
 def parse_host(node: str, answer: str) -> EtcdHost:
-    """Parse the answer to `ETCD_HOST`."""
+    """Parse the output of `ETCD_HOST`."""
     parts = sections(answer)
     text = parts.text
     manifest = kubeadm.parse_manifest(parts["manifest"][0]) if "manifest" in parts else None
@@ -274,7 +275,7 @@ def parse_host(node: str, answer: str) -> EtcdHost:
         kubernetes=parse(text("apiserver").rpartition(":")[2] or text("release").rpartition(" ")[2]),
         authority=(text("authority").split() or [""])[0],
         place=_place(parts["data"][0]) if "data" in parts else None,
-        health="it does not run",
+        health="not running",
         copies=tuple((section.words[0], section.words[1]) for section in parts.get("copy", ())),
         absent={section.words[0]: _moved_manifests(section) for section in parts.get("absent", ())},
         certificate_end=of_certificate(text("certificate").encode()),
@@ -353,19 +354,19 @@ def _moved_manifests(section: Section) -> tuple[MovedManifest, ...]:
 
 
 def refuse_services(host: EtcdHost) -> None:
-    """Refuse a host whose services cannot be stopped, or would not start on new data."""
+    """Refuse a host whose services cannot be stopped, or would not start with new data."""
     node, service = host.node, host.service
     if host.holds:  # only with ORCHESTRATOR_IGNORE_STATES: otherwise the unfinished state was refused before
         raise Refused(
-            f"{node}: drop-ins of another run would keep its services from starting",
+            f"{node}: systemd drop-ins from another run would prevent its services from starting",
             remedy=f"on {node}: rm {' '.join(host.holds)}; systemctl daemon-reload",
         )
     if service is None:
         return
     if service.forced:
         raise Refused(
-            f"{node}: {service.unit} has force-new-cluster: the member would start as a cluster of its own",
-            remedy=f"remove that setting on {node}: systemctl cat {service.unit} shows its files",
+            f"{node}: {service.unit} sets force-new-cluster, so the member would start its own cluster",
+            remedy=f"remove that setting on {node}; to find it: systemctl cat {service.unit}",
         )
     if service.lacks:
         raise Refused(
@@ -376,8 +377,8 @@ def refuse_services(host: EtcdHost) -> None:
     for path in (*service.files, f"{service.home}/etcd", *named):
         if path.startswith(f"{service.data.rstrip('/')}/"):
             raise Refused(
-                f"{node}: {path} is in etcd's data directory, which is moved aside as a whole",
-                remedy=f"move it out of {service.data}, and give {service.unit} the new path",
+                f"{node}: {path} is in etcd's data directory, which will be moved aside",
+                remedy=f"move it out of {service.data}, and update the path in {service.unit}",
             )
 
 
@@ -410,8 +411,8 @@ def _how(cgroup: str, manifest: Manifest | None) -> str:
 
 def _health(text: str) -> tuple[str, float | None]:
     if not text:
-        return "it does not answer", None
-    health = next(iter(members.parse_health(text).values()), "it does not answer")
+        return "not responding", None
+    health = next(iter(members.parse_health(text).values()), "not responding")
     match = re.search(r'"took":"([0-9.]+)(µs|ms|s)"', text)
     return health, float(match[1]) * {"µs": 1e-6, "ms": 1e-3, "s": 1.0}[match[2]] if match else None
 

@@ -1,5 +1,5 @@
-# Source: seen on etcd 3.6 and 3.7 of kubeadm, whose images have no shell. If only some members answer, the exit code is
-# 1. The quota is in the flags: etcd 3.5 does not return it.
+# Source: seen on kubeadm's etcd 3.6 and 3.7, whose images have no shell. etcdctl exits with 1 if only some members
+# respond. The quota comes from the flags, because etcd 3.5 does not report it.
 . ./cluster/facts/frame.sh; . ./etcd/embedded_settings.sh
 if has_embedded_etcd; then head embedded; exit 0; fi
 . ./etcd/member.sh

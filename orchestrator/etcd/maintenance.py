@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import check_result
 from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
@@ -16,10 +17,10 @@ from orchestrator.etcd.quorum import read_members
 from orchestrator.shell import script
 from orchestrator.text import size
 
-#: If a larger share of the quota is in use, etcd raises the alarm again at once.
+#: If more of the quota than this is in use, etcd raises the alarm again immediately.
 FULL = 0.95
 
-#: Runs etcdctl for the member on a host. Takes how long to wait for an answer, such as `5s`, and etcdctl's arguments.
+#: Runs etcdctl for the member on a host. Takes a timeout, such as `5s`, and etcdctl's arguments.
 ETCDCTL = script(__file__, "run_etcdctl.sh")
 _DEFRAGMENT = script(__file__, "defragment.sh")
 
@@ -27,16 +28,16 @@ _DEFRAGMENT = script(__file__, "defragment.sh")
 class DefragmentParams(Params, frozen=True):
     ACTION = "etcd.defragment"
 
-    share: float  # the share of the file that may stay unused
-    bytes: int  # less unused space than this is left alone
-    always: bool  # defragment it in any case
+    share: float  # the fraction of the file that may stay unused
+    bytes: int  # skip the member if it has less unused space than this
+    always: bool  # ignore both thresholds
     members: tuple[str, ...]  # the nodes of all members
 
 
 class Defragment:
     """Defragment the member on the node."""
 
-    # Source: etcd's documentation, "Maintenance": the member answers no request until that is done.
+    # Source: etcd's documentation, "Maintenance": the member serves no requests until it has finished.
 
     params = DefragmentParams
 
@@ -48,14 +49,14 @@ class Defragment:
             "size": status.db_size_bytes if status else None,
             "in_use": status.in_use_bytes if status else None,
             "at": host.defragmented_at,
-            # The alarm NOSPACE is no obstacle: defragmentation is the remedy.
+            # NOSPACE does not block this step, because defragmenting is the fix for it.
             "troubles": [problem for problem in problems if not serves(problem) or CORRUPT in problem],
         }
 
     def decide(self, facts: Facts, step: Step[DefragmentParams], previous: Past) -> Decision:
-        """Blocked while another member is not healthy: this one does not answer meanwhile."""
+        """Block while another member is unhealthy, because this one will be unavailable for a while."""
         if facts["size"] is None:
-            return Blocked(f"the member on {step.node} does not answer", f"orchestrator etcd status; see {step.node}")
+            return _not_responding(step.node)
         unused = facts["size"] - facts["in_use"]
         done = step.id in previous and previous[step.id]["at"] != facts["at"]
         if step.params.always and done:
@@ -63,7 +64,8 @@ class Defragment:
         if not step.params.always and unused <= max(step.params.share * facts["size"], step.params.bytes):
             return Done(f"{size(unused)} of {size(facts['size'])} unused")
         if facts["troubles"]:
-            return Blocked(f"etcd is not healthy: {'; '.join(facts['troubles'])}", "orchestrator etcd status")
+            problems = "; ".join(facts["troubles"])
+            return Blocked(f"etcd is not healthy: {problems}", str(suggest.orchestrator("etcd status")))
         return Needed(f"{size(unused)} of {size(facts['size'])} unused")
 
     def apply(self, writer: ClusterWriter, step: Step[DefragmentParams], facts: Facts, run: StepContext) -> None:
@@ -88,10 +90,10 @@ class Compact:
 
     def decide(self, facts: Facts, step: Step[CompactParams], previous: Past) -> Decision:
         if facts["compacted"] is None:
-            return Blocked(f"the member on {step.node} does not answer", f"orchestrator etcd status; see {step.node}")
+            return _not_responding(step.node)
         if facts["compacted"] >= step.params.revision:
             return Done(f"compacted at {facts['compacted']}")
-        return Needed(f"revisions before {step.params.revision} (compacted at {facts['compacted']} now)")
+        return Needed(f"revisions before {step.params.revision} (last compacted at {facts['compacted']})")
 
     def apply(self, writer: ClusterWriter, step: Step[CompactParams], facts: Facts, run: StepContext) -> None:
         run.guard()
@@ -103,7 +105,7 @@ class DisarmParams(Params, frozen=True):
     LOCK = "host"
 
     members: tuple[str, ...]  # the nodes of all members
-    after: str  # the id of the step that has to come first
+    after: str  # the ID of the step that must run first
 
 
 class DisarmAlarms:
@@ -114,14 +116,14 @@ class DisarmAlarms:
         return {"alarms": list(facts.alarms), "share": max((s.full for s in facts.statuses), default=0.0)}
 
     def decide(self, facts: Facts, step: Step[DisarmParams], previous: Past) -> Decision:
-        """Blocked while etcd would raise the alarm again at once."""
+        """Block if etcd would raise the alarm again immediately."""
         if not facts["alarms"]:
             return Done("no alarm")
         if facts["share"] > FULL:
             return Blocked(
-                f"{facts['share']:.0%} of the quota are in use: etcd would raise the alarm again at once",
-                "delete objects (`orchestrator etcd verify --deep` shows what takes space), or raise"
-                " --quota-backend-bytes in etcd.yaml, or in its unit",
+                f"{facts['share']:.0%} of the quota is in use, so etcd would raise the alarm again immediately",
+                "delete objects, or raise --quota-backend-bytes in etcd's manifest or unit\n"
+                f"to see what uses the space: {suggest.orchestrator('etcd verify last --deep')}",
                 until=step.params.after,
             )
         return Needed(", ".join(facts["alarms"]))
@@ -131,10 +133,14 @@ class DisarmAlarms:
         _etcdctl(writer, step, ETCDCTL, ("alarm", "disarm"))
 
 
+def _not_responding(node: str) -> Blocked:
+    return Blocked(f"the etcd member on {node} does not respond", str(suggest.orchestrator("etcd status")))
+
+
 def _etcdctl(writer: ClusterWriter, step: Step[Any], script: str, words: Sequence[str]) -> None:
     host, timeout_s = writer.host(step.node), step.timeout_s or 0.0
     argv = ["sh", "-c", script, "sh", f"{timeout_s:.0f}s", *words]
     done = host.run(argv, timeout_s=timeout_s, repeatable=True)
-    check_result(host, done, remedy=f"see etcd's log on {step.node}: crictl logs, or journalctl -u etcd; then resume")
+    check_result(host, done, remedy=f"check etcd's log on {step.node} with crictl logs or journalctl -u etcd")
     for node in {step.node, *getattr(step.params, "members", ())}:
-        writer.host(node)  # drops what was read before: each host was asked about all members
+        writer.host(node)  # clears cached facts: every host reported on all members

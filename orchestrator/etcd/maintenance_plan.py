@@ -1,4 +1,4 @@
-"""Plans that defragment etcd, and that clear the alarm NOSPACE."""
+"""Plans that defragment etcd, and that clear the NOSPACE alarm."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from orchestrator.engine.plan import Plan, PlanBuilder
 from orchestrator.etcd.maintenance import CompactParams, DefragmentParams, DisarmParams
 
-#: Seconds. A member rewrites some 100 MB a second, and answers no request meanwhile.
+#: A member rewrites about 100 MB per second, and serves no requests during that time.
 DEFRAGMENT_S = 900.0
 COMPACT_S = 600.0
 DISARM_S = 60.0
@@ -30,4 +30,4 @@ def disarm(nodes: Sequence[str], *, revision: int) -> Plan:
     params = DefragmentParams(share=0.0, bytes=0, always=True, members=members)
     defragmented = [build.add(node, params, DEFRAGMENT_S) for node in nodes]
     build.add(nodes[0], DisarmParams(members=members, after=defragmented[-1]), DISARM_S)
-    return build.plan("disarm", "bring etcd out of its alarm")
+    return build.plan("disarm", "clear etcd's NOSPACE alarm")

@@ -7,7 +7,7 @@
 . ./cluster/facts/layout.sh
 moved_manifests() {
   [ -f "$pki/apiserver.crt" ] || return 0
-  # The copy of an unfinished run must not be hidden by an identical one of the operator.
+  # The copy from an unfinished run takes precedence over an identical one made by the operator.
   sha256sum /etc/kubernetes/orchestrator-*/"$1.yaml" 2> /dev/null && return 0
   find /etc/kubernetes /root /home/* /opt /tmp /var/tmp -maxdepth 2 -type f -user "$(id -u)" ! -perm /022 \
     '(' -name "$1.yaml*" -o -name ".$1.yaml*" ')' ! -path '/etc/kubernetes/tmp/*' \

@@ -1,14 +1,14 @@
-# Find the cluster's etcd member on this host: `pid`, `root` (its root directory), `settings` (its --config-file), and if
-# it is a service, `service` (its unit; also without a process) and `home` (the directory of its program).
-# `flag NAME` prints the value of one of its flags, `server NAME` of one of the API server's, `tool NAME` the path of a
-# program, and `etcdctl` runs the client.
+# Find the cluster's etcd member on this host. Sets `pid`, `root` (its root directory) and `settings` (its
+# --config-file). For a service, also sets `service` (its unit, even if stopped) and `home` (its binary's directory).
+# `flag NAME` prints one of etcd's flags, `server NAME` one of the API server's, and `tool NAME` the path of a binary.
+# `etcdctl` runs the client.
 #
-# The member is the process of the static pod. If there is neither that nor a manifest, it is the service that this
-# host's API server uses, by `--etcd-servers`; without an API server, the one at etcd's usual port comes first. An
-# application may have an etcd here, too, and Kubespray has a second one for events. A static pod's programs are in its
-# container and seldom elsewhere; they write to the host's disk, as only their root directory is another.
-# Source: proc(5), `/proc/PID/root`. `started_by` is a command that starts the client, if set. `etcdctl` runs in a
-# subshell, because the scripts around it have a variable `file` of their own.
+# The member is the static pod's process. If there is no such process and no manifest, it is the service that this
+# host's API server lists in `--etcd-servers`; without an API server, the service on etcd's default port is preferred.
+# An application may also run an etcd here, and Kubespray runs a second one for events. A static pod's binaries are
+# usually only in its container. They can write to the host's disk, because we run them from outside the container.
+# Source: proc(5), `/proc/PID/root`. If set, `started_by` is a command prefix for the client. `etcdctl` runs in a
+# subshell, because the calling scripts have their own variable `file`.
 # Source of `flag`: etcd's documentation, "Configuration options": a flag wins over its environment variable. With
 # --config-file both are ignored: its keys have the names of the flags, those for TLS in two sections. The default
 # client URL is http://localhost:2379.
@@ -44,7 +44,7 @@ taken() {
   settings=$(given config-file)
 }
 static() { [ -n "$(ls "/etc/kubernetes/manifests/$1.yaml" /etc/kubernetes/orchestrator-*/"$1.yaml" 2> /dev/null)" ]; }
-# What was started to try a snapshot out is on Unix sockets.
+# Skip the temporary API server of a drill, which uses Unix sockets.
 serving_process() {
   for process in $(services kube-apiserver); do
     lines_of "$process" cmdline | grep -q -e '^--etcd-servers=unix:' || echo "$process"
@@ -66,7 +66,7 @@ serves() {
   listens=$(flag listen-client-urls)
   echo "${listens:-http://localhost:2379},$(flag advertise-client-urls)" | tr , '\n' | loopback | grep -q "$@"
 }
-# `find_service WORDS…` takes the first service with a client URL that grep(1) finds with these words.
+# `find_service WORDS…` selects the first service whose client URL matches these grep(1) arguments.
 find_service() {
   for process in $(services etcd); do
     taken "$process"
@@ -76,10 +76,10 @@ find_service() {
   done
   pid='' root=''
   for service in $(units_of etcd); do
-    # A shell's argument has the quotes and semicolons of its own commands.
+    # A shell's argument contains the quotes and semicolons of the commands in it.
     arguments=$(unit_words "$service" | sed -n 's/^arg //p' | tr -d "\"';" | tr ' ' '\n')
     variables=$(unit_words "$service" | sed -n 's/^env //p'); settings=$(given config-file)
-    # A package's unit that nobody has set up is no member.
+    # Skip a unit that a package installed but nobody configured.
     [ -n "$wanted$(flag advertise-client-urls)" ] && serves "$@" || continue
     home=$(printf '%s\n' "$(program_of "$service")" "$arguments" | grep -E '(^|/)etcd$' | sed 1q)
     home=$(dirname -- "$(readlink -m -- "$(command -v "$home" || echo "$home")")")
@@ -101,9 +101,9 @@ tool() {
     if [ -x "$dir/$1" ]; then echo "$dir/$1"; return; fi
   done
 }
-# Source: etcdctl ends if a flag is set in its environment, too, as people do in /etc/environment. With `--cluster` it
-# needs certificates for other members, even if this one has plain HTTP on loopback. A certificate that is only for
-# servers (RFC 5280, extended key usage) is refused as a client's; that for peers is for both.
+# Source: etcdctl exits if a flag is also set in the environment, for example by /etc/environment. With `--cluster` it
+# needs certificates for the other members, even if this one serves plain HTTP on loopback. A server-only certificate
+# (RFC 5280, extended key usage) is rejected as a client certificate; the peer certificate is valid for both uses.
 etcdctl() (
   unset ETCDCTL_API ETCDCTL_ENDPOINTS ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY ETCDCTL_WRITE_OUT ETCDCTL_COMMAND_TIMEOUT
   urls=$(flag listen-client-urls | tr , '\n')

@@ -1,5 +1,5 @@
 # The binaries of this host's etcd member, running or not. After `unpacked`, `tool` also looks into the image of a
-# static pod that is down. `find_member_restore_tool` then sets `restore_tool`. The caller runs `packed` at its end.
+# static pod that is down. `find_member_restore_tool` then sets `restore_tool`. The caller must run `packed` at the end.
 . ./etcd/member.sh; . ./etcd/restore_tool.sh
 unpacked() {
   [ -z "$root$service" ] || return 0

@@ -1,7 +1,7 @@
-"""Parse the answers of etcdctl about members, and decide whether a member may be stopped. Pure.
+"""Parse etcdctl's output about members, and decide whether a member may be stopped. Pure.
 
-Source of all formats: etcdctl 3.6 and 3.7 with `-w json`, on clusters of one and of three members. Ids are unsigned
-64-bit numbers there, and hex elsewhere. Fields that are zero, false or empty are left out.
+Source of all formats: etcdctl 3.6 and 3.7 with `-w json`, on clusters of one and of three members. IDs are unsigned
+64-bit numbers there, and hex elsewhere. Fields that are zero, false or empty are omitted.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ from orchestrator.errors import FactUnreadable
 
 T = TypeVar("T")
 
-#: How many raft entries a healthy follower may be behind: a busy cluster writes some hundreds a second, and the members
-#: are asked one after another.
+#: How many Raft entries a healthy follower may lag behind. A busy cluster writes a few hundred per second, and the
+#: members are queried one after another.
 RAFT_LAG = 1000
 #: Source: etcd's documentation, `--quota-backend-bytes`: the default is 2 GB.
 QUOTA_BYTES = 2 * 2**30
-#: The alarms: the quota is reached; a member's data differ from those of the others. Every member reports every alarm
+#: The alarms: the quota is reached; a member's data differs from the others'. Every member reports every alarm
 #: in its health and errors, and still serves reads and snapshots.
 NOSPACE, CORRUPT = "NOSPACE", "CORRUPT"
-#: etcdctl's output if no endpoint answers. Seen on 3.6, on a member whose cluster was restored without it.
+#: etcdctl's output if no endpoint responds. Seen on 3.6, on a member whose cluster was restored without it.
 _NONE = "null"
 #: Why Go rejects a certificate, in a line of etcdctl's log.
 _X509 = re.compile(r'x509: [^"\\]+')
@@ -52,7 +52,7 @@ class Member(msgspec.Struct, frozen=True):
 
 
 class MemberStatus(msgspec.Struct, frozen=True):
-    """The answer of one member to `etcdctl endpoint status`."""
+    """One member's response to `etcdctl endpoint status`."""
 
     endpoint: str = msgspec.field(name="Endpoint")
     id: int = msgspec.field(name="member_id")
@@ -61,7 +61,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
     db_size_bytes: int = msgspec.field(default=0, name="dbSize")
     #: The size that the database file would have after defragmentation.
     in_use_bytes: int = msgspec.field(default=0, name="dbSizeInUse")
-    #: The size at which the member stops taking writes; 0 if unknown.
+    #: The size at which the member stops accepting writes; 0 if unknown.
     quota_bytes: int = msgspec.field(default=0, name="dbSizeQuota")
     leader: int = 0  # the id of the leader; 0 if there is none
     raft_term: int = msgspec.field(default=0, name="raftTerm")
@@ -78,15 +78,15 @@ class MemberStatus(msgspec.Struct, frozen=True):
 
     @property
     def full(self) -> float:
-        """The share of the quota that is in use."""
+        """The fraction of the quota that is in use."""
         return self.in_use_bytes / self.limit_bytes
 
 
 @dataclass(frozen=True, slots=True)
 class EtcdFacts:
-    """The members as one of them lists them, and the answer of each."""
+    """The members as one of them lists them, and the status of each."""
 
-    members: tuple[Member, ...] = ()  # empty if no etcd runs on the host that was asked
+    members: tuple[Member, ...] = ()  # empty if no etcd runs on the host that was queried
     statuses: tuple[MemberStatus, ...] = ()
     health: Mapping[str, str] = field(default_factory=dict)  # endpoint -> "" if it is healthy, else the reason
     alarms: tuple[str, ...] = ()  # in etcd's words
@@ -95,15 +95,15 @@ class EtcdFacts:
 
     @property
     def answered(self) -> dict[int, MemberStatus]:
-        """Id -> status of each member that answers."""
+        """ID -> status of each member that responds."""
         return {status.id: status for status in self.statuses}
 
     def health_of(self, member: Member) -> str:
         """Return why a member is not healthy; "" if it is."""
-        return next((self.health[url] for url in member.client_urls if url in self.health), "it does not answer")
+        return next((self.health[url] for url in member.client_urls if url in self.health), "not responding")
 
     def without(self, gone: Collection[int]) -> EtcdFacts:
-        """Leave out members that do not answer, by their ids."""
+        """Return the facts without the unresponsive members that have these IDs."""
         urls = {url for m in self.members if m.id in gone for url in m.client_urls}
         return replace(
             self,
@@ -113,7 +113,7 @@ class EtcdFacts:
 
 
 class MemberHash(msgspec.Struct, frozen=True):
-    """The hash of a member's keys at a revision. All members have to have the same."""
+    """The hash of a member's keys at a revision. It must be the same on all members."""
 
     hash: int
     revision: int = msgspec.field(default=0, name="hash_revision")
@@ -148,14 +148,14 @@ def parse_members(stdout: str) -> tuple[Member, ...]:
 
 
 def parse_status(stdout: str) -> tuple[MemberStatus, ...]:
-    """Parse `etcdctl endpoint status`, which leaves out members that do not answer."""
+    """Parse `etcdctl endpoint status`, which omits members that do not respond."""
     return _decode_endpoints(MemberStatus, stdout, "Status", "etcdctl endpoint status")
 
 
 def parse_health(stdout: str) -> Mapping[str, str]:
     """Parse `etcdctl endpoint health`. Return endpoint -> "" if it is healthy, else the reason."""
     endpoints = _decode(list[_Health], stdout, "etcdctl endpoint health")
-    return {e.endpoint: "" if e.health else e.error or "etcd gives no reason" for e in endpoints}
+    return {e.endpoint: "" if e.health else e.error or "no reason given" for e in endpoints}
 
 
 def parse_hashes(stdout: str) -> tuple[MemberHash, ...]:
@@ -182,7 +182,7 @@ def parse_etcd(answer: str) -> EtcdFacts:
         if why:
             health[url] = _tls_error(url, texts.get("tls", "")) or why
     if len(members) == 1 and members[0].client_urls and len(health) == 1:
-        # It was asked on loopback (ask_members.sh), but is known by the URL that it advertises.
+        # It was queried on loopback (ask_members.sh), but is known by the URL that it advertises.
         url = members[0].client_urls[0]
         health = {url: next(iter(health.values()))}
         statuses = tuple(msgspec.structs.replace(status, endpoint=url) for status in statuses)
@@ -197,15 +197,15 @@ def _tls_error(url: str, log: str) -> str:
 
 
 def quorum(voters: int) -> int:
-    """Return how many of these voting members have to live. Source: raft, a majority."""
+    """Return how many of these voting members must be up. Source: Raft requires a majority."""
     return voters // 2 + 1
 
 
 def find_problems(facts: EtcdFacts) -> tuple[str, ...]:
-    """Return everything that has to be corrected before a member may be changed."""
+    """Return everything that must be fixed before a member may be changed."""
     members, answered = facts.members, facts.answered
     problems = [f"member {m.label} has never started" for m in members if not m.started]
-    problems += [f"member {m.label} does not answer" for m in members if m.started and m.id not in answered]
+    problems += [f"member {m.label} does not respond" for m in members if m.started and m.id not in answered]
     problems += [f"{endpoint} is not healthy: {why}" for endpoint, why in sorted(facts.health.items()) if why]
     for status in answered.values():
         problems += [f"{status.endpoint} reports: {error}" for error in status.errors]
@@ -213,7 +213,7 @@ def find_problems(facts: EtcdFacts) -> tuple[str, ...]:
 
 
 def absent_members(facts: EtcdFacts) -> dict[str, str]:
-    """Return each member that never started or does not answer, with its problems."""
+    """Return each member that never started or does not respond, with its problems."""
     ids = {m.id for m in facts.members}
     absent = [m for m in facts.members if m.id not in facts.answered]
     return {m.label: "; ".join(find_problems(replace(facts.without(ids - {m.id}), statuses=()))) for m in absent}
@@ -232,10 +232,10 @@ def _disagreements(statuses: tuple[MemberStatus, ...]) -> list[str]:
     if 0 in leaders:
         problems.append("there is no leader")
     elif len(leaders) > 1:
-        problems.append(f"members name different leaders: {', '.join(f'{leader:x}' for leader in sorted(leaders))}")
+        problems.append(f"members report different leaders: {', '.join(f'{leader:x}' for leader in sorted(leaders))}")
     terms = {s.raft_term for s in statuses}
     if len(terms) > 1:
-        problems.append(f"members are in different terms: {', '.join(str(term) for term in sorted(terms))}")
+        problems.append(f"members are in different Raft terms: {', '.join(str(term) for term in sorted(terms))}")
     front = max(s.raft_index for s in statuses)
     return problems + [
         f"{s.endpoint} is {front - s.raft_applied} entries behind"
@@ -245,9 +245,9 @@ def _disagreements(statuses: tuple[MemberStatus, ...]) -> list[str]:
 
 
 def serves(why: str) -> bool:
-    """Whether a member serves reads and snapshots, by its health: "", or the reason why it is not healthy.
+    """Whether a member serves reads and snapshots. `why` is the reason it is unhealthy, or "".
 
-    An alarm is no obstacle. Every member reports it, whichever member raised it.
+    An alarm does not prevent that. Every member reports an alarm, whichever member raised it.
     """
     return not why or NOSPACE in why or CORRUPT in why
 
@@ -264,7 +264,7 @@ def with_quota(statuses: Iterable[MemberStatus], quota_bytes: int) -> tuple[Memb
 
 
 def is_corrupt(status: MemberStatus) -> bool:
-    """Whether the alarm CORRUPT was raised for this member: its data differ from those of the others."""
+    """Whether the CORRUPT alarm was raised for this member, because its data differs from the others'."""
     # Source: etcd, `maintenanceServer.Status`: errors are alarms as `memberID:ID alarm:CORRUPT`, the id in decimal.
     return any(CORRUPT in error and f"memberID:{status.id} " in error for error in status.errors)
 
@@ -279,7 +279,7 @@ def keys_differ(hashes: Iterable[MemberHash]) -> bool:
 
 
 def may_stop_one(members: Iterable[Member], healthy: Iterable[int]) -> str:
-    """Return why no healthy member may be stopped now; "" if one may. Dead members count for the quorum, too."""
+    """Return why no healthy member may be stopped now; "" if one may. Dead members also count toward quorum."""
     voters = {m.id for m in members if not m.learner}
     living, needed = len(voters & set(healthy)), quorum(len(voters))
     if living - 1 >= needed:
@@ -297,7 +297,7 @@ def _decode(kind: type[T], stdout: str, command: str) -> T:
 
 
 def _decode_endpoints(kind: type[T], stdout: str, part: str, command: str) -> tuple[T, ...]:
-    """Decode a list of endpoints with their answers. Each answer is in `part`, and some of it in a header."""
+    """Decode a list of endpoint responses. Each response is in `part`, with some fields in a header."""
     if stdout.strip() == _NONE:
         return ()
     try:
@@ -308,4 +308,4 @@ def _decode_endpoints(kind: type[T], stdout: str, part: str, command: str) -> tu
 
 
 def _unreadable(command: str, why: str) -> FactUnreadable:
-    return FactUnreadable(f"cannot read the answer of `{command}`: {why}", remedy=f"run `{command} -w json` by hand")
+    return FactUnreadable(f"cannot parse the output of `{command}`: {why}", remedy=f"run `{command} -w json` by hand")

@@ -1,4 +1,4 @@
-"""Decide which members of etcd are needed, and write the manifest of a member that joins. Pure."""
+"""Decide which etcd members quorum depends on, and write the manifest for a joining member. Pure."""
 
 from __future__ import annotations
 
@@ -35,24 +35,24 @@ def unhealthy_members(facts: EtcdFacts, removed: Iterable[str]) -> tuple[str, ..
         problems = []
     leaders = {answered[m.id].leader for m in left if m.id in answered}
     if 0 in leaders or len(leaders) > 1:
-        problems.append("the others do not agree on a leader")
+        problems.append("the other members do not agree on a leader")
     if not voters:
-        problems.append("no other member votes")
+        problems.append("there is no other voting member")
     return tuple(problems)
 
 
 def _quorum_is_enough(status: MemberStatus) -> bool:
-    """Whether this version of etcd adds members while a quorum is connected, and not all voters."""
+    """Whether this version of etcd adds members as long as a quorum is connected, even if some voters are not."""
     version = parse(status.version)
     first_patch = {(3, 5): 30, (3, 6): 11}
     return version is not None and version.line >= (3, 5) and version.patch >= first_patch.get(version.line, 0)
 
 
 def has_quorum_without(facts: EtcdFacts, own: Iterable[int]) -> str:
-    """Return why a node's member must not restart: the others are no quorum. "" if they are.
+    """Return why a node's member must not restart, or "" if the other members keep quorum.
 
-    Also "" with fewer than three members, which never have a quorum without one, and if the member does not answer: its
-    restart makes nothing worse then. Without an `own` id, one of the others is assumed to be the node's.
+    Also return "" for fewer than three members, which can never keep quorum without one, and if the member does not
+    respond, because a restart then makes nothing worse. Without an `own` ID, assume that one of the others is it.
     """
     voters = [m for m in facts.members if not m.learner]
     ids = set(own)
@@ -61,19 +61,19 @@ def has_quorum_without(facts: EtcdFacts, own: Iterable[int]) -> str:
     left, needed = len(others) - len(problems) - (not ids), quorum(len(voters))
     if len(voters) < 3 or left >= needed or (ids and not ids & set(facts.answered)):
         return ""
-    why = "; ".join(problems) or "there are too few others"
-    return f"{why}: {left} of {len(voters)} etcd members would be left, and {needed} are needed"
+    why = "; ".join(problems) or "there are too few other members"
+    return f"{why}: {left} of {len(voters)} etcd members would be left, but quorum needs {needed}"
 
 
 def lacks_quorum_after(facts: EtcdFacts, removed: Iterable[str]) -> str:
-    """Return why members must not be removed: the others would have no healthy majority. "" if they would."""
+    """Return why members must not be removed: the rest would have no healthy majority. Otherwise ""."""
     left = [m for m in facts.members if f"{m.id:x}" not in set(removed) and not m.learner]
     problems = [problem for m in left if (problem := _problem(m, facts))]
     healthy, needed = len(left) - len(problems), quorum(len(left))
     if left and healthy >= needed:
         return ""
-    why = "; ".join(problems) or "no other member votes"
-    return f"{why}: {healthy} healthy of {len(left)} etcd members would be left, and {needed} are needed"
+    why = "; ".join(problems) or "there is no other voting member"
+    return f"{why}: {healthy} of the {len(left)} remaining etcd members would be healthy, but quorum needs {needed}"
 
 
 def _problem(member: Member, facts: EtcdFacts) -> str:
@@ -81,9 +81,9 @@ def _problem(member: Member, facts: EtcdFacts) -> str:
     if not member.started:
         return f"member {name} has never started"
     if member.learner:
-        return f"member {name} is a learner: somebody else is changing members"
+        return f"member {name} is a learner: another membership change is in progress"
     if member.id not in facts.answered:
-        return f"member {name} does not answer"
+        return f"member {name} does not respond"
     why = facts.health_of(member)
     return "" if serves(why) else f"member {name} is not healthy: {why}"
 
@@ -108,12 +108,12 @@ def joins(manifest: str, cluster: str) -> bool:
 
 
 def manifest_for_join(manifest: str, cluster: str) -> str:
-    """Change etcd's manifest so that its member joins an existing cluster. All else stays the same."""
+    """Change etcd's manifest so that its member joins an existing cluster. Nothing else changes."""
     line = re.compile(r"^([ \t]*- )([\"']?)--initial-cluster=.*$", re.MULTILINE)
     state = re.compile(r"^([ \t]*- )([\"']?)--initial-cluster-state=.*$", re.MULTILINE)
     if not line.search(manifest):
         raise Refused(
-            "etcd.yaml has no line --initial-cluster=…", remedy="write each flag on its own line, as kubeadm does"
+            "etcd.yaml has no --initial-cluster line", remedy="write each flag on its own line, as kubeadm does"
         )
     ending = "\r" if "\r\n" in manifest else ""
     more = "" if state.search(manifest) else rf"{ending}\n\1\2--initial-cluster-state={_STATE}\2"
@@ -122,7 +122,7 @@ def manifest_for_join(manifest: str, cluster: str) -> str:
 
 
 def data_directory(manifest: str) -> str:
-    """Return the data directory on the host, from kubeadm's manifest of etcd; "" if it names none."""
+    """Return the data directory on the host, from kubeadm's etcd manifest; "" if it has none."""
     path = ""
     for line in manifest.splitlines():
         match = re.match(r"\s*(?:- )?(path|name):\s*(\S+)", line)

@@ -1,4 +1,4 @@
-# Use the images of static pods that do not run: `mount_of NAME` mounts the image at `$mount`, which is empty if that
+# Use the images of stopped static pods: `mount_of NAME` mounts the image at `$mount`, which is empty if that
 # fails; `mount_image IMAGE` does the same for any image; `packed` unmounts everything.
 # Source: ctr(8), `images mount`: read-only; only `unmount --rm` also removes the snapshot behind the mount.
 . ./etcd/manifests.sh

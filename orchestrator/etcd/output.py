@@ -5,62 +5,88 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from orchestrator.etcd.hosts import Etcd, EtcdHost
-from orchestrator.etcd.members import Member
+from orchestrator.etcd.members import Member, serves
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.schema import Document, Shape
-from orchestrator.output.text import ago, bullets, columns, day, wrapped
+from orchestrator.output.text import ago, bullets, columns, count, day, wrapped
 from orchestrator.text import size
 
 _LABEL = 14
-_HEAD = ("NODE", "MEMBER", "ROLE", "VERSION", "HEALTH", "SIZE", "IN USE", "QUOTA", "RAFT INDEX")
+_HEAD = ("NODE", "MEMBER", "ID", "ROLE", "VERSION", "HEALTH", "SIZE", "IN USE", "QUOTA", "RAFT INDEX")
 _PEER_FILES = ("peer-cert-file", "peer-key-file", "peer-trusted-ca-file")
 
 
 # ---- text -------------------------------------------------------------------------------------------------------
 
 
-def table(etcd: Etcd) -> str:
-    lines = [f"{'cluster':<{_LABEL}}{etcd.cluster or 'its name is unknown'}"]
+def table(etcd: Etcd, *, verbose: bool = False, wide: bool = False) -> str:
+    """Format the status. With several responding members, the details of their hosts need `verbose`."""
+    cluster = f"etcd of cluster {etcd.cluster}" if etcd.cluster else "etcd"
+    lines = wrapped(f"{cluster}: {_verdict(etcd)}", 2)
     if etcd.external:
-        through = f"; asked from {etcd.through}" if etcd.through else ""
-        lines += wrapped(f"{'etcd':<{_LABEL}}on other machines: {etcd.external}{through}", _LABEL)
-    if not etcd.facts.members:
-        lines.append(f"{'members':<{_LABEL}}{_without_members(etcd)}")
-    else:
-        lines += ["", "MEMBERS", *columns(_HEAD, (_row(etcd, m) for m in etcd.facts.members))]
-    if attention := [*_unreached(etcd), *(f"alarm {alarm}" for alarm in etcd.facts.alarms), *etcd.troubles]:
+        through = f" (queried from {etcd.through})" if etcd.through else ""
+        lines += wrapped(f"External etcd: {etcd.external}{through}", 2)
+    if etcd.facts.members:
+        lines += ["", *_members_table(etcd, wide=wide)]
+    alarms = [f"alarm {alarm}" for alarm in etcd.facts.alarms]
+    # Every member repeats an alarm in its health and its errors.
+    problems = [problem for problem in etcd.troubles if not (alarms and serves(problem))]
+    if attention := [*_unreached(etcd), *alarms, *problems, *_duplicate_manifests(etcd)]:
         lines += ["", "ATTENTION", *bullets(attention)]
-    for host in etcd.hosts.values():
-        if host.how:
-            lines += ["", *_host(host, etcd.at)]
+    hosts = [host for host in etcd.hosts.values() if host.how]
+    shown = hosts if verbose or len(hosts) == 1 else [host for host in hosts if not host.status]
+    for host in shown:
+        lines += ["", *_host(host, etcd.at)]
+    if len(shown) < len(hosts):
+        lines += ["", "Add -v for addresses, certificates, data directories and latencies."]
     return "\n".join(lines)
 
 
 def _unreached(etcd: Etcd) -> list[str]:
-    return [f"{node} could not be asked: {why}" for node, why in etcd.unreached.items()]
+    return [f"cannot reach {node}: {why.removeprefix(f'{node}: ')}" for node, why in etcd.unreached.items()]
 
 
-def _without_members(etcd: Etcd) -> str:
-    """Say where etcd is if no member answers."""
+def _duplicate_manifests(etcd: Etcd) -> Iterator[str]:
+    for host in etcd.hosts.values():
+        for component, file in host.copies:
+            yield f"{host.node}: {file} is a second manifest for {component}"
+
+
+def _verdict(etcd: Etcd) -> str:
+    """Summarize the members' health. If no member responds, say where etcd is installed."""
+    if members := etcd.facts.members:
+        healthy = sum(not etcd.facts.health_of(member) for member in members)
+        return f"{healthy} of {count(len(members), 'member')} healthy"
     if etcd.unreached and not etcd.hosts:
-        return "no host could be asked"
+        return "no host could be reached"
     states = (
-        ("runs on", [name for name, _ in etcd.running]),
+        ("running on", [name for name, _ in etcd.running]),
         ("stopped on", [name for name, host in etcd.hosts.items() if host.how == "stopped"]),
     )
     places = [f"{state} {', '.join(names)}" for state, names in states if names]
-    return "; ".join(["no member answers", *places]) if places else "no member on these hosts"
+    return "; ".join(["no member responds", *places]) if places else "no member found on these hosts"
+
+
+def _members_table(etcd: Etcd, *, wide: bool) -> list[str]:
+    members = etcd.facts.members
+    optional = ["RAFT INDEX", "ID", "QUOTA", "VERSION", "IN USE"]
+    if all(etcd.node_of(member) == member.name for member in members):
+        optional.insert(0, "MEMBER")
+    return columns(_HEAD, (_row(etcd, member) for member in members), optional=optional, wide=wide)
 
 
 def _row(etcd: Etcd, member: Member) -> tuple[str, ...]:
     status, node = etcd.facts.answered.get(member.id), etcd.node_of(member) or "-"
-    name = f"{member.name or '(never started)'} {member.id:x}"
-    health = (etcd.facts.health_of(member) or "healthy")[:60]
+    identity = (node, member.name or "(never started)", f"{member.id:x}")
     if status is None:
-        return (node, name, "-", "-", health, "-", "-", "-", "-")
+        return (*identity, "-", "-", "unreachable", "-", "-", "-", "-")
+    problem = etcd.facts.health_of(member)
+    health = "healthy"
+    if problem:
+        health = "alarm" if serves(problem) else "unhealthy"
     role = "learner" if status.learner else "leader" if status.leader == status.id else "follower"
     sizes = (size(status.db_size_bytes), size(status.in_use_bytes), size(status.limit_bytes))
-    return (node, name, role, status.version, health, *sizes, str(status.raft_index))
+    return (*identity, role, status.version, health, *sizes, str(status.raft_index))
 
 
 def _host(host: EtcdHost, at: float) -> Iterator[str]:
@@ -69,32 +95,31 @@ def _host(host: EtcdHost, at: float) -> Iterator[str]:
     yield f"{host.node}  ({host.how}{', etcd ' + host.version if host.version else ''})"
     rows = [
         ("unit", host.service.unit if host.service else ""),
-        ("process", f"none, but there is a {'unit' if host.service else 'manifest'}" if stopped else ""),
+        ("process", f"not running, but its {'unit' if host.service else 'manifest'} exists" if stopped else ""),
         ("image", manifest.image if manifest and stopped else ""),
-        ("clients", flags.get("listen-client-urls", "")),
-        ("peers", flags.get("listen-peer-urls", "")),
-        ("certificate", " ".join(filter(None, [flags.get("cert-file", ""), _certificate_end(host, at)]))),
+        ("client URLs", flags.get("listen-client-urls", "")),
+        ("peer URLs", flags.get("listen-peer-urls", "")),
+        ("certificate", " ".join(filter(None, [flags.get("cert-file", ""), _expiry(host, at)]))),
         ("key", flags.get("key-file", "")),
-        ("authority", flags.get("trusted-ca-file", "")),
-        ("peer's", " ".join(filter(None, (flags.get(name, "") for name in _PEER_FILES)))),
+        ("CA", flags.get("trusted-ca-file", "")),
+        ("peer TLS", " ".join(filter(None, (flags.get(name, "") for name in _PEER_FILES)))),
         ("data", _data(host)),
-        ("log", flags.get("wal-dir", "")),
-        ("ATTENTION", ", ".join(f"{file} is a second manifest of {name}" for name, file in host.copies)),
-        ("programs", ", ".join(sorted(host.tools)) or ("none: neither etcdctl nor etcdutl" if host.runs else "")),
+        ("WAL", flags.get("wal-dir", "")),
+        ("tools", ", ".join(sorted(host.tools)) or ("no etcdctl or etcdutl found" if host.runs else "")),
         ("latency", _latency(host)),
         ("defragmented", _defragmented(host, at)),
-        ("", "the data directory cannot be read" if host.place is None and not stopped else ""),
+        ("", "cannot read the data directory" if host.place is None and not stopped else ""),
     ]
     for label, text in rows:
         if text:
             yield from wrapped(f"  {label:<{_LABEL}}{text}", _LABEL + 2)
 
 
-def _certificate_end(host: EtcdHost, at: float) -> str:
+def _expiry(host: EtcdHost, at: float) -> str:
     end = host.certificate_end
     if end is None:
         return ""
-    return f"(ends {day(end)}, in {ago(end - at)})" if end > at else f"(ENDED {day(end)}, {ago(at - end)} ago)"
+    return f"(expires {day(end)}, in {ago(end - at)})" if end > at else f"(EXPIRED {day(end)}, {ago(at - end)} ago)"
 
 
 def _data(host: EtcdHost) -> str:
@@ -107,7 +132,7 @@ def _data(host: EtcdHost) -> str:
 
 
 def _latency(host: EtcdHost) -> str:
-    latencies = [("an answer", host.took_s), ("a write to the log", host.sync_s), ("a commit", host.commit_s)]
+    latencies = [("health check", host.took_s), ("WAL fsync", host.sync_s), ("commit", host.commit_s)]
     return ", ".join(f"{name} {value * 1000:.1f} ms" for name, value in latencies if value is not None)
 
 
@@ -116,7 +141,7 @@ def _defragmented(host: EtcdHost, at: float) -> str:
         return f"{ago(at - host.defragmented_at)} ago"
     if not host.runs:
         return ""
-    return f"{host.defragmented} times since it started" if host.defragmented else "unknown: not since it started"
+    return f"{count(host.defragmented, 'time')} since etcd started" if host.defragmented else "not since etcd started"
 
 
 # ---- JSON -------------------------------------------------------------------------------------------------------
@@ -130,17 +155,17 @@ class EtcdMemberShape(Shape, kw_only=True):
     node: str  # The node or host of the member. Empty if it is unknown.
     health: str  # The problem of this member. Empty if it is healthy.
     learner: bool  # Whether it is a learner, which has no vote.
-    leader: bool  # Whether it says that it is the leader.
-    version: str = ""  # The version of etcd. Empty if the member does not answer.
-    #: The version of the data format. Empty before etcd 3.6, and if the member does not answer.
+    leader: bool  # Whether it reports itself as the leader.
+    version: str = ""  # The version of etcd. Empty if the member does not respond.
+    #: The version of the data format. Empty before etcd 3.6, and if the member does not respond.
     storage_version: str = ""
     peer_urls: list[str]  # The addresses for other members.
     client_urls: list[str]  # The addresses for clients.
-    #: The size of the database. This and all following fields are null if the member does not answer.
+    #: The size of the database. This and all following fields are null if the member does not respond.
     db_size_bytes: int | None = None
     #: The part of the database that is in use, and would remain after a defragmentation.
     in_use_bytes: int | None = None
-    #: The size at which etcd refuses writes. If the member does not tell, this is etcd's default of 2 GiB.
+    #: The size at which etcd refuses writes. If the member does not report it, this is etcd's default of 2 GiB.
     quota_bytes: int | None
     revision: int | None = None  # The revision of the keys.
     raft_index: int | None = None  # The index of the raft log.
@@ -150,8 +175,8 @@ class EtcdMemberShape(Shape, kw_only=True):
 class EtcdHostShape(Shape):
     """A host with a member.
 
-    Files and directories are named as in etcd's flags or environment. For a static pod, they have the same paths on the
-    host, because kubeadm mounts them so.
+    Paths are those from etcd's flags or environment. For a static pod, kubeadm mounts them at the same paths as on the
+    host.
     """
 
     node: str  # The node.
@@ -159,12 +184,12 @@ class EtcdHostShape(Shape):
     unit: str  # The systemd unit that starts etcd. Empty if there is none.
     listen_client_urls: list[str]  # The addresses on which it listens for clients.
     listen_peer_urls: list[str]  # The addresses on which it listens for other members.
-    cert_file: str  # The certificate for clients. This and the five following fields are empty if they are not set.
+    cert_file: str  # The server certificate. This and the next five fields are empty if not set.
     key_file: str  # The key of this certificate.
-    ca_file: str  # The CA of its clients.
-    peer_cert_file: str  # The certificate for other members.
+    ca_file: str  # The CA for client certificates.
+    peer_cert_file: str  # The peer certificate.
     peer_key_file: str  # The key of this certificate.
-    peer_ca_file: str  # The CA of other members.
+    peer_ca_file: str  # The CA for peer certificates.
     data_dir: str  # The data directory on the host.
     wal_dir: str  # The directory of the write-ahead log. Empty if the log is in the data directory.
     mount: bool  # Whether `dataDir` is a mount point.
@@ -172,8 +197,8 @@ class EtcdHostShape(Shape):
     size_bytes: int | None  # The size of the data directory. Null if it cannot be read.
     tools: list[str]  # Which of `etcdctl` and `etcdutl` are installed, in etcd's container or on the host.
     latency_s: float | None  # Seconds that a health check took.
-    sync_s: float | None  # Mean seconds of a write to the log since etcd started. Null if the metrics cannot be read.
-    #: Mean seconds of a commit to the database since etcd started. Null if the metrics cannot be read.
+    sync_s: float | None  # Mean WAL fsync time in seconds since etcd started. Null if the metrics cannot be read.
+    #: Mean commit time in seconds since etcd started. Null if the metrics cannot be read.
     commit_s: float | None
     defragmented: str | None  # When this tool last defragmented the member. Null if it never did.
     certificate_ends: str | None  # When the server certificate expires. Null if this is not known.
@@ -182,12 +207,12 @@ class EtcdHostShape(Shape):
 class EtcdStatus(Document):
     """The result of `etcd status`."""
 
-    read_at: str  # When the hosts were asked.
-    cluster: str  # The name of the cluster in kubeadm's configuration. Empty if the API does not answer.
+    read_at: str  # When the hosts were queried.
+    cluster: str  # The name of the cluster in kubeadm's configuration. Empty if the API server is down.
     external: str  # The addresses that API servers use if etcd is on other machines, else empty.
-    alarms: list[str]  # Alarms of etcd, such as `NOSPACE on member b369c18053cfcd8f`.
-    troubles: list[str]  # All other problems, and hosts that could not be asked. Texts.
-    #: The members in the cluster's list, by name, also those on other machines. Empty if no member answers.
+    alarms: list[str]  # Active alarms, such as `NOSPACE on member b369c18053cfcd8f`.
+    troubles: list[str]  # All other problems, including unreachable hosts. Free text.
+    #: The members in the cluster's list, by name, including external ones. Empty if no member responds.
     members: list[EtcdMemberShape]
     hosts: list[EtcdHostShape]  # The hosts that have a member, or the manifest or unit of one.
 

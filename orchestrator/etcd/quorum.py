@@ -1,4 +1,4 @@
-"""Read the members of etcd from the hosts, and wait until one of them may restart."""
+"""Read the etcd members from the hosts, and wait until one of them may restart."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.parallel import attempt_all
@@ -20,14 +21,14 @@ from orchestrator.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HOST
 from orchestrator.steps.packages import host_facts
 from orchestrator.steps.poll import poll_until_clear
 
-#: How long to wait for the other members. Short troubles pass in that time, and a node may be out of service meanwhile.
+#: How long to wait for the other members: enough for a brief outage, but short because a node may be drained.
 QUORUM_WAIT_S = 60.0
 
 
 def read_members(site: ClusterReader, control_planes: Iterable[str]) -> EtcdFacts:
     """Read all members from the first host that has one.
 
-    Without any member, `stacked` says whether etcd should run on these hosts, or is outside of the cluster.
+    If there are no members, `stacked` says whether etcd should be running on these hosts, or is external.
     """
     stacked, control_planes = False, tuple(control_planes)
     for name in control_planes:
@@ -36,7 +37,7 @@ def read_members(site: ClusterReader, control_planes: Iterable[str]) -> EtcdFact
             return read_embedded(site, control_planes)
         facts = parse_etcd(answer)
         if facts.members:
-            # All members have to have the same quota, so the flag of one is enough.
+            # All members must have the same quota, so the flag of one is enough.
             quota = "".join(section.text for section in sections(answer).get("quota", ()))
             return replace(facts, statuses=with_quota(facts.statuses, quota_of(quota)))
         stacked |= facts.stacked
@@ -44,12 +45,12 @@ def read_members(site: ClusterReader, control_planes: Iterable[str]) -> EtcdFact
 
 
 def ask_members(reader: ClusterReader, nodes: Iterable[str]) -> tuple[str, EtcdFacts]:
-    """Return the first of these nodes whose member lists all members, and its answer; "" if none does."""
+    """Return the first of these nodes whose member lists all members, and that list; "" if none does."""
     error: HostError | FactUnreadable | None = None
     for name in nodes:
         try:
             facts = read_members(reader, [name])
-        except (HostError, FactUnreadable) as err:  # it may be restarting, and the next member knows the same
+        except (HostError, FactUnreadable) as err:  # it may be restarting, and any member has the list
             error = error or err
             continue
         if facts.members:
@@ -60,13 +61,13 @@ def ask_members(reader: ClusterReader, nodes: Iterable[str]) -> tuple[str, EtcdF
 
 
 def leading_nodes(etcd: EtcdFacts) -> frozenset[str]:
-    """Return the names of members that lead: one, or none while nobody is elected."""
+    """Return the names of the leaders: one, or none during an election."""
     leaders = {status.leader for status in etcd.statuses}
     return frozenset(member.name for member in etcd.members if member.id in leaders)
 
 
 def leading_hosts(site: ClusterReader, hosts: Iterable[str], etcd: EtcdFacts) -> frozenset[str]:
-    """Return those of the hosts whose member leads. kubeadm names a member after its node; others say `etcd1`."""
+    """Return the hosts whose member is the leader. Member names may differ from node names, such as `etcd1`."""
     hosts, leaders = tuple(hosts), leading_nodes(etcd)
     if leaders <= set(hosts):
         return leaders
@@ -75,30 +76,30 @@ def leading_hosts(site: ClusterReader, hosts: Iterable[str], etcd: EtcdFacts) ->
 
 
 def read_external_members(site: ClusterReader, node: str) -> EtcdFacts:
-    """Read members on other machines, as this control plane's API server does. Empty if the host has no etcdctl."""
+    """Read an external etcd the way this node's API server does. Empty if the host has no etcdctl."""
     return parse_etcd(site.ask(node, ETCD_ELSEWHERE))
 
 
 def wait_for_quorum_without(writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
-    """Wait until etcd on the step's node may restart: the other members have to be a quorum.
+    """Wait until etcd on the step's node can restart without losing quorum.
 
-    An earlier health gate checked that, but since then the node was drained, or the run was stopped. Nothing is checked
-    if the step's command runs already, or with fewer than three control planes: there the API is down meanwhile, as
-    the preview says.
+    An earlier health check verified this, but since then the node was drained or the run was stopped. The check is
+    skipped if the step's command is already running. It is also skipped with fewer than three control plane nodes,
+    where the plan announces API downtime.
     """
     planes = step.params.control_planes
     if step.node not in planes or len(planes) < 3 or facts["trace"] == "running":
         return
     if why := poll_until_clear(run, lambda: why_not_restart(writer, step.node, planes), QUORUM_WAIT_S):
         raise Refused(
-            f"{step.node}: its etcd has to restart, but {why}",
-            remedy="orchestrator etcd status; repair that member, or replace it: orchestrator etcd replace-member NODE"
-            f"; then orchestrator resume {run.run}",
+            f"etcd on {step.node} must restart, but {why}",
+            remedy=f"find the unhealthy member: {suggest.orchestrator('etcd status')}\n"
+            f"repair it, or replace it: {suggest.orchestrator('etcd replace-member NODE')}",
         )
 
 
 def why_not_restart(site: ClusterReader, node: str, control_planes: Sequence[str]) -> str:
-    """Return why the node's member must not restart. The other hosts are asked first: its own may not answer."""
+    """Return why the node's member must not restart. Query the other hosts first, because its own may be down."""
     manifest = host_facts(site, node).manifests.get("etcd")
     if manifest:
         name, peers = manifest.flag("name"), tuple(manifest.flag("initial-advertise-peer-urls").split(","))
@@ -111,8 +112,8 @@ def why_not_restart(site: ClusterReader, node: str, control_planes: Sequence[str
     try:
         speaker, facts = ask_members(site, (*(n for n in control_planes if n != node), node))
     except (FactUnreadable, HostError) as err:
-        return f"no etcd member answers; {err}"
+        return f"no etcd member responds; {err}"
     if not speaker:
-        return "no etcd member answers"
+        return "no etcd member responds"
     own = [m.id for m in members_of_node(facts.members, name or node, peers)]
     return has_quorum_without(facts, own)

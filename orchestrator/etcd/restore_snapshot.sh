@@ -1,9 +1,9 @@
-# `restore_snapshot ETCDUTL DIRECTORY SNAPSHOT NAME PEER CLUSTER TOKEN BUMP TRAILER` makes a directory with a snapshot as
-# the data of one member: its NAME and PEER URL, all members of the CLUSTER as for `--initial-cluster`, a new TOKEN, what
-# is added to the revision, and whether the snapshot ends with its checksum (yes or no).
-# A new token gives new ids, so a member that was forgotten cannot talk to these. Source: etcd's documentation, "Disaster
-# recovery": with a raised revision, marked compacted, clients list again instead of waiting for revisions that they have
-# seen already. A restored copy takes twice the size of the snapshot, and a new log, which is two files of 64 MB.
+# `restore_snapshot ETCDUTL DIRECTORY SNAPSHOT NAME PEER CLUSTER TOKEN BUMP TRAILER` restores a snapshot into a new data
+# directory. NAME and PEER are the member's name and peer URL, CLUSTER is `--initial-cluster`, TOKEN is a new cluster
+# token, BUMP is added to the revision, and TRAILER (yes or no) says whether the snapshot ends with a checksum.
+# A new token creates new IDs, so a forgotten old member cannot join. Source: etcd's documentation, "Disaster recovery":
+# if the revision is bumped and marked compacted, clients list again instead of waiting for revisions they have already
+# seen. The restored copy needs twice the size of the snapshot, plus a new WAL of two 64 MB files.
 restore_snapshot() {
   place=$(dirname -- "$2") needed=$(($(stat -c %s "$3") * 2 + 134217728)) skip=
   free=$(df -P -B1 "$place" | tail -n 1 | awk '{ print $4 }')

@@ -15,7 +15,7 @@ _TAGS_WITH_ETCDUTL = {(3, 6): "3.6.5-0"}
 
 
 def require_for_member(reader: ClusterReader, host: EtcdHost) -> None:
-    """Raise Refused unless a snapshot can be rehearsed and restored for the member on this host."""
+    """Raise Refused unless a snapshot can be tested and restored for the member on this host."""
     answer = reader.ask(host.node, RESTORE_TOOL)
     if host.service and not sections(answer).text("tool"):
         raise Refused(f"{host.node} has no etcdutl, which a restore needs", remedy=host.install("etcdutl"))

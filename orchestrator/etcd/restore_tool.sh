@@ -43,6 +43,6 @@ find_restore_tool() {
     [ -z "$restore_tool" ] || return 0
   done
 }
-# `find_restore_tool_of IMAGE` does the same for an etcd that does not run on this host yet.
+# `find_restore_tool_of IMAGE` does the same for an etcd that is not running on this host yet.
 find_restore_tool_of() { mount_image "$1"; find_restore_tool "$1" ${mount:+"$mount/usr/local/bin"}; }
 require_restore_tool() { [ -n "$restore_tool" ] || { echo "no etcdutl was found for this etcd" >&2; exit 5; }; }

@@ -1,4 +1,4 @@
-# $1 how long etcdctl waits for an answer, such as 5s; $2 … its arguments
+# $1 etcdctl's timeout, such as 5s; $2 … its arguments
 set -u; umask 077
 . ./etcd/member.sh
 patience=$1; shift

@@ -1,10 +1,11 @@
-"""Read etcd's members and their hosts, and plan the maintenance of etcd."""
+"""Read etcd's members and their hosts, and plan etcd maintenance."""
 
 from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.kubeadm import cluster_name
 from orchestrator.cluster.facts.services import API_SERVER, ETCD
@@ -24,13 +25,13 @@ from orchestrator.kube import rancher
 from orchestrator.kube.managed import managed_cluster
 from orchestrator.kube.model import Node
 
-NAME_HOSTS = "list its hosts under services.hosts: orchestrator help settings"
+NAME_HOSTS = "list its hosts under services.hosts in the settings file"
 
 
 def survey(app: Connection) -> Etcd:
-    """Read all members, and all hosts that have one. Refuse a managed cluster: it has no such host.
+    """Read all members and their hosts. Refuse a managed cluster, which has no such hosts.
 
-    Other nodes than control planes are asked only if no etcd is found without them.
+    Worker nodes are queried only if no etcd is found elsewhere.
     """
     reader = app.reader
     nodes = reader.nodes()
@@ -54,11 +55,11 @@ def refuse_embedded(nodes: Sequence[Node]) -> None:
 
 
 def no_control_plane(unreached: Mapping[str, str]) -> Refused:
-    """Return the error for a cluster in which no host of an API server or of etcd is found."""
-    remedy = "in a managed cluster the provider runs etcd; back up the API's objects instead"
+    """Return the error for a cluster in which no API server host or etcd host is found."""
+    export = suggest.orchestrator("resources export DIR")
     error = Refused(
-        "no node has the role control-plane: etcd is not on machines of this cluster",
-        remedy=f"{remedy}\nif you run it yourself, {NAME_HOSTS}",
+        "cannot find etcd: no node has the control-plane role",
+        remedy=f"if you run etcd yourself, {NAME_HOSTS}\nif a provider runs it, export the objects instead: {export}",
     )
     for why in unreached.values():
         error.add_note(why)
@@ -68,7 +69,7 @@ def no_control_plane(unreached: Mapping[str, str]) -> Refused:
 def add_service_hosts(
     cluster: Topology, hosts: dict[str, EtcdHost], unreached: dict[str, str]
 ) -> tuple[dict[str, EtcdHost], dict[str, str]]:
-    """Add the hosts of API servers and etcd that have no role label, unless `hosts` have kubeadm's stacked etcd."""
+    """Add API server and etcd hosts that have no role label, unless `hosts` run kubeadm's stacked etcd."""
     if any(host.stacked for host in hosts.values()) or (unreached and not hosts):
         return hosts, unreached
     if not hosts and managed_cluster(cluster.nodes):  # the addresses of its API servers are the provider's
@@ -77,7 +78,7 @@ def add_service_hosts(
     names = dict.fromkeys((*found.hosts_of(API_SERVER), *found.hosts_of(ETCD)))
     unread = [name for name in names if name not in (*hosts, *unreached)]
     more, failed = read_hosts(cluster.app.reader, unread, all_may_be_off=True)
-    # While the API is down, a host may be known by the name of its member, too.
+    # While the API is down, a host may be known by its member's name as well.
     known = {host.addresses for host in hosts.values() if host.addresses}
     saved = {destination_of(host): host.name for host in cluster.other_hosts}
     silent = {saved.get(name, name): why for name, (why, _) in found.unreached.items()}
@@ -88,7 +89,7 @@ def add_service_hosts(
 def recorded_hosts(
     app: Connection, hosts: Mapping[str, EtcdHost], unreached: Iterable[str] = ()
 ) -> tuple[RecordedHost, ...]:
-    """Return where the hosts are, for a snapshot's record. The members of kubeadm's etcd tell that themselves."""
+    """Return the hosts' addresses for a snapshot's record. With kubeadm, the member list already has them."""
     if any(host.stacked for host in hosts.values()):
         return ()
     others = (host for host in saved_hosts(app).values() if destination_of(host))
@@ -99,7 +100,7 @@ def recorded_hosts(
 def read_hosts(
     reader: ClusterReader, names: Sequence[str], *, all_may_be_off: bool = False
 ) -> tuple[dict[str, EtcdHost], dict[str, str]]:
-    """Return the hosts, and for each that could not be asked the reason."""
+    """Return the hosts that responded, and the error for each of the others."""
     outcomes = attempt_all(names, lambda name: parse_host(name, reader.ask(name, ETCD_HOST)))
     hosts = {o.item: o.value for o in outcomes if o.value is not None}
     errors = {o.item: o.error for o in outcomes if o.error is not None}
@@ -112,7 +113,7 @@ def read_hosts(
 def with_members(
     reader: ClusterReader, cluster: str, at: float, hosts: dict[str, EtcdHost], unreached: dict[str, str]
 ) -> Etcd:
-    """Add what these hosts say of the members. If none of them lists members, API servers tell where these are."""
+    """Add the members that these hosts report. If none lists any, use the API servers' etcd endpoints."""
     servers = {name: host for name, host in hosts.items() if host.servers}
     connected = {} if any(h.how for h in servers.values()) else {name: h for name, h in servers.items() if h.external}
     external = next((host.servers for host in connected.values()), "")
@@ -129,21 +130,21 @@ def hashes(reader: ClusterReader, names: Sequence[str], revision: int) -> dict[s
 
 
 def maintenance_order(etcd: Etcd) -> tuple[str, ...]:
-    """Return the members' nodes, the leader's last. Refuse if a member does not answer, or its node is unknown."""
+    """Return the members' nodes, the leader's last. Refuse if a member does not respond, or its node is unknown."""
     order = []
     for member in etcd.facts.members:
         status, node = etcd.facts.answered.get(member.id), etcd.node_of(member)
         if not status or not node or not etcd.hosts[node].tools.get("etcdctl"):
-            why = "does not answer" if not status else f"is on {node or 'an unknown node'}, where there is no etcdctl"
-            raise Refused(f"member {member.label} {why}", remedy="orchestrator etcd status")
+            why = f"is on {node or 'an unknown node'}, which has no etcdctl" if status else "does not respond"
+            raise Refused(f"etcd member {member.label} {why}", remedy=suggest.orchestrator("etcd status"))
         order.append((status.leader == status.id, node))
     if not order:
-        raise Refused("no member of etcd answers", remedy="orchestrator etcd status")
+        raise Refused("no etcd member responds", remedy=suggest.orchestrator("etcd status"))
     return tuple(node for _, node in sorted(order))
 
 
 def defragment(app: Connection, *, share: float, least_bytes: int) -> Plan:
-    """Return the plan that defragments all members. Raises as `maintenance_order`."""
+    """Return the plan that defragments all members. Raises like `maintenance_order`."""
     return planner.defragment(maintenance_order(survey(app)), share=share, least_bytes=least_bytes)
 
 
@@ -151,21 +152,24 @@ def disarm(app: Connection, say: Callable[[str], None]) -> Plan:
     etcd = survey(app)
     others = [alarm for alarm in etcd.facts.alarms if not alarm.startswith(NOSPACE)]
     if others:
-        # Source: etcd, `corrupt.go`: member 0 stands for all, if no majority has equal data.
+        # Source: etcd, `corrupt.go`: the alarm is for member 0 if no majority has the same data.
         no_majority = any(alarm.endswith(" 0") for alarm in others)
+        replace = suggest.orchestrator("etcd replace-member NODE")
+        if no_majority:
+            raise Refused(
+                f"etcd raised the alarm {', '.join(others)}: the members' data differs, and no majority agrees",
+                remedy=f"restore a snapshot: {suggest.orchestrator('etcd restore last')}\n"
+                f"or, if only one member is wrong, replace it: {replace}",
+            )
         raise Refused(
-            f"etcd raised the alarm {', '.join(others)}: "
-            + ("members' data differ, and no majority agrees" if no_majority else "that member's data differ"),
-            remedy="orchestrator etcd restore last; or, if all others agree, orchestrator etcd replace-member NODE"
-            if no_majority
-            else "replace that member: orchestrator etcd replace-member NODE",
+            f"etcd raised the alarm {', '.join(others)}: that member's data differs from the others'",
+            remedy=f"replace that member: {replace}",
         )
     if not etcd.facts.alarms:
-        say("etcd has raised no alarm: nothing to do")
-        return Plan("disarm", "bring etcd out of its alarm", ())
-    with contextlib.suppress(ApiError):  # without space the API may not answer, so no other run can go on either
+        return Plan("disarm", "clear etcd's NOSPACE alarm", ())
+    with contextlib.suppress(ApiError):  # if the API is down, no other run can make progress either
         app.check_not_locked()
     for alarm in etcd.facts.alarms:
-        say(f"etcd raised the alarm {alarm}: it takes no writes but deletions")
+        say(f"etcd raised the alarm {alarm}: it accepts only reads and deletes")
     revision = min(s.revision for s in etcd.facts.statuses)
     return planner.disarm(maintenance_order(etcd), revision=revision)

@@ -1,11 +1,11 @@
-# Find the units of components that systemd starts, whether they run or not. `unit_of_process PID NAME` prints the unit
-# of a program that runs, `units_of NAME` all units that would start it, and `server_unit NAME` the one of a Kubernetes
-# component. `holds UNIT` prints the drop-ins by which runs keep a unit down.
+# Find the systemd units of components, running or not. `unit_of_process PID NAME` prints the unit of a running
+# process, `units_of NAME` all units that would start a binary, and `server_unit NAME` the unit of a Kubernetes
+# component. `holds UNIT` prints the drop-ins with which runs keep a unit stopped.
 # Source: cgroups(7): the control group of a service's process is named after the unit.
 . ./cluster/facts/processes.sh; . ./cluster/facts/services_unit.sh
-# A shell that starts the program counts, as in Fedora's unit. A backup that only names /var/lib/etcd does not.
+# A shell that starts the binary counts, as in Fedora's unit. A backup job that only mentions /var/lib/etcd does not.
 starts() { property "$1" ExecStart | grep -q -E "path=([^ ]*/)?($2 |(ba)?sh .*bin/$2[\" ])"; }
-# cron, sshd and supervisors have units, too.
+# The process may belong to the unit of cron, sshd or a supervisor.
 unit_of_process() (
   found=$(sed -n 's#.*/\([^/]*\.service\)$#\1#p' "/proc/$1/cgroup" 2> /dev/null | sed 1q)
   [ -n "$found" ] || exit 0
@@ -20,7 +20,7 @@ units_of() (
     if starts "$found" "$1"; then echo "$found"; fi
   done
 )
-# One that is stopped and disabled is not meant to run.
+# Ignore a unit that is both stopped and disabled.
 server_unit() (
   for process in $(services "$1"); do unit_of_process "$process" "$1"; done | sed 1q | grep . && exit
   for found in $(units_of "$1"); do

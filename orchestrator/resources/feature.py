@@ -1,10 +1,10 @@
-"""`resources`: what its commands have in common."""
+"""Declares the `resources` group."""
 
 from orchestrator.features import Command, Feature
 from orchestrator.kube.permissions import rules
 
 FEATURE = Feature(
-    commands=(Command("resources", "Export all objects as YAML, compare and restore", group=True),),
+    commands=(Command("resources", "Export, compare and restore objects as YAML", group=True),),
     permissions={
         "resources": (
             *rules("*", "*", "list"),

@@ -25,16 +25,16 @@ from orchestrator.resources.layout import INDEX, ObjectPath, parse_path
 
 #: The ending of an archive.
 ARCHIVE = ".tar.zst"
-#: A comment with a fact about the object, as of `orchestrator.kube.manifests`.
+#: A comment with a fact about the object; see `orchestrator.kube.manifests`.
 _FACT = re.compile(r"^# (finished|lastApplied|managedFields|ownerReferences|reclaimPolicy): (.*)$", re.MULTILINE)
-#: Facts that are too long to stand before the object.
+#: Facts that are too long to put before the object.
 _LONG = ("managedFields", "lastApplied")
 _OBJECT = ("apiVersion", "kind", "metadata")
 _METADATA = ("name", "namespace", "labels", "annotations")
 
 
 def as_file(manifest: Mapping[str, Any], facts: Mapping[str, Any]) -> bytes:
-    """Format an object. What a manifest cannot have, and a restore needs, is in comments."""
+    """Format an object. Comments hold what a restore needs but a manifest has no field for."""
     lines = {name: f"# {name}: {json.dumps(fact)}\n" for name, fact in facts.items()}
     before = "".join(line for name, line in lines.items() if name not in _LONG)
     after = "".join(line for name, line in lines.items() if name in _LONG)
@@ -50,17 +50,17 @@ def _first(names: Sequence[str], fields: dict[str, Any]) -> dict[str, Any]:
 
 
 def read_facts(text: str) -> dict[str, Any]:
-    """Return the facts in the comments of a file. Raise ValueError if a comment is no JSON."""
+    """Return the facts in the comments of a file. Raise ValueError if a comment is not JSON."""
     return {name: json.loads(fact) for name, fact in _FACT.findall(text)}
 
 
 def _index_file(index: Mapping[str, Any]) -> bytes:
-    """Format the index. It is also an empty List, so that `kubectl apply -R` passes over it."""
+    """Format the index. It is also an empty List, so that `kubectl apply -R` ignores it."""
     return as_file({"apiVersion": "v1", "kind": "List", "items": [], "format": 1, **index}, {})
 
 
 class ExportWriter:
-    """Writes the files of an export. Files of the former export that are the same are not touched. Thread-safe."""
+    """Writes the files of an export. Unchanged files from the previous export are not touched. Thread-safe."""
 
     def __init__(self, target: Path, *, private: bool) -> None:
         """Check the target: a directory, or the name of an archive. Nothing is written before the first file.
@@ -81,7 +81,7 @@ class ExportWriter:
             refuse_special_file(target)
             self._check_archive() if self._archive else self._check_directory()
         except OSError as err:
-            raise BadUsage(f"{target} cannot be used: {err.strerror}", remedy=f"ls -ld {target}") from err
+            raise BadUsage(f"cannot use {target}: {err.strerror}", remedy=f"ls -ld {target}") from err
 
     def __enter__(self) -> Self:
         return self
@@ -94,26 +94,29 @@ class ExportWriter:
 
     def _check_archive(self) -> None:
         if self._target.is_dir():
-            raise BadUsage(f"{self._target} is a directory", remedy="name a file, or a directory without this ending")
+            raise BadUsage(
+                f"{self._target} is a directory", remedy="use a file name, or a directory without this suffix"
+            )
         if not self._target.parent.is_dir():
-            raise BadUsage(f"there is no directory {self._target.parent}", remedy=f"mkdir -p {self._target.parent}")
+            raise BadUsage(f"directory {self._target.parent} not found", remedy=f"mkdir -p {self._target.parent}")
 
     def _check_directory(self) -> None:
         if not self._target.exists():
             return
         if not self._target.is_dir():
-            raise BadUsage(f"{self._target} is a file", remedy=f"name a directory, or an archive: FILE{ARCHIVE}")
+            raise BadUsage(f"{self._target} is a file", remedy=f"use a directory, or an archive: FILE{ARCHIVE}")
         mode = stat.S_IMODE(self._target.stat().st_mode)
         if self._private and mode & 0o077:
             raise BadUsage(
-                f"{self._target} would hold Secrets, and others may use it (mode {mode:04o})",
+                f"{self._target} would contain Secrets, but other users can access it (mode {mode:04o})",
                 remedy=f"chmod 700 {self._target}",
             )
         if (self._target / INDEX).exists():
             self.former = parse_index((self._target / INDEX).read_bytes(), self._target / INDEX)
         elif others := sorted(path.name for path in self._target.iterdir() if not path.name.startswith(".")):
             raise BadUsage(
-                f"{self._target} has other files, such as {others[0]}, and no export", remedy="name a new directory"
+                f"{self._target} is not an export, and contains other files, such as {others[0]}",
+                remedy="use a new directory",
             )
 
     def former_content(self, path: str) -> bytes | None:
@@ -139,14 +142,14 @@ class ExportWriter:
     def finish(self, index: Mapping[str, Any], *, keeps: Callable[[ObjectPath], bool]) -> None:
         """Delete the files of objects that are gone, and write the index.
 
-        `keeps` tells whether the file of an object stays, although it was not written.
+        `keeps` decides whether to keep an object's file although it was not written.
         """
         try:
             self._start()
             exported = _exported(self.former) | _exported(index)
             for path in self._old_files():
                 ref = parse_path(path)
-                # A person may have files with such names, too, such as apps/base/kustomization.yaml.
+                # The user's own files may have similar names, such as apps/base/kustomization.yaml.
                 if ref and (ref.resource, ref.group) in exported and not keeps(ref):
                     self._delete(path)
             content = _index_file(index)
@@ -190,7 +193,7 @@ class ExportWriter:
             file.write(content)
 
     def _old_files(self) -> Iterator[str]:
-        """Yield the files below the directory that this export did not write, but for those in hidden directories."""
+        """Yield the files below the directory that this export did not write, except in hidden directories."""
         for directory, below, names in os.walk(self._directory):
             if Path(directory) == self._directory:
                 below[:] = [name for name in below if not name.startswith(".")]
@@ -231,15 +234,15 @@ def _exported(index: Mapping[str, Any]) -> set[tuple[str, str]]:
 
 
 def parse_index(content: bytes, path: Path) -> Mapping[str, Any]:
-    """Return the index of an export. `path` is its name for people."""
+    """Return the index of an export. `path` is its name in messages."""
     with suppress(yaml.YAMLError, UnicodeDecodeError):
         index = yaml.safe_load(content)
         if isinstance(index, dict) and index.get("format") == 1:
             return index
-    raise BadUsage(f"{path} is not the index of an export that this version knows", remedy="name another one")
+    raise BadUsage(f"{path} is not an export index that this version can read", remedy="use another export")
 
 
 def _unwritable(path: Path, err: OSError) -> StoreError:
     return StoreError(
-        f"{path} cannot be written: {err.strerror}", remedy=f"check rights and free space: ls -ld {path}; df -h {path}"
+        f"cannot write {path}: {err.strerror}", remedy=f"check permissions and free space: ls -ld {path}; df -h {path}"
     )

@@ -7,25 +7,25 @@ from dataclasses import dataclass
 
 #: The file that describes an export.
 INDEX = "orchestrator.yaml"
-#: Each object has a file with one of these endings.
+#: Each object has a file with one of these suffixes.
 MANIFEST = ".yaml"
 ENCRYPTED = ".yaml.age"
-#: A Secret without its values. `kubectl apply -R` must not take it, or it would empty the real Secret.
+#: A Secret without its values. `kubectl apply -R` must not apply it, or it would empty the real Secret.
 LEFT_OUT = ".left-out"
 
 #: The directory of objects without a namespace. No namespace has this name (RFC 1123 labels).
 _CLUSTER = "_cluster"
-#: The length of a name that all file systems can hold, with an ending.
+#: The length of a name that all file systems allow, leaving room for a suffix.
 _MOST_BYTES = 200
 _UNSAFE = re.compile(r"[^a-z0-9._-]")
 _ESCAPED = re.compile(r"(?:%[0-9A-F]{2})+")
-#: Names that Windows keeps for devices, with any ending. Source: Microsoft, "Naming Files, Paths, and Namespaces".
+#: Names that Windows reserves for devices, with any suffix. Source: Microsoft, "Naming Files, Paths, and Namespaces".
 _DEVICE = re.compile(r"(con|prn|aux|nul|com[0-9]|lpt[0-9])(\.|$)")
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class ObjectPath:
-    """What the path of a file says of its object."""
+    """The object that a file's path identifies."""
 
     namespace: str  # "" for objects without a namespace
     resource: str  # such as `deployments`
@@ -52,7 +52,7 @@ def parse_path(path: str) -> ObjectPath | None:
 
 
 def _escape(name: str) -> str:
-    """Escape what a file system may not hold or may mix up, such as capitals. Long names go on in a directory."""
+    """Escape what a file system may reject or confuse, such as capitals. Long names continue in a subdirectory."""
     safe = _UNSAFE.sub(_percent, name)
     parts = [safe[start : start + _MOST_BYTES] for start in range(0, len(safe), _MOST_BYTES)]
     return "%/".join(f"%{ord(part[0]):02X}{part[1:]}" if _DEVICE.match(part) else part for part in parts)

@@ -30,21 +30,21 @@ class ExportedObject(NamedTuple):
 
     path: str
     manifest: dict[str, Any]
-    facts: dict[str, Any]  # as of `orchestrator.kube.manifests`
+    facts: dict[str, Any]  # see `orchestrator.kube.manifests`
 
 
 @dataclass(frozen=True, slots=True)
 class Export:
-    """An export, or other manifests. Each call reads the files anew, one at a time."""
+    """An export, or other manifests. Each call reads the files again, one at a time."""
 
     source: Path
     index: Mapping[str, Any]  # empty without an index
-    others: set[str] = field(default_factory=set)  # files of the directory without an object that a cluster can have
+    others: set[str] = field(default_factory=set)  # files in the directory that contain no Kubernetes objects
     content: bytes | None = field(default=None, repr=False)  # of a single file: a pipe can be read only once
 
     @property
     def title(self) -> str:
-        """The source for people. An archive is known by its name: it may be a temporary copy."""
+        """The source as shown in messages. An archive's path is omitted, because it may be a temporary copy."""
         return self.source.name if self.source.name.endswith(ARCHIVE) else str(self.source)
 
     @property
@@ -61,16 +61,16 @@ class Export:
             yield name if name.endswith(MANIFEST_SUFFIXES) else f"{name}.yaml", self.content
 
     def name_of(self, path: str) -> str:
-        """Return what people call one of `files`."""
+        """Return the name of one of `files` for messages."""
         return str(self.source) if self.is_single_file else f"{self.source}/{path}"
 
     def notes(self) -> Iterator[str]:
-        """Yield what people have to know once all files were read."""
+        """Yield notes for the user. Call this after reading all files."""
         if self.others:
-            yield f"passed over: {count(len(self.others), 'file')} without objects: {names(sorted(self.others), 5)}"
+            yield f"skipped {count(len(self.others), 'file')} without objects: {names(sorted(self.others), 5)}"
 
     def objects(self, decrypt: Callable[[bytes], bytes] | None = None) -> Iterator[ExportedObject]:
-        """Yield the objects of all manifests. Without `decrypt`, encrypted Secrets are passed over."""
+        """Yield the objects of all manifests. Without `decrypt`, encrypted Secrets are skipped."""
         for path, content in self.files():
             yield from self.objects_of(path, content, decrypt)
 
@@ -92,8 +92,8 @@ class Export:
         for manifest in manifests:
             if not is_object(manifest):
                 raise BadUsage(
-                    f"{self.name_of(path)}: this is no Kubernetes object: it needs apiVersion, kind and metadata.name",
-                    remedy="correct the file, or leave it out; a number as a name needs quotes",
+                    f"{self.name_of(path)}: not a Kubernetes object: it needs apiVersion, kind and metadata.name",
+                    remedy="fix or remove the file; a numeric name needs quotes",
                 )
             yield ExportedObject(path, manifest, facts)
 
@@ -130,7 +130,7 @@ def _files(source: Path, wanted: Callable[[str], bool]) -> Iterator[tuple[str, b
 
 def _unreadable(source: Path, err: OSError) -> BadUsage:
     path = err.filename or source
-    return BadUsage(f"{path} cannot be read: {err.strerror}", remedy=f"ls -ld {path}")
+    return BadUsage(f"cannot read {path}: {err.strerror}", remedy=f"ls -ld {path}")
 
 
 def _unpack(archive: Path, wanted: Callable[[str], bool]) -> Iterator[tuple[str, bytes]]:
@@ -142,14 +142,14 @@ def _unpack(archive: Path, wanted: Callable[[str], bool]) -> Iterator[tuple[str,
                 if entry.isfile() and wanted(entry.name) and (content := tar.extractfile(entry)):
                     yield entry.name, read_stream(f"{archive}/{entry.name}", content)
     except (zstd.ZstdError, tarfile.TarError, EOFError) as err:
-        raise BadUsage(f"{archive} is damaged: {err}", remedy="name another export") from err
+        raise BadUsage(f"{archive} is damaged: {err}", remedy="use another export") from err
 
 
 def parse_documents(
     name: str, text: str, *, text_fields: Collection[str] = (), split_appended: bool = False
 ) -> list[Any]:
     """Like `read_documents`, but raise BadUsage with the file name, the line and the cause."""
-    remedy = "correct the file, or leave it out"
+    remedy = "fix or remove the file"
     try:
         return read_documents(text, text_fields=text_fields, split_appended=split_appended)
     except json.JSONDecodeError as err:
@@ -157,7 +157,7 @@ def parse_documents(
     except yaml.MarkedYAMLError as err:
         line = f":{err.problem_mark.line + 1}" if err.problem_mark else ""
         if "{{" in text:
-            remedy = "if it is a Helm template, render it first (helm template); or leave it out"
+            remedy = "if it is a Helm template, render it first (helm template), or remove the file"
         raise BadUsage(f"{name}{line}: {err.problem}", remedy=remedy) from err
     except yaml.YAMLError as err:
         raise BadUsage(f"{name}: not JSON or YAML: it contains control characters", remedy=remedy) from err
@@ -172,7 +172,7 @@ def _parse_facts(name: str, text: str) -> dict[str, Any]:
         return read_facts(text)
     except (ValueError, RecursionError) as err:
         message = f"{name}: a comment written by `resources export` is not valid JSON"
-        raise BadUsage(message, remedy="correct the file, or leave it out") from err
+        raise BadUsage(message, remedy="fix or remove the file") from err
 
 
 def is_list(document: object) -> bool:
@@ -204,7 +204,7 @@ def list_items(documents: Iterable[Any]) -> Iterator[Any]:
 
 
 def is_meant_for_clusters(document: object) -> bool:
-    """Tell manifests, also wrong ones, from settings of other tools, such as values.yaml and kustomization.yaml."""
+    """Distinguish manifests, even invalid ones, from other tools' files, such as values.yaml and kustomization.yaml."""
     match document:
         case {"apiVersion": str(version), "kind": str(), **rest}:
             return "metadata" in rest and not version.startswith("kustomize.config.k8s.io/")

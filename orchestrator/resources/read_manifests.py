@@ -1,6 +1,6 @@
 """Read manifests as kubectl does, in YAML or JSON.
 
-Source: kubectl 1.36: `util/yaml/decoder.go` of apimachinery tries JSON first, sigs.k8s.io/yaml 1.6 makes JSON of YAML,
+Source: kubectl 1.36: `util/yaml/decoder.go` of apimachinery tries JSON first, sigs.k8s.io/yaml 1.6 converts YAML,
 and `resolve.go` of go.yaml.in/yaml/v2 gives values their types: those of YAML 1.1, but with Go's numbers.
 """
 
@@ -142,7 +142,7 @@ def _json_documents(text: str) -> Iterator[Any]:
 
 
 class _Composer(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
-    """Makes nodes. Plain values have no tag yet."""
+    """Composes nodes. Plain values have no tag yet."""
 
     def resolve(self, kind: type[yaml.Node], value: Any, implicit: Any) -> str:
         if kind is yaml.ScalarNode:
@@ -151,7 +151,7 @@ class _Composer(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[
 
 
 def _value(node: yaml.Node, known: dict[int, Any]) -> Any:
-    """Return a node as JSON has it. Aliases lead to the same node again, so `known` has the values by node."""
+    """Return a node as a JSON value. Aliases lead to the same node again, so `known` has the values by node."""
     if isinstance(node, yaml.ScalarNode):
         return _scalar(node)
     if id(node) in known:
@@ -184,13 +184,13 @@ def _scalar(node: yaml.ScalarNode) -> Any:
     if text in _WORDS:
         return _WORDS[text]
     if _NO_JSON.fullmatch(text):
-        raise _wrong(node, f"{text} is no number in JSON: put it into quotes")
+        raise _wrong(node, f"{text} is not a valid JSON number: put it in quotes")
     number = _parse_number(text) if text[0] in "+-.0123456789" else None
     return text if number is None else _number(number)
 
 
 def _parse_number(text: str) -> float | None:
-    """Read a number as Go's strconv does; None if the text is none."""
+    """Read a number as Go's strconv does; None if the text is not a number."""
     plain = text if text[0] == "." else text.replace("_", "")
     if _INTEGER.fullmatch(plain) and -(1 << 63) <= (whole := int(plain, 8 if _OCTAL.fullmatch(plain) else 0)) < 1 << 64:
         return whole
@@ -206,9 +206,9 @@ def _number(value: float) -> float:
 
 
 def _key(node: yaml.Node) -> str:
-    """Return a key as a text, which all keys of JSON are."""
+    """Return a key as a string, as JSON requires."""
     if not isinstance(node, yaml.ScalarNode) or (value := _scalar(node)) is None:
-        raise _wrong(node, "this cannot be a key: put it into quotes")
+        raise _wrong(node, "this cannot be a key: put it in quotes")
     return value if isinstance(value, str) else json.dumps(value)
 
 

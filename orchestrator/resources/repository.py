@@ -1,6 +1,6 @@
-"""Exports at the destinations of backups: list them, find one, open it, and delete old ones.
+"""Exports at backup destinations: list them, find one, open it, and delete old ones.
 
-They are in the subdirectory `exports`, where no command about snapshots looks: `NAME.tar.zst`, with `.age` if it is
+They are in the subdirectory `exports`, which the snapshot commands ignore: `NAME.tar.zst`, with `.age` if it is
 encrypted, and the record `NAME.json`.
 """
 
@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.stores import ReadOnlyStore, Store
 from orchestrator.errors import BadUsage, OrchestratorError, Refused, SnapshotInvalid
@@ -27,10 +28,10 @@ from orchestrator.etcd.backup.repository import DESTINATION_ERRORS, Repository, 
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.resources.files import ARCHIVE
 
-#: Longer than for commands that read little: a nightly export survives the restart of an API server.
+#: Longer than for commands that read little, so that a nightly export survives the restart of an API server.
 PATIENCE_S = 30.0
 _DIRECTORY = "exports"
-#: Unfinished files that are older belong to killed exports.
+#: Partial files older than this were left by killed exports.
 _LEFTOVER_S = 86400.0
 
 
@@ -47,13 +48,13 @@ class ExportRecord(msgspec.Struct, frozen=True, kw_only=True):
     raw: bool
     secrets: str  # `omit`, `encrypted` or `plain`
     data: Part
-    recipients: tuple[str, ...] = ()  # public keys of age; none if the archive is not encrypted
+    recipients: tuple[str, ...] = ()  # age public keys; none if the archive is not encrypted
     shape: int = SHAPE
     tool: str = ""
 
     @property
     def series(self) -> str:
-        """The options of the export: one with other options does not replace it. Kinds can be excluded later."""
+        """The export's options. Retention only compares exports with the same options, ignoring exclusions."""
         return json.dumps([{**self.selection, "excluded": None}, self.raw, self.secrets], sort_keys=True)
 
 
@@ -81,12 +82,12 @@ def open_store(repository: Repository, url: str) -> Store:
 
 
 def cluster_id(app: Connection) -> str:
-    """Return what tells this cluster from others: names and certificates can be the same."""
+    """Return a unique ID for this cluster. Names and certificates are not unique."""
     reader = ApiObjects(app.session, app.clock, app.sink, patience_s=app.settings.patience_s)
     if identity := reader.identity():
         return identity
     raise Refused(
-        "the cluster has no namespace kube-system, which tells it from others", remedy="export into a directory"
+        "cannot identify the cluster: it has no kube-system namespace", remedy="export to a directory instead"
     )
 
 
@@ -116,11 +117,13 @@ def _read(store: ReadOnlyStore) -> tuple[list[StoredExport], list[tuple[str, Orc
             record = decode_as(ExportRecord, store.get_bytes(name), where, "an export")
             stem = name.removesuffix(RECORD)
             if record.name != stem or record.data.file not in (stem + ARCHIVE, f"{stem}{ARCHIVE}.age"):
-                raise SnapshotInvalid(f"{where} names files that it may not", remedy="see what wrote that file")
+                raise SnapshotInvalid(
+                    f"{where} refers to files that do not belong to it", remedy="find out what wrote that file"
+                )
         except SnapshotInvalid as err:
             return where, err
         size_bytes = sizes.get(record.data.file)
-        wrong = "" if size_bytes == record.data.size_bytes else f"{record.data.file} is missing or cut short"
+        wrong = "" if size_bytes == record.data.size_bytes else f"{record.data.file} is missing or truncated"
         return StoredExport(record, store.url, wrong)
 
     with ThreadPoolExecutor(AT_ONCE, "exports") as pool:
@@ -129,7 +132,7 @@ def _read(store: ReadOnlyStore) -> tuple[list[StoredExport], list[tuple[str, Orc
 
 
 def _find(app: Connection, repository: Repository, name: str) -> StoredExport:
-    """Find an export by its name, the beginning of its name, or `last` for the newest complete one of this cluster."""
+    """Find an export by its name, a prefix of its name, or `last` for the newest complete one of this cluster."""
     catalogue = read(repository)
     exports = list(catalogue.exports)
     if name == "last":
@@ -143,13 +146,13 @@ def _find(app: Connection, repository: Repository, name: str) -> StoredExport:
     names = list(dict.fromkeys(e.record.name for e in exports))
     if not names:
         unread = "".join(f"; {err}" for _, err in catalogue.failed)
-        what = "export of this cluster" if name == "last" else f"file {name}, and no export of this name"
+        what = "no export of this cluster" if name == "last" else f"{name} is not a local file, and no such export was"
         raise BadUsage(
-            f"there is no {what} at {', '.join(repository.urls)}{unread}",
-            remedy="name a file, a directory, or one of: orchestrator resources list",
+            f"{what} found in {', '.join(repository.urls)}{unread}",
+            remedy=f"pass a file or directory, or list the stored exports: {suggest.orchestrator('resources list')}",
         )
     if len(names) > 1:
-        raise BadUsage(f"several exports begin with {name!r}", remedy=f"one of: {', '.join(names[:5])}")
+        raise BadUsage(f"several exports begin with {name!r}", remedy=f"use one of: {', '.join(names[:5])}")
     return next((e for e in exports if not e.wrong), exports[0])
 
 
@@ -157,7 +160,7 @@ def _find(app: Connection, repository: Repository, name: str) -> StoredExport:
 def open_export(
     app: Connection, source: str, destinations: Sequence[str], identities: Sequence[Path]
 ) -> Iterator[Path]:
-    """Give the path of an export for the time of the context.
+    """Yield the path of an export, which is valid inside the context.
 
     `source` is a local file or directory, and otherwise the name of an export at a destination, as for `_find`.
     """
@@ -180,9 +183,11 @@ def _fetch(
     stored = _find(app, repository, name)
     record = stored.record
     if stored.wrong:
-        raise SnapshotInvalid(f"{stored.url}: {stored.wrong}", remedy="use another one: orchestrator resources list")
+        raise SnapshotInvalid(
+            f"{stored.url}: {stored.wrong}", remedy=f"use another export: {suggest.orchestrator('resources list')}"
+        )
     if record.recipients and not identities:
-        raise BadUsage(f"{record.name} is encrypted", remedy="give the file of an identity: --identity FILE")
+        raise BadUsage(f"{record.name} is encrypted", remedy="pass the private key with --identity FILE")
     repository.fetch(stored.url, record.data, directory / record.data.file)
     return directory / record.data.file
 
@@ -193,21 +198,21 @@ def _fetch(
 def prune(store: Store, new: ExportRecord, policy: retention.RetentionPolicy, now: float) -> tuple[str, ...]:
     """Delete the exports like `new` that the policy does not keep, and unfinished files. Return the names of exports.
 
-    An incomplete or damaged export takes no place of a complete one.
+    An incomplete or damaged export never displaces a complete one.
     """
     store.tidy(_LEFTOVER_S, now)
     exports = [e for e in _read(store)[0] if (e.record.cluster_id, e.record.series) == (new.cluster_id, new.series)]
     good = {e.record.name for e in exports if e.record.complete and not e.wrong}
-    judged = retention.judge([_as_snapshot(e.record) for e in exports], policy, now, good=good)
-    expired = {result.record.name for result in judged if not result.keep}
+    decisions = retention.evaluate([_as_snapshot(e.record) for e in exports], policy, now, good=good)
+    expired = {result.record.name for result in decisions if not result.keep}
     for record in (e.record for e in exports if e.record.name in expired):
         store.remove(record.data.file)
-        store.remove(record.name + RECORD)  # last, so that a half deleted export is deleted later
+        store.remove(record.name + RECORD)  # last, so that a partly deleted export is deleted later
     return tuple(sorted(expired))
 
 
 def _as_snapshot(record: ExportRecord) -> Record:
-    """Return what retention has to know of an export. All have the same cluster and options."""
+    """Return an export in the form that retention needs. All have the same cluster and options."""
     return Record(
         name=record.name, at=record.at, data=record.data, reason="manual", cluster="", cluster_id="", authority="",
         node="", etcd="", kubernetes="", revision=0, keys=0, size_bytes=0, sha256="", members=(),

@@ -16,7 +16,7 @@ def open_new_export(target: Path) -> ExportWriter:
     """Check that Secrets can be written there, and that no other export would be replaced."""
     writer = ExportWriter(target, private=True)
     if writer.former:
-        raise BadUsage(f"{target} has an export already", remedy="name a new directory")
+        raise BadUsage(f"{target} already contains an export", remedy="use a new directory")
     return writer
 
 
@@ -29,7 +29,7 @@ def write_objects(
     raw: bool,
     unread: str,
 ) -> int:
-    """Write the objects of a namespace with their Secrets, and return how many have a file.
+    """Write the objects in a namespace, including Secrets, and return how many have a file.
 
     `resources` has the resource, such as `deployments`, by apiVersion and kind. With `raw`, all objects are written
     with all fields. `unread` is why some objects are missing, or "".

@@ -11,7 +11,7 @@ from orchestrator.etcd.backup import records
 from orchestrator.etcd.backup.foreign_snapshots import looks_like_snapshot
 from orchestrator.etcd.backup.records import Record
 
-#: Records that are read at once. In an object store each needs a request of its own.
+#: How many records are read in parallel. In an object store, each one is a separate request.
 AT_ONCE = 8
 
 
@@ -24,7 +24,7 @@ class StoredSnapshot:
 
     @property
     def files(self) -> tuple[str, ...]:
-        """All file names, the record last: a half deleted snapshot is still listed, and deleted the next time."""
+        """All file names, the record last, so that a partly deleted snapshot is still listed and gets deleted later."""
         return (*(part.file for part in self.record.files), self.file)
 
 
@@ -36,7 +36,7 @@ class Catalogue:
     snapshots: tuple[StoredSnapshot, ...]  # those with a record, newest first
     unread: tuple[tuple[str, str], ...] = ()  # file -> why it is not a valid record
     strays: tuple[str, ...] = ()  # data files without a record
-    #: Snapshots of other tools, newest first. They can be used by their file names.
+    #: Snapshots from other tools, newest first. Commands accept their file names.
     unrecorded: tuple[StoreEntry, ...] = ()
 
 
@@ -62,7 +62,7 @@ def read(store: ReadOnlyStore) -> Catalogue:
 
 
 def _read_record(store: ReadOnlyStore, name: str) -> Record | tuple[str, str] | None:
-    """Return a record, or its name and why it is not valid; None for a JSON file of another tool."""
+    """Return a record, or its name and why it is not valid; None for a JSON file from another tool."""
     try:
         content = store.get_bytes(name)
         return records.decode(content, name, store.url) if records.is_record(content) else None
@@ -77,5 +77,5 @@ def _problem(record: Record, sizes: dict[str, int]) -> str:
         if sizes[part.file] != part.size_bytes:
             return f"{part.file} has {sizes[part.file]} bytes, not {part.size_bytes}"
     if record.prefixes and not record.of_kubernetes:
-        return f"{record.name} has no keys of Kubernetes: it is of another etcd"
+        return f"{record.name} contains no Kubernetes keys: it comes from a different etcd"
     return ""

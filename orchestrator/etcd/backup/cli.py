@@ -8,6 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
+from orchestrator import suggest
 from orchestrator.cli import perform
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
@@ -37,56 +38,78 @@ from orchestrator.etcd.backup.repository import verify as verify_copies
 from orchestrator.etcd.backup.snapshot import contents
 from orchestrator.etcd.backup.snapshot import output as snapshots
 from orchestrator.kube.durations import duration
+from orchestrator.text import elapsed
+
+#: The exit code of `BackupError`.
+_FAILED = BackupError.exit_code
+_STORAGE = "Storage"
 
 To = Annotated[
     list[str] | None,
     typer.Option(
-        "--to", metavar="DEST", envvar="ORCHESTRATOR_BACKUP_TO",
-        help="Directory, FILE.db, sftp://HOST/DIR, NODE:/DIR, s3://BUCKET/PREFIX, gs://…, az://…; can be repeated.",
-        show_default="this user's directory",
+        "--to", metavar="DEST", envvar="ORCHESTRATOR_BACKUP_TO", show_default="your state directory",
+        help="Where to store the snapshot: DIR or FILE.db on this machine, NODE:/DIR, NODE:/FILE.db, sftp://HOST/DIR, "
+        "s3://BUCKET/PREFIX, gs://... or az://.... Can be repeated.",
     ),
 ]  # fmt: skip
 RecoverySet = Annotated[
     bool,
     typer.Option(
-        "--recovery-set/--no-recovery-set", envvar="ORCHESTRATOR_BACKUP_RECOVERY_SET",
-        help="Also store certificates, keys and settings, encrypted.",
+        "--recovery-set/--no-recovery-set", envvar="ORCHESTRATOR_BACKUP_RECOVERY_SET", rich_help_panel=_STORAGE,
+        help="With --recipient, also store the cluster's certificates, keys and configuration.",
     ),
 ]  # fmt: skip
 Compress = Annotated[
-    bool, typer.Option("--compress/--no-compress", envvar="ORCHESTRATOR_BACKUP_COMPRESS", help="Compress with zstd.")
-]
+    bool,
+    typer.Option(
+        "--compress/--no-compress", envvar="ORCHESTRATOR_BACKUP_COMPRESS", rich_help_panel=_STORAGE,
+        help="Compress the snapshot with zstd.",
+    ),
+]  # fmt: skip
 
 
 @command(
     "orchestrator etcd backup",
+    "orchestrator etcd backup --to cp-1:/opt/snapshot.db",
     "orchestrator etcd backup --to s3://backups/prod --keep daily=7,weekly=4",
+    "orchestrator etcd backup --recipient @recipients.txt --drill",
     ssh=True,
     changes=True,
+    exits={_FAILED: "The snapshot is invalid or incomplete, or a destination failed"},
 )
 def backup(
     to: To = None,
     recipient: Recipient = None,
     keep: Keep = "",
     node: Annotated[
-        str, typer.Option("--node", help="Read the member on this node.", show_default="a healthy follower")
+        str,
+        typer.Option(
+            "--via", "--node", metavar="HOST", show_default="a healthy follower",
+            help="Take the snapshot from the etcd member on this host.",
+        ),
     ] = "",
     recovery_set: RecoverySet = True,
     compress: Compress = True,
-    pin: Annotated[str, typer.Option("--pin", metavar="REASON", help="Keep the snapshot for ever.")] = "",
+    pin: Annotated[
+        str,
+        typer.Option("--pin", metavar="REASON", rich_help_panel=_STORAGE, help="Protect the snapshot from --keep."),
+    ] = "",
     drill: Annotated[
-        bool, typer.Option("--drill", help="First restore it into a temporary etcd on the node, and compare the keys.")
+        bool, typer.Option("--drill", help="Test the snapshot by restoring it into a temporary etcd on the node.")
     ] = False,
-    scheduled: Annotated[bool, typer.Option("--scheduled", help="Record that a schedule took the snapshot.")] = False,
+    scheduled: Annotated[
+        bool,
+        typer.Option("--scheduled", help="Mark the backup as scheduled, and clean up after failed scheduled ones."),
+    ] = False,
     metrics_file: MetricsFile = None,
     quiet: Quiet = False,
     *,
     common: Common,
-) -> None:
+) -> None:  # fmt: skip
     """Take a snapshot of etcd, verify it, and store it at each destination.
 
-    A destination that ends in .db gets one plain file, as etcdutl restores it. The others get NAME.db with its record,
-    compressed, and encrypted with --recipient.
+    A destination that ends in .db gets one plain file that etcdutl can restore. Other destinations get a compressed
+    snapshot, which is encrypted if you pass --recipient.
     """
     app = application(common, quiet=quiet)
     urls = backups.destinations(to or ())
@@ -105,7 +128,7 @@ def backup(
     if metrics_file and common.dry_run is DryRunChoice.NONE:
         attempt = monitoring.Attempt(metrics_file.absolute(), urls, app.clock.wall())
     try:
-        with interrupted_by_sigterm():  # so that a failure is written
+        with interrupted_by_sigterm():  # so that the metrics record the failure
             plan = backups.prepare(app, wanted, discard if quiet else say)
             attempt = attempt and replace(attempt, node=plan.nodes()[0])
             outcome = perform.run_plan(app, plan, metadata={runs.METRICS: str(attempt.path)} if attempt else {})
@@ -121,34 +144,57 @@ def backup(
         monitoring.write_metrics(app, attempt, outcome.run)
     if not quiet or not common.output.for_people:
         document = report.list_document(result.catalogues, (), app.clock.wall())
-        show(common.output, document, report.format_backup(result.record, result.copies))
+        show(common.output, document, report.format_backup(result.record, result.copies, elapsed(outcome.took_s)))
 
 
-@command("orchestrator etcd list --from s3://backups/prod --max-age 26h", ssh=True)
+@command(
+    "orchestrator etcd list",
+    "orchestrator etcd list --from cp-1:/opt -o wide",
+    "orchestrator etcd list --from s3://backups/prod --max-age 26h",
+    ssh=True,
+    exits={_FAILED: "A destination is unreadable, or no snapshot is newer than --max-age"},
+)
 def listing(
     source: From = None,
     max_age: Annotated[
-        str, typer.Option("--max-age", metavar="DURATION", help="Exit with 40 without a whole snapshot of this age.")
+        str,
+        typer.Option("--max-age", metavar="DURATION", help="Exit with 40 if no complete snapshot is newer than this."),
     ] = "",
-    cluster: Annotated[str, typer.Option("--cluster", help="Only snapshots of the cluster with this name.")] = "",
+    cluster: Annotated[
+        str, typer.Option("--cluster", metavar="NAME", help="List only the snapshots of this cluster.")
+    ] = "",
     *,
     common: Common,
 ) -> None:
-    """List the snapshots of all destinations, newest first, and their problems."""
+    """List the snapshots at all destinations, newest first, and report missing or truncated files."""
     age_s = duration(max_age, "--max-age") if max_age else None
     repository = _repository(source, common)
     catalogues, failed = repository.catalogues(cluster)
     now = repository.now()
     errors = tuple((url, str(err)) for url, err in failed)
     document = report.list_document(catalogues, errors, now)
-    show(common.output, document, report.format_list(catalogues, errors, now))
+    show(common.output, document, report.format_list(catalogues, errors, now, wide=common.wide))
     if age_s is not None and (why := monitoring.age_problem(catalogues, age_s, now)):
-        raise BackupError(why, remedy="orchestrator etcd backup; see why the last ones failed: orchestrator runs")
+        raise BackupError(
+            why,
+            remedy=f"take a snapshot: {suggest.orchestrator('etcd backup', *_as_destinations(source))}\n"
+            f"look for failed backups: {suggest.orchestrator('runs')}",
+        )
     if failed:
         raise failed[0][1]
 
 
-@command("orchestrator etcd verify last", ssh=True)
+def _as_destinations(sources: list[str] | None) -> list[str]:
+    return [word for source in sources or () for word in ("--to", source)]
+
+
+@command(
+    "orchestrator etcd verify last",
+    "orchestrator etcd verify cp-1:/opt/snapshot.db --deep",
+    "orchestrator etcd verify last --from s3://backups/prod -i key.txt",
+    ssh=True,
+    exits={_FAILED: "A copy is damaged, or a destination is unreadable"},
+)
 def verify(
     snapshot: Snapshot,
     source: From = None,
@@ -158,62 +204,82 @@ def verify(
     *,
     common: Common,
 ) -> None:
-    """Verify a snapshot by reading all of it: checksums, every page, every key. Files of other tools are accepted.
+    """Verify a snapshot's checksum, and read every page and key in it.
 
-    A snapshot with a record is read at every destination, with its recovery set. Exits with 40 if a copy is not whole.
+    The command checks the copy and the recovery set at every destination. It also accepts snapshots from other tools.
     """
     repository = _repository(source, common, identities=identity or (), trailer=trailer)
     if deep:
         with open_verified(repository, snapshot) as verified:
-            census = contents.count_objects(verified.path, trailer=verified.trailer)
-        found = snapshots.contents_document(verified.where, verified.snapshot, census)
-        show(common.output, found, snapshots.format_contents(found))
+            counted = contents.count_objects(verified.path, trailer=verified.trailer)
+        found = snapshots.contents_document(verified.where, verified.snapshot, counted)
+        show(common.output, found, snapshots.format_contents(found, wide=common.wide))
         return
     result = verify_copies(repository, snapshot)
     for url, err in result.unrecorded:
-        say(f"{url}: that it is whole could not be recorded: {err}")
-    document = report.verified_document(result.proven.where, result.proven.snapshot, result.copies)
+        say(f"{url}: the copy is intact, but its record could not be updated: {err}")
+    document = report.verified_document(result.first_intact.where, result.first_intact.snapshot, result.copies)
     show(common.output, document, report.format_verified(document))
     if result.failures:
         raise result.failures[0]
 
 
-@command("orchestrator etcd prune --keep daily=7,weekly=4 --dry-run", ssh=True)
+@command(
+    "orchestrator etcd prune --keep daily=7,weekly=4 --dry-run",
+    "orchestrator etcd prune --keep last=10 --from s3://backups/prod",
+    ssh=True,
+    exits={_FAILED: "A destination could not be read or written"},
+)
 def prune(
     keep: Annotated[
         str,
         typer.Option(
             "--keep", metavar="POLICY", envvar="ORCHESTRATOR_BACKUP_KEEP",
-            help="What stays: last, hourly, daily, weekly, monthly, yearly, min, max-age, max-size.",
+            help="Retention policy. Rules: last, hourly, daily, weekly, monthly, yearly, min, max-age, max-size.",
         ),
     ],
     source: From = None,
     dry_run: Annotated[
-        DryRunChoice, typer.Option("--dry-run", help="client or server: only show which rule keeps what.")
+        DryRunChoice,
+        typer.Option("--dry-run", metavar="[=server]", show_default=False, help="Only show what would be deleted."),
     ] = DryRunChoice.NONE,
     *,
     common: Common,
 ) -> None:  # fmt: skip
-    """Delete the snapshots that a policy does not keep, and show the rules. The last good snapshot always stays."""
+    """Delete the snapshots that a retention policy does not keep.
+
+    Pinned snapshots and each cluster's last good snapshot are never deleted.
+    """
     policy = retention.parse(keep)
     repository = _repository(source, common)
     now, dry = repository.now(), dry_run is not DryRunChoice.NONE
     results = backups.prune(repository, policy, now, dry_run=dry)
-    text = "\n\n".join(report.format_pruned(url, judged, now, dry_run=dry) for url, judged in results)
+    text = "\n\n".join(
+        report.format_pruned(url, decisions, now, dry_run=dry, wide=common.wide) for url, decisions in results
+    )
     show(common.output, report.pruned_document(results, dry_run=dry), text)
 
 
-@command("orchestrator etcd pin last --reason 'before the migration'", output=False, ssh=True)
+@command(
+    "orchestrator etcd pin last --reason 'before the migration'",
+    "orchestrator etcd pin prod-20261218T015824Z --reason ''",
+    output=False,
+    ssh=True,
+    exits={_FAILED: "A destination could not be read or written"},
+)
 def pin(
-    snapshot: Annotated[str, typer.Argument(metavar="SNAPSHOT", help="Name, beginning of a name, or `last`.")],
+    snapshot: Annotated[str, typer.Argument(metavar="SNAPSHOT", help="A snapshot name, a prefix of one, or `last`.")],
     reason: Annotated[
-        str, typer.Option("--reason", help='Why the snapshot is kept; "" to unpin it.', show_default=False)
+        str,
+        typer.Option(
+            "--reason", metavar="TEXT", help='Why to keep the snapshot. Pass "" to unpin it.', show_default=False
+        ),
     ],
     source: From = None,
     *,
     common: Common,
 ) -> None:
-    """Keep a snapshot for ever, whatever the policy says, at every destination that has it."""
+    """Protect a snapshot from retention policies, at every destination that has it."""
     name, urls = backups.pin(_repository(source, common), snapshot, reason)
     for url in urls:
         sys.stdout.write(f"{name} is {'pinned' if reason else 'no longer pinned'} at {url}\n")

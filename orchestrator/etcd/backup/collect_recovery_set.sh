@@ -1,4 +1,4 @@
-# "$@": the kubelet's settings, and files that flags in the manifests name
+# "$@": the kubelet's config files, and the files that the manifests' flags refer to
 set -u; umask 077
 . ./at_exit.sh; . ./cluster/facts/layout.sh; . ./etcd/member_tools.sh
 dir=$(mktemp -d /var/lib/orchestrator.XXXXXX) || exit 1
@@ -12,7 +12,7 @@ client=$(tool etcdctl)
 # The restore tool has the same name in every set, even if it is etcd 3.5's etcdctl.
 find_member_restore_tool
 [ -z "$restore_tool" ] || cp "$restore_tool" "$dir/tools/etcdutl"
-# For a rebuild by hand. Source: minikube has all of the kubelet's flags in a drop-in.
+# For a manual rebuild. Source: minikube has all of the kubelet's flags in a drop-in.
 systemctl cat kubelet > "$dir/tools/kubelet-unit.txt" 2> /dev/null || rm -f "$dir/tools/kubelet-unit.txt"
 {
   find -L "$pki" /etc/kubernetes/manifests /etc/kubernetes/*.conf -type f

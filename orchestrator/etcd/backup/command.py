@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import shlex
 import shutil
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import cast
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.topology import identifies_cluster
@@ -40,12 +40,13 @@ from orchestrator.etcd.backup.take_snapshot import SnapshotParams
 from orchestrator.etcd.hosts import Etcd, EtcdHost
 from orchestrator.etcd.members import CORRUPT, keys_differ, serves
 from orchestrator.etcd.offline import read_status_offline
+from orchestrator.text import size
 
-#: Local space for the downloaded snapshot and its compressed copy, in sizes of the database.
+#: Local space for the downloaded snapshot and its compressed copy, as a multiple of the database size.
 _ROOM = 2.2
-#: A compressed snapshot has at least this part of the space that the database uses.
+#: The best compression ratio to expect, relative to the space that the database uses.
 _COMPRESSED = 10
-#: Unfinished files that are older belong to killed runs.
+#: Partial files older than this were left by killed runs.
 _LEFTOVER_S = 86400.0
 
 
@@ -62,9 +63,9 @@ def prepare(app: Connection, wanted: BackupRequest, log: Callable[[str], None]) 
         open_store(parse_destination(url).url, host=lambda name: cast("Host", name))
     etcd, api_answers = _read_etcd(app, wanted, log)
     for name, why in etcd.unreached.items():
-        log(f"{name} could not be asked: {why}")
+        log(f"cannot reach {name}: {why.removeprefix(f'{name}: ')}")
     if wanted.node in etcd.unreached:
-        raise HostUnreachable(etcd.unreached[wanted.node], remedy=f"orchestrator hosts check {wanted.node}")
+        raise HostUnreachable(etcd.unreached[wanted.node], remedy=suggest.orchestrator("hosts check", wanted.node))
     corrupt = _corrupt_nodes(etcd)
     node = _choose_node(etcd, wanted.node, corrupt)
     try:
@@ -72,7 +73,7 @@ def prepare(app: Connection, wanted: BackupRequest, log: Callable[[str], None]) 
     except Refused as err:
         if not wanted.node:
             raise
-        log(f"{err}; {node} was named")
+        log(f"{err}; using {node} because of --via")
     superseded = _superseded_plans(app.session.server) if wanted.reason == "scheduled" else ()
     _check_local_space(etcd, node, superseded)
     _check_destination_space(app.reader, wanted, etcd.hosts[node], log)
@@ -81,7 +82,7 @@ def prepare(app: Connection, wanted: BackupRequest, log: Callable[[str], None]) 
     servers = () if etcd.hosts[node].servers else tuple(name for name, host in etcd.hosts.items() if host.servers)
     lock = ""
     if etcd.facts.alarms or not api_answers:
-        lock = min(etcd.hosts)  # all runs that have their lock on a disk use the first control plane that answers
+        lock = min(etcd.hosts)  # every run with an on-disk lock uses the first reachable control plane node
         _check_no_other_run(app, api_answers=api_answers)
     request = replace(
         wanted,
@@ -109,14 +110,14 @@ def unfinished_runs() -> tuple[str, ...]:
 
 
 def _read_etcd(app: Connection, wanted: BackupRequest, log: Callable[[str], None]) -> tuple[Etcd, bool]:
-    """Read the members of etcd, and return whether the API answered. A backup is possible without the API."""
+    """Read the etcd members, and return whether the API server responded. A backup also works without the API."""
     try:
         return etcds.survey(app), True
     except ApiForbidden:
         raise  # the API is up
     except ApiError as err:
         if isinstance(err, ApiUnauthorized) and wanted.reason == "scheduled":
-            raise  # or nobody would notice the expired credentials, and all later runs would ignore the cluster's lock
+            raise  # otherwise the expired credentials go unnoticed, and all later runs ignore the cluster's lock
         if not identifies_cluster(app, err):
             raise
         named = (wanted.node,) if wanted.node else ()
@@ -125,32 +126,35 @@ def _read_etcd(app: Connection, wanted: BackupRequest, log: Callable[[str], None
         etcd = read_status_offline(app, repository, log, err, "backup", named)
     if not etcd.hosts:
         raise HostUnreachable(
-            f"no control plane could be asked: {'; '.join(etcd.unreached.values())}",
-            remedy="orchestrator hosts check NODE; --node names another one",
+            f"cannot reach any control plane node: {'; '.join(etcd.unreached.values())}",
+            remedy=f"try another host with --via HOST, or check the connection: {suggest.orchestrator('hosts check')}",
         )
     return etcd, False
 
 
 def _check_no_other_run(app: Connection, *, api_answers: bool) -> None:
-    """Refuse if a run of this machine is active, which may have stopped API servers, or one holds the Lease."""
+    """Refuse if a run on this machine is active (it may have stopped the API servers), or if one holds the Lease."""
     if busy := runs.active_run(app.session.server):
-        raise Locked(f"{busy} is at work on that cluster", remedy="wait for it: orchestrator runs")
+        raise Locked(
+            f"{busy} is active on this cluster", remedy=f"wait for it to finish: {suggest.orchestrator('runs')}"
+        )
     if api_answers:
-        with contextlib.suppress(ApiError):  # an API that takes no writes stops other runs, too
+        with contextlib.suppress(ApiError):  # an API that rejects writes also stops other runs
             app.check_not_locked()
 
 
 def _warnings(etcd: Etcd, node: str, wanted: BackupRequest) -> Iterator[str]:
     for alarm in etcd.facts.alarms:
-        yield f"etcd raised the alarm {alarm}{_alarm_advice(etcd, alarm)}"
+        yield f"warning: etcd raised the alarm {alarm}{_alarm_advice(etcd, alarm)}"
     if troubles := [trouble for trouble in etcd.troubles if not serves(trouble)]:  # the others repeat an alarm
-        yield f"etcd is not all well: {'; '.join(troubles)}; the snapshot is of {node}: orchestrator etcd status"
+        status = suggest.orchestrator("etcd status")
+        yield f"warning: etcd is not healthy: {'; '.join(troubles)}; taking the snapshot from {node}; see `{status}`"
     for url in (u for u in wanted.destinations if wanted.recipients and parse_destination(u).file):
-        yield f"{url} gets one plain file, which is not encrypted, whatever --recipient says"
+        yield f"warning: {url} will not be encrypted: --recipient does not apply to a FILE.db destination"
     if wanted.recovery and _from_scratch(etcd):
-        yield "no recovery set is stored, for kubeadm did not make this cluster: back up its keys yourself"
+        yield "warning: no recovery set, because this is not a kubeadm cluster: back up its keys yourself"
     elif wanted.recovery and not wanted.recipients:
-        yield "no --recipient: the cluster's keys and certificates are not backed up"
+        yield "note: without --recipient, the cluster's keys and certificates are not backed up"
 
 
 def _restore_tool_warnings(reader: ClusterReader, etcd: Etcd) -> Iterator[str]:
@@ -162,25 +166,28 @@ def _restore_tool_warnings(reader: ClusterReader, etcd: Etcd) -> Iterator[str]:
 
 
 def _from_scratch(etcd: Etcd) -> bool:
-    """Whether API servers are services. A recovery set has the files of kubeadm."""
+    """Whether the API servers are services. A recovery set only covers kubeadm's files."""
     return any("kube-apiserver" in (*host.units, *host.loose) for host in etcd.hosts.values())
 
 
 def _corrupt_nodes(etcd: Etcd) -> tuple[str, ...]:
-    """Return the nodes of members whose data differ, by the alarm CORRUPT; "" for a member on an unknown node."""
+    """Return the nodes of members with a CORRUPT alarm; "" for a member on an unknown node."""
     ids = {alarm.rpartition(" ")[2] for alarm in etcd.facts.alarms if alarm.startswith(CORRUPT)}
     return tuple(etcd.node_of(member) for member in etcd.facts.members if f"{member.id:x}" in ids)
 
 
 def _alarm_advice(etcd: Etcd, alarm: str) -> str:
-    """Return what an alarm means for a backup, and the remedy."""
+    """Return what an alarm means for a backup, and how to fix it."""
     if not alarm.startswith(CORRUPT):
-        return "; it is in the snapshot, too: orchestrator etcd disarm"
+        return f"; the snapshot will contain it too\nto clear it: {suggest.orchestrator('etcd disarm')}"
     member = next((m for m in etcd.facts.members if f"{m.id:x}" == alarm.rpartition(" ")[2]), None)
-    if member is None:  # Source: etcd, `corrupt.go`: if no majority has the same hash, the alarm is of member 0
-        return ": members differ, and none is known to be right; replace those that are wrong, or restore a snapshot"
+    if member is None:  # Source: etcd, `corrupt.go`: if no majority has the same hash, the alarm is for member 0
+        return (
+            ": the members' data differs, and none is known to be right; replace the wrong ones or restore a snapshot"
+        )
     node = etcd.node_of(member)
-    return f", whose data differ: none is taken of {node}; orchestrator etcd replace-member {node}"
+    replace_member = suggest.orchestrator("etcd replace-member", node or "NODE")
+    return f", whose data differs, so the snapshot will not come from {node}\nto replace it: {replace_member}"
 
 
 def readable_nodes(etcd: Etcd, is_healthy: Callable[[str], bool]) -> tuple[str, ...]:
@@ -195,33 +202,34 @@ def readable_nodes(etcd: Etcd, is_healthy: Callable[[str], bool]) -> tuple[str, 
 
 
 def _choose_node(etcd: Etcd, wanted: str, corrupt: Sequence[str]) -> str:
-    """Return the node whose member is read: the wanted one, or a follower if possible. Refuse if it is not healthy."""
+    """Return the node to take the snapshot from: `wanted`, or preferably a follower. Refuse an unhealthy member."""
     if etcd.through or (etcd.external and not any(host.how for host in etcd.hosts.values())):
         voters = [m for m in etcd.facts.members if not m.learner and etcd.facts.answered.get(m.id)]
         # etcdctl chooses the member, so none of them may be corrupt.
         if not corrupt and wanted in ("", etcd.through) and any(serves(etcd.facts.health_of(m)) for m in voters):
             return etcd.through
         raise Refused(
-            f"etcd is on other machines ({etcd.external}), and "
-            f"{wanted or 'no control plane'} reaches no member that is well",
-            remedy="have etcdctl on a control plane, or back it up there: etcdctl snapshot save; "
-            "`orchestrator etcd verify FILE` proves it",
+            f"no healthy member of the external etcd ({etcd.external}) "
+            f"can be reached from {wanted or 'a control plane node'}",
+            remedy="install etcdctl on a control plane node, or run `etcdctl snapshot save` on an etcd host\n"
+            f"to check such a snapshot: {suggest.orchestrator('etcd verify FILE')}",
         )
-    # A member with the alarm NOSPACE counts as healthy: its snapshot is needed most.
+    # A member with a NOSPACE alarm counts as healthy: that is when a snapshot is needed most.
     nodes = [node for node in readable_nodes(etcd, serves) if node not in corrupt]
     if wanted and wanted not in nodes:
         known = ", ".join(sorted(nodes)) or "none"
-        raise Refused(f"{wanted} has no healthy member of etcd", remedy=f"those that have one: {known}")
+        raise Refused(f"{wanted} has no healthy etcd member", remedy=f"nodes with a healthy member: {known}")
     if not nodes:
         raise Refused(
-            "no member of etcd is well: " + ("; ".join(etcd.troubles) or "none answers"),
-            remedy="orchestrator etcd status; a copy of member/snap/db can be read with --no-trailer",
+            "no etcd member is healthy: " + ("; ".join(etcd.troubles) or "none responds"),
+            remedy=f"check the members: {suggest.orchestrator('etcd status')}\n"
+            "as a last resort, copy member/snap/db, and read it with --skip-hash-check",
         )
     return wanted or nodes[0]
 
 
 def _check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> None:
-    """Refuse if members have different keys at one revision: no snapshot of one would be one of the cluster."""
+    """Refuse if members have different keys at one revision, because no snapshot would represent the cluster."""
     revisions = [s.revision for s in etcd.facts.statuses if not s.learner]
     running = [name for name, host in etcd.hosts.items() if host.runs and name not in corrupt]
     if len(running) < 2 or not revisions:
@@ -231,13 +239,14 @@ def _check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> 
     if keys_differ(hashes.values()):
         listed = ", ".join(f"{name} {known.hash:x}" for name, known in sorted(hashes.items()))
         raise Refused(
-            f"members of etcd differ at revision {revision}: {listed}",
-            remedy="one of them is corrupt: etcdctl endpoint hashkv --cluster; name a sound one with --node",
+            f"the etcd members have different data at revision {revision}: {listed}",
+            remedy="one of them is corrupt: compare them with `etcdctl endpoint hashkv --cluster`, "
+            "then choose a good one with --via HOST",
         )
 
 
 def _gone(urls: Sequence[str]) -> tuple[str, ...]:
-    """Return the directories of this machine that got a snapshot from an earlier backup of this user, and are gone."""
+    """Return the local directories that received a snapshot in an earlier backup, but no longer exist."""
     gone = {url for url in urls if missing_directory(url)} - {str(default_directory())}
     stored: set[str] = set()
     for run in runs.journals() if gone else ():
@@ -247,8 +256,8 @@ def _gone(urls: Sequence[str]) -> tuple[str, ...]:
 
 
 def _superseded_plans(server: str) -> tuple[str, ...]:
-    """List the plans of scheduled backups of this cluster that no process works on, and that left files here."""
-    # A step of the new run deletes the files under the cluster's lock, which a resumed run would have, too.
+    """List the plans of this cluster's scheduled backups that are no longer running and left files here."""
+    # A step of the new run deletes the files under the cluster's lock, so a resumed run cannot interfere.
     plans: set[str] = set()
     for run in runs.journals():
         snapshots = run.plan.steps_of(SnapshotParams) if run.plan.kind == planner.KIND else ()
@@ -269,15 +278,15 @@ def _check_local_space(etcd: Etcd, node: str, superseded: Sequence[str]) -> None
     free = shutil.disk_usage(directory).free + sum(path.stat().st_size for path in old)
     if free < _ROOM * size_bytes:
         raise Refused(
-            f"{directory} has {free} bytes free; a snapshot on its way needs {_ROOM * size_bytes:.0f}",
-            remedy="make room there, or set XDG_STATE_HOME to another disk",
+            f"{directory} has {size(free)} free, but the backup needs {size(_ROOM * size_bytes)} for temporary files",
+            remedy="free up space there, or point XDG_STATE_HOME to another disk",
         )
 
 
 def _check_destination_space(
     reader: ClusterReader, wanted: BackupRequest, host: EtcdHost, log: Callable[[str], None]
 ) -> None:
-    """Refuse if no destination has enough space. Log those without; the run reports those that do not answer."""
+    """Refuse if no destination has enough space. Log the full ones; the run reports unreachable ones."""
     short = []
     for url in wanted.destinations:
         destination = parse_destination(url)
@@ -290,11 +299,14 @@ def _check_destination_space(
         except (BackupError, HostError, ApiError):
             continue
         if free is not None and free < needed:
-            short.append(f"{url} has {free} bytes free; the snapshot needs {'' if plain else 'at least '}{needed}")
+            short.append(
+                f"{url} has {size(free)} free, but the snapshot needs {'' if plain else 'at least '}{size(needed)}"
+            )
     if len(short) == len(wanted.destinations):
         raise Refused(
             "; ".join(short),
-            remedy="make room there (see `orchestrator etcd prune --keep … --dry-run`), or name another one: --to",
+            remedy="choose another destination with --to, or free up space\n"
+            f"to see what could be deleted: {suggest.orchestrator('etcd prune --keep last=7 --dry-run')}",
         )
     for line in short:
         log(line)
@@ -303,19 +315,19 @@ def _check_destination_space(
 @dataclass(frozen=True, slots=True)
 class BackupResult:
     record: Record
-    catalogues: tuple[Catalogue, ...]  # the destinations that have it, with no other snapshot
+    catalogues: tuple[Catalogue, ...]  # the destinations that have it, listing only this snapshot
     copies: tuple[StoredSnapshot, ...]  # its complete copies
 
 
 def result_of_run(app: Connection, urls: Sequence[str], run: str, node: str = "") -> BackupResult:
-    """Find the snapshot of a run at its destinations. `node:` in a URL stands for `node`."""
+    """Find the snapshot of a run at its destinations. `node:` in a URL means `node`."""
     repository = Repository(app, urls, node)
     contents, _ = repository.catalogues()
     own = [Catalogue(c.url, tuple(s for s in c.snapshots if s.record.run == run)) for c in contents]
     whole = [s for c in own for s in c.snapshots if not s.wrong]
     if not whole:
-        text = f"the snapshot of {run} is at none of {', '.join(repository.urls)}"
-        raise BackupError(text, remedy="find out who deleted it, then take another: orchestrator etcd backup")
+        text = f"the snapshot from run {run} was not found in {', '.join(repository.urls)}"
+        raise BackupError(text, remedy="find out what deleted it, then run the backup again")
     return BackupResult(whole[0].record, tuple(c for c in own if c.snapshots), tuple(whole))
 
 
@@ -327,28 +339,30 @@ def prune(
 ) -> tuple[tuple[str, tuple[retention.RetentionResult, ...]], ...]:
     """Delete what the policy does not keep, at one destination after another. A dry run deletes nothing.
 
-    Return for each destination what stays and what goes.
+    Return what is kept and deleted at each destination.
     """
     results = []
     for url in repository.urls:
         store = repository.store(url)
         stored = catalogue.read(store).snapshots
         whole = {s.record.name for s in stored if not s.wrong}
-        judged = retention.judge([s.record for s in stored], policy, now, unfinished=unfinished_runs(), good=whole)
+        decisions = retention.evaluate(
+            [s.record for s in stored], policy, now, unfinished=unfinished_runs(), good=whole
+        )
         if not dry_run:
             store.tidy(_LEFTOVER_S, now)
-            expired = {result.record.name for result in judged if not result.keep}
+            expired = {result.record.name for result in decisions if not result.keep}
             for file in (file for s in stored if s.record.name in expired for file in s.files):
                 store.remove(file)
-        results.append((store.url, judged))
+        results.append((store.url, decisions))
     return tuple(results)
 
 
 def pin(repository: Repository, name: str, why: str) -> tuple[str, tuple[str, ...]]:
-    """Keep a snapshot for ever at every destination that has it, or with `why` "" no longer. Return its name and where.
+    """Pin a snapshot at every destination that has it, or unpin it if `why` is "". Return its name and destinations.
 
-    If a destination cannot be read or written, a later prune may delete the snapshot there: notes on the error list
-    these destinations, and those that were changed.
+    If a destination cannot be read or written, a later prune may delete the snapshot there. Notes on the error list
+    those destinations, and the ones that were updated.
     """
     record = repository.find(name).record
     done, failed = repository.rewrite(record, pin=why)
@@ -358,8 +372,8 @@ def pin(repository: Repository, name: str, why: str) -> tuple[str, tuple[str, ..
             first.add_note(f"nothing was changed at {url}" + ("" if err is first else f": {err}"))
         if done:
             first.add_note(f"{'pinned' if why else 'no longer pinned'} at {', '.join(done)}")
-        urls = " ".join(f"--from {shlex.quote(url)}" for url, _ in failed)
-        again = f"orchestrator etcd pin {record.name} --reason {shlex.quote(why)} {urls}"
-        first.remedy = f"{first.remedy}\nwhen they are back, repeat it for them: {again}"
+        sources = [word for url, _ in failed for word in ("--from", url)]
+        again = suggest.orchestrator("etcd pin", record.name, "--reason", why, *sources)
+        first.remedy = f"{first.remedy}\nonce they are available, run: {again}"
         raise first
     return record.name, done

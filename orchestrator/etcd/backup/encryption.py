@@ -25,7 +25,8 @@ from orchestrator.paths import fsync_directory, fsync_file
 PIECE_BYTES = 1 << 20
 #: The most memory that a frame may ask for. Source: RFC 8878, 3.1.1.1.2; `zstd` without --long has the same limit.
 WINDOW_BYTES = 1 << 27
-_DOWNLOAD_AGAIN = "download the file again and compare it with its record; if it is the same, use another snapshot"
+_DOWNLOAD_AGAIN = "download the file again; if the error persists, use another snapshot"
+_IDENTITY_HINT = "pass the private key of one of its recipients with --identity FILE"
 
 
 def seal(
@@ -33,7 +34,7 @@ def seal(
 ) -> Part:
     """Compress and then encrypt `source`, and write the result to `target`, which must not exist.
 
-    Without a `level` it is not compressed, without recipients not encrypted. `sha256` is what `source` has to have.
+    Without a `level` it is not compressed; without recipients, not encrypted. `sha256` is the source's expected hash.
     """
     keys = [parse_recipient(text) for text in recipients]
     digest = hashlib.sha256()
@@ -47,8 +48,8 @@ def seal(
                 sink.write(piece)
         if sha256 is not None and digest.hexdigest() != sha256:
             raise SnapshotInvalid(
-                f"{source} was changed: SHA-256 {digest.hexdigest()[:16]}…, and {sha256[:16]}… when it was proven",
-                remedy="check memory and disk of this machine, then start a new backup",
+                f"{source} changed after it was verified: SHA-256 {digest.hexdigest()[:16]}…, expected {sha256[:16]}…",
+                remedy="check this machine's memory and disk, then start a new backup",
             )
         return sink.finish()
 
@@ -68,8 +69,8 @@ def decryptor(source: Path, identities: Sequence[Path]) -> Callable[[bytes], byt
             return bytes(pyrage.decrypt(content, keys))
         except pyrage.DecryptError as err:
             raise SnapshotInvalid(
-                f"a Secret in {source} cannot be decrypted: {err}",
-                remedy="give the identity of one of the recipients: --identity FILE",
+                f"cannot decrypt a Secret in {source}: {err}",
+                remedy=_IDENTITY_HINT,
             ) from err
 
     return decrypt
@@ -103,7 +104,7 @@ def unseal(
 
 
 def decrypt_to_memory(source: Path, identities: Sequence[Path], limit_bytes: int) -> IO[bytes]:
-    """Like `unseal`, but return a file in memory. The file name tells whether `source` is compressed."""
+    """Like `unseal`, but return a file in memory. The file name determines whether `source` is compressed."""
     memory = memory_file()
     try:
         compressed = ".zst" in source.suffixes[-2:]
@@ -134,7 +135,7 @@ def measure(path: Path) -> Part:
 class _WrittenFile:
     """A file that is written, counted and hashed. Unless it is finished, it is deleted at the end of the block.
 
-    pyrage replaces any exception of a callback, even KeyboardInterrupt, by its own: `failure` keeps the first one.
+    pyrage replaces any exception of a callback, even KeyboardInterrupt, with its own: `failure` keeps the first one.
     A target that is open already is never deleted.
     """
 
@@ -166,7 +167,7 @@ class _WrittenFile:
         try:
             if self._limit_bytes is not None and self._size_bytes + len(piece) > self._limit_bytes:
                 raise SnapshotInvalid(
-                    f"{self._source} becomes larger than {self._limit_bytes} bytes, the expected size",
+                    f"{self._source} expands to more than the expected {self._limit_bytes} bytes",
                     remedy=_DOWNLOAD_AGAIN,
                 )
             rest = memoryview(piece)
@@ -211,13 +212,13 @@ class _Decompressor:
 
     def write(self, piece: bytes) -> int:
         try:
-            # A small piece may become a huge one: the sink checks the limit after each part of it.
+            # A small piece may expand enormously, so the sink checks the limit after each chunk.
             rest = piece
             while not self._frame.eof and (rest or not self._frame.needs_input):
                 self._sink.write(self._frame.decompress(rest, PIECE_BYTES))
                 rest = self._frame.unused_data
             if rest:
-                raise self._invalid("something follows the end of its compressed data")
+                raise self._invalid("there are extra bytes after its compressed data")
         except self._error as err:
             self.failure = self._invalid(f"its compressed data is damaged ({err})")
             raise self.failure from err
@@ -231,7 +232,7 @@ class _Decompressor:
 
     def finish(self) -> None:
         if not self._frame.eof:
-            raise self._invalid("its compressed data is cut short")
+            raise self._invalid("its compressed data is truncated")
 
     def _invalid(self, why: str) -> SnapshotInvalid:
         return SnapshotInvalid(f"{self._source}: {why}", remedy=_DOWNLOAD_AGAIN)
@@ -282,7 +283,7 @@ def _compress(pieces: Iterator[bytes], file: io.BufferedReader, level: int) -> I
         yield frame.flush()
     except zstd.ZstdError as err:
         raise SnapshotInvalid(
-            f"{file.name} changed while it was compressed ({err})", remedy="stop what writes to it, then repeat"
+            f"{file.name} changed during compression ({err})", remedy="stop whatever writes to it, and try again"
         ) from err
 
 
@@ -293,11 +294,11 @@ def _open(source: Path) -> io.BufferedReader:
 
 def _unwritable(path: Path, err: OSError, *, written: int = 0) -> StoreError:
     if isinstance(err, FileExistsError):
-        return StoreError(f"{path} is there already", remedy=f"look what it is, and move it away: ls -ld {path}")
+        return StoreError(f"{path} already exists", remedy=f"check what it is, then move it away: ls -ld {path}")
     at = f" after {written} bytes" if written else ""
     return StoreError(
-        f"{path} cannot be written{at}: {err.strerror}",
-        remedy=f"check rights and free space: ls -ld {path.parent}; df -h {path.parent}",
+        f"cannot write {path}{at}: {err.strerror}",
+        remedy=f"check permissions and free space: ls -ld {path.parent}; df -h {path.parent}",
     )
 
 
@@ -309,9 +310,7 @@ def _encrypt(reader: _Pieces, sink: _WrittenFile, keys: Sequence[Recipient], sou
         pyrage.encrypt_io(reader, sink, keys)
     except (pyrage.EncryptError, OSError) as err:
         _raise_first(reader, sink)
-        raise SnapshotInvalid(
-            f"{source} cannot be encrypted: {err}", remedy="check the recipients, then repeat"
-        ) from err
+        raise SnapshotInvalid(f"cannot encrypt {source}: {err}", remedy="check the recipients, and try again") from err
 
 
 def _decrypt(reader: _Pieces, writer: _WrittenFile | _Decompressor, keys: Sequence[Identity], source: Path) -> None:
@@ -323,11 +322,11 @@ def _decrypt(reader: _Pieces, writer: _WrittenFile | _Decompressor, keys: Sequen
         _raise_first(reader, writer)
         if "No matching keys" in str(err):
             raise SnapshotInvalid(
-                f"{source} is encrypted, and none of the {len(keys)} identities given opens it",
-                remedy="give the file with the identity of one of the recipients in its record: --identity FILE",
+                f"{source} is encrypted, and no identity matches ({len(keys)} tried)",
+                remedy=_IDENTITY_HINT,
             ) from err
         raise SnapshotInvalid(
-            f"{source}: its encrypted data is damaged or cut short ({err})", remedy=_DOWNLOAD_AGAIN
+            f"{source}: its encrypted data is damaged or truncated ({err})", remedy=_DOWNLOAD_AGAIN
         ) from err
 
 

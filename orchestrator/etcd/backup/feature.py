@@ -20,20 +20,20 @@ def _actions(tools: Tools) -> Actions:
 
 FEATURE = Feature(
     commands=(
-        Command("etcd backup", "Take a snapshot, verify and store it", "etcd.backup.cli:backup"),
+        Command("etcd backup", "Take, verify and store a snapshot", "etcd.backup.cli:backup"),
         Command("etcd list", "List snapshots, newest first", "etcd.backup.cli:listing"),
-        Command("etcd verify", "Verify a snapshot by reading all of it", "etcd.backup.cli:verify"),
+        Command("etcd verify", "Check that a snapshot is intact", "etcd.backup.cli:verify"),
         Command("etcd diff", "Compare two snapshots, or one with the cluster", "etcd.backup.snapshot.cli:diff"),
-        Command("etcd pin", "Keep a snapshot whatever the policy says", "etcd.backup.cli:pin"),
-        Command("etcd prune", "Delete snapshots that a policy does not keep", "etcd.backup.cli:prune"),
+        Command("etcd pin", "Protect a snapshot from deletion", "etcd.backup.cli:pin"),
+        Command("etcd prune", "Delete old snapshots by a retention policy", "etcd.backup.cli:prune"),
     ),
     steps={
-        "etcd.snapshot": "snapshot of etcd",
+        "etcd.snapshot": "take an etcd snapshot",
         "etcd.recovery": "collect the recovery set",
         "etcd.store": "store the snapshot",
         "etcd.complete": "check the backup",
-        "etcd.retain": "remove old snapshots",
-        "etcd.supersede": "clear away what earlier runs left",
+        "etcd.retain": "delete old snapshots",
+        "etcd.supersede": "clean up after failed backups",
         "etcd.unstage": "delete local temporary files",
     },
     actions=_actions,

@@ -1,4 +1,4 @@
-"""Snapshots of other tools: `etcdctl snapshot save` in a cron job, k0s, RKE, copies of `member/snap/db`.
+"""Snapshots from other tools: `etcdctl snapshot save` in a cron job, k0s, RKE, copies of `member/snap/db`.
 
 They are plain or compressed, and have any name and no record.
 """
@@ -54,7 +54,7 @@ def unpack(path: Path, directory: Path, identities: Sequence[Path] = ()) -> Path
     plain = directory / f"{path.name}.plain"
     if first.startswith(ENCRYPTED):
         if not identities:
-            raise BadUsage(f"{path} is encrypted", remedy="give the file of an identity: --identity FILE")
+            raise BadUsage(f"{path} is encrypted", remedy="pass the private key with --identity FILE")
         encryption.unseal(path, plain, compressed=False, identities=identities, limit_bytes=LIMIT_BYTES)
         return unpack(plain, directory)
     if first.startswith(_ZSTD):
@@ -62,7 +62,7 @@ def unpack(path: Path, directory: Path, identities: Sequence[Path] = ()) -> Path
         return plain
     for start, tool in _ARCHIVES.items():
         if first.startswith(start):
-            raise BadUsage(f"{path} is an archive", remedy=f"take the snapshot out of it first: {tool} {path}")
+            raise BadUsage(f"{path} is an archive", remedy=f"extract the snapshot first: {tool} {path}")
     opener = next((opener for start, opener in _OPENERS.items() if first.startswith(start)), None)
     if opener is None:
         return path
@@ -78,9 +78,9 @@ def _decompress(path: Path, opener: _Opener) -> Generator[bytes, None, None]:
                 size_bytes += len(piece)
                 if size_bytes > LIMIT_BYTES:
                     raise SnapshotInvalid(
-                        f"{path} becomes larger than {LIMIT_BYTES >> 30} GiB, which no snapshot is",
+                        f"{path} expands to more than {LIMIT_BYTES >> 30} GiB, too large for a snapshot",
                         remedy="use another snapshot",
                     )
                 yield piece
     except (OSError, EOFError, zlib.error, lzma.LZMAError) as err:
-        raise SnapshotInvalid(f"{path} cannot be decompressed: {err}", remedy="use another snapshot") from err
+        raise SnapshotInvalid(f"cannot decompress {path}: {err}", remedy="use another snapshot") from err

@@ -1,4 +1,4 @@
-"""Keys of age and SSH: recipients, for whom files are encrypted, and identities, which decrypt them."""
+"""age and SSH keys: recipients (public keys) encrypt files, and identities (private keys) decrypt them."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _SECRET = ("AGE-SECRET-KEY-", "AGE-PLUGIN-", "-----BEGIN")
 _MOST_IDENTITY_BYTES = 1 << 20
 
 
-#: A public key of pyrage, and a private one. pyrage has no types.
+#: pyrage's public and private keys. pyrage has no type hints.
 Recipient: TypeAlias = object
 Identity: TypeAlias = object
 
@@ -31,8 +31,8 @@ def check_recipients(texts: Sequence[str]) -> tuple[str, ...]:
     """Return the public keys, without duplicates and without the comments of SSH keys.
 
     Args:
-        texts: Recipients of age (`age1…`), public SSH keys (`ssh-ed25519 …`, `ssh-rsa …`), or `@FILE` for a file with
-            one recipient a line, where empty lines and lines that begin with # are ignored.
+        texts: age recipients (`age1…`), public SSH keys (`ssh-ed25519 …`, `ssh-rsa …`), or `@FILE` for a file with
+            one recipient per line, where empty lines and lines that begin with # are ignored.
     """
     keys: list[str] = []
     for text in texts:
@@ -48,8 +48,8 @@ def _check_recipient(text: str, where: str) -> str:
     words = text.split()
     if text.strip().startswith(_SECRET):
         raise BadUsage(
-            f"{where}: that is an identity, which is secret, and not a recipient",
-            remedy="give the public key instead: age-keygen -y FILE, or FILE.pub of an SSH key",
+            f"{where}: this is a private key, but a recipient must be a public key",
+            remedy="use the output of `age-keygen -y FILE`, or the .pub file of an SSH key",
         )
     shown = " ".join(words)[:40]
     key = " ".join(words[:2]) if shown.startswith("ssh-") else " ".join(words)
@@ -58,8 +58,8 @@ def _check_recipient(text: str, where: str) -> str:
         parse_recipient(key)
     except pyrage.RecipientError as err:
         raise BadUsage(
-            f"{where}: `{shown}` is no recipient: {err}",
-            remedy="give age1… (of `age-keygen -y FILE`), an ssh-ed25519 or ssh-rsa public key, or @FILE with such",
+            f"{where}: invalid recipient `{shown}`: {err}",
+            remedy="use an age public key (age1…), an ssh-ed25519 or ssh-rsa public key, or @FILE with such keys",
         ) from err
     return key
 
@@ -69,7 +69,7 @@ def _read_recipients(path: Path) -> list[str]:
         lines = enumerate(decode_text(path.read_bytes()).splitlines(), 1)
     except (OSError, UnicodeDecodeError) as err:
         raise BadUsage(
-            f"--recipient @{path} cannot be read: {err}", remedy="give a file with one recipient a line"
+            f"cannot read --recipient @{path}: {err}", remedy="use a text file with one public key per line"
         ) from err
     keys = [
         _check_recipient(line, f"--recipient @{path}, line {number}")
@@ -77,15 +77,15 @@ def _read_recipients(path: Path) -> list[str]:
         if line.strip() and not line.lstrip().startswith("#")
     ]
     if not keys:
-        raise BadUsage(f"--recipient @{path} names no recipient", remedy="put one age1… a line into it")
+        raise BadUsage(f"--recipient @{path} contains no keys", remedy="add one public key per line")
     return keys
 
 
 def read_identities(source: Path, paths: Sequence[Path]) -> list[Identity]:
     if not paths:
         raise SnapshotInvalid(
-            f"{source} is encrypted, and no identity was given",
-            remedy="give the file with the identity of one of the recipients in its record: --identity FILE",
+            f"{source} is encrypted, but no identity was given",
+            remedy="pass the private key of one of its recipients with --identity FILE",
         )
     return [identity for path in paths for identity in _identities_in(path)]
 
@@ -102,18 +102,18 @@ def _identities_in(path: Path) -> list[Identity]:
             return identities
     except (pyrage.IdentityError, ValueError, TypeError) as err:  # the last two come from `_to_openssh`
         raise BadUsage(
-            f"{path} holds an identity that cannot be used: {err}",
-            remedy="give one without a passphrase, of age (AGE-SECRET-KEY-1…) or an ed25519 or RSA key of SSH",
+            f"cannot use the identity in {path}: {err}",
+            remedy="use an age key (AGE-SECRET-KEY-1…), or an ed25519 or RSA SSH key, without a passphrase",
         ) from err
     if content.startswith(ENCRYPTED):
         raise BadUsage(
             f"{path} is itself encrypted", remedy=f"decrypt it into memory first: age -d {path} >/dev/shm/id"
         )
-    raise BadUsage(f"{path} holds no identity", remedy="give a file with a line AGE-SECRET-KEY-1…, as of age-keygen")
+    raise BadUsage(f"{path} contains no identity", remedy="use a key file from age-keygen, or an SSH private key")
 
 
 def _to_openssh(content: bytes) -> bytes:
-    """Convert a key from PKCS #8, as `openssl genpkey` writes it, to the format of OpenSSH, which pyrage reads."""
+    """Convert a key from PKCS #8, as `openssl genpkey` writes it, to OpenSSH's format, which pyrage reads."""
     from cryptography.hazmat.primitives import serialization  # noqa: PLC0415  slow to import
 
     key = serialization.load_pem_private_key(content, None)
@@ -122,16 +122,16 @@ def _to_openssh(content: bytes) -> bytes:
 
 
 def _read_secret(path: Path) -> bytes:
-    """Read a file, and refuse it if others can read it, too."""
+    """Read a file, and refuse it if other users can read it."""
     try:
         with path.open("rb") as file:
             mode = os.fstat(file.fileno()).st_mode
             content = file.read(_MOST_IDENTITY_BYTES)
     except OSError as err:
-        raise BadUsage(f"{path} cannot be read: {err.strerror}", remedy=f"ls -l {path}") from err
+        raise BadUsage(f"cannot read {path}: {err.strerror}", remedy=f"ls -l {path}") from err
     if mode & 0o077:
         raise BadUsage(
-            f"{path} holds an identity, and others than its owner may read it (mode {mode & 0o777:04o})",
+            f"{path} contains a private key, but other users can access it (mode {mode & 0o777:04o})",
             remedy=f"chmod 600 {path}",
         )
     return content

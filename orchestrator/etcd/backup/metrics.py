@@ -1,4 +1,4 @@
-"""The metrics file of backups, for node_exporter's textfile collector. `output.prometheus` has the format."""
+"""The backup metrics file, for node_exporter's textfile collector. `output.prometheus` has the format."""
 
 from __future__ import annotations
 
@@ -15,24 +15,24 @@ from orchestrator.output.prometheus import escaped, gauge
 PREFIX = "orchestrator_etcd_backup_"
 #: Metric, field of `Metrics`, help.
 OF_CLUSTER = (
-    ("last_success_timestamp_seconds", "success_at", "When the last backup was taken that ended well."),
-    ("last_attempt_timestamp_seconds", "attempt_at", "When a backup was last tried."),
-    ("last_attempt_success", "attempt_ok", "1 when the last try ended well."),
+    ("last_success_timestamp_seconds", "success_at", "Time of the last successful backup."),
+    ("last_attempt_timestamp_seconds", "attempt_at", "Time of the last backup attempt."),
+    ("last_attempt_success", "attempt_ok", "1 if the last attempt succeeded."),
     ("size_bytes", "size_bytes", "Size of the last good snapshot."),
-    ("stored_size_bytes", "stored_size_bytes", "Size of the last good snapshot as it is stored."),
-    ("duration_seconds", "duration_s", "How long the last backup took that ended well."),
-    ("revision", "revision", "Revision of etcd in the last good snapshot."),
-    ("verified", "verified", "1 when the last good snapshot was verified."),
+    ("stored_size_bytes", "stored_size_bytes", "Stored size of the last good snapshot."),
+    ("duration_seconds", "duration_s", "Duration of the last successful backup."),
+    ("revision", "revision", "etcd revision of the last good snapshot."),
+    ("verified", "verified", "1 if the last good snapshot was verified."),
     ("keys", "keys", "Live keys in the last good snapshot."),
-    ("drill_timestamp_seconds", "drill_at", "When a restore was last rehearsed."),
-    ("drill_success", "drill_ok", "1 when the last rehearsal of a restore went well."),
+    ("drill_timestamp_seconds", "drill_at", "Time of the last drill (test restore)."),
+    ("drill_success", "drill_ok", "1 if the last drill succeeded."),
 )
 #: Metric, field of `CopyMetrics`, help.
 OF_DESTINATION = (
-    ("destination_success", "ok", "1 when the last copy to the destination ended well."),
+    ("destination_success", "ok", "1 if the last copy to the destination succeeded."),
     ("destination_last_success_timestamp_seconds", "success_at", "When a copy last reached the destination."),
 )
-#: Metrics of the last good snapshot, which a new success replaces all together.
+#: Metrics of the last good snapshot, which a new success replaces as a group.
 _SNAPSHOT = ("size_bytes", "stored_size_bytes", "duration_seconds", "revision", "verified", "keys")
 _SUCCESS = re.compile(rf'^{PREFIX}last_success_timestamp_seconds\{{cluster="((?:[^"\\\n]|\\.)*)"\}} ', re.MULTILINE)
 
@@ -44,7 +44,7 @@ class CopyMetrics(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Metrics(msgspec.Struct, frozen=True, kw_only=True):
-    """The backups of a cluster. None is not written; in an update it means "as before"."""
+    """The backups of a cluster. None is not written; in an update it means "unchanged"."""
 
     cluster: str
     attempt_at: float | None = None  # `OF_CLUSTER` says what each field means
@@ -62,7 +62,7 @@ class Metrics(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def label(destination: str) -> str:
-    """Remove what may be secret from a destination: user, password, query and fragment of a URL, the user of scp.
+    """Remove possible secrets from a destination: a URL's user, password, query and fragment, or an scp-style user.
 
     A password may contain `/`, `?` or `@`. Then everything before the last `@` is removed, even a part of the path.
     """
@@ -105,7 +105,7 @@ def _by_label(copies: Iterable[CopyMetrics]) -> Iterator[CopyMetrics]:
 
 
 def clusters_with_success(text: str) -> tuple[str, ...]:
-    """Return the names of the clusters that had a good backup, by the text of the file."""
+    """Return the clusters for which the file records a successful backup."""
     return tuple(
         re.sub(r'\\(["\\n])', lambda escape: "\n" if escape[1] == "n" else escape[1], name)
         for name in _SUCCESS.findall(text)
@@ -115,9 +115,9 @@ def clusters_with_success(text: str) -> tuple[str, ...]:
 def merge(previous: str, new: Metrics) -> str:
     """Update the text of the file.
 
-    A failed attempt leaves the last success as it is, with its snapshot. A success replaces all metrics of the
-    snapshot, also those that are not known of the new one. Other clusters stay, and so do destinations that are missing
-    in `new`: a forgotten one gets old and is noticed. To drop them, delete the file.
+    A failed attempt keeps the last success and its snapshot's metrics. A success replaces all snapshot metrics, even
+    those that are unknown for the new one. Other clusters are kept, and so are destinations that are missing from
+    `new`, so that a forgotten destination triggers an age alert. To drop them, delete the file.
     """
     of_snapshot = [f'{PREFIX}{name}{{cluster="{escaped(new.cluster)}"}}' for name in _SNAPSHOT]
     return prometheus.merge(previous, render(new), without=of_snapshot if new.attempt_ok else ())
@@ -133,7 +133,7 @@ def update(path: Path, new: Metrics) -> None:
 
 
 def write(path: Path, text: str) -> None:
-    """Replace the file at `path` in one step. Everybody can read it."""
+    """Replace the file at `path` atomically, and make it world-readable."""
     # The temporary file does not end in `.prom`, so that node_exporter does not read it.
     with atomic_path(path) as part:
         part.write_bytes(text.encode())

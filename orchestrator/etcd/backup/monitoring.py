@@ -1,4 +1,4 @@
-"""Tell monitoring how backups went: write the metrics file, and check the age of the newest snapshot."""
+"""Monitor backups: write the metrics file, and check the age of the newest snapshot."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ from orchestrator.etcd.backup import metrics
 from orchestrator.etcd.backup.catalogue import Catalogue
 from orchestrator.etcd.backup.plan import KIND
 from orchestrator.etcd.backup.records import Record
+from orchestrator.etcd.backup.retention import format_age
 from orchestrator.etcd.backup.steps import CheckCompleteParams, StoreParams, known_problem
+from orchestrator.text import elapsed
 
 T = TypeVar("T")
 
@@ -31,31 +33,31 @@ class Attempt:
     node: str = ""  # the node whose member is read; "" if none was chosen yet
 
 
-def resume(app: Connection, name: str, go_on: Callable[[str], T]) -> T:
-    """Resume a run with `go_on`. If it is a backup that began with a metrics file, write the result there.
+def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
+    """Resume a run with `resume_run`. If it is a backup that was started with a metrics file, write the result there.
 
     If the run cannot be resumed at all, the file stays as it is.
     """
     journalled = journal.read(runs.directory(runs.resolve(name)))
     plan, path = journalled.plan, journalled.meta.get(runs.METRICS)
     if plan.kind != KIND or journalled.ended or not path:
-        return go_on(journalled.run)
+        return resume_run(journalled.run)
     urls = next(plan.steps_of(StoreParams)).params.destinations
     attempt = Attempt(Path(path), urls, journalled.started, plan.nodes()[0])
     try:
-        outcome = go_on(journalled.run)
+        outcome = resume_run(journalled.run)
     except OrchestratorError as err:
         if err.run:
             write_failure(app, attempt, err)
         raise
-    # An incomplete recovery set, or a failed drill, is still that after the run was resumed.
+    # Resuming the run does not fix an incomplete recovery set or a failed drill.
     incomplete = any(known_problem(step, journalled.previous) for step in plan.steps_of(CheckCompleteParams))
     write_metrics(app, attempt, journalled.run, failed=incomplete)
     return outcome
 
 
 def write_failure(app: Connection, attempt: Attempt, err: BaseException) -> None:
-    """Like `write_metrics`, for a backup that ended with `err`. If that fails, too, `err` gets a note."""
+    """Like `write_metrics`, for a backup that failed with `err`. If writing fails too, `err` gets a note."""
     try:
         write_metrics(app, attempt, err.run if isinstance(err, OrchestratorError) else "", failed=True)
     except StoreError as also:
@@ -63,7 +65,7 @@ def write_failure(app: Connection, attempt: Attempt, err: BaseException) -> None
 
 
 def write_metrics(app: Connection, attempt: Attempt, run: str, *, failed: bool = False) -> None:
-    """Write the result of a backup into its metrics file, by what the destinations have."""
+    """Write the result of a backup into its metrics file, based on what the destinations contain."""
     stored: dict[str, Record] = {}
     for url in attempt.destinations if run else ():
         with contextlib.suppress(BackupError, HostError, ApiError):
@@ -107,12 +109,12 @@ def _cluster_of(path: Path, app: Connection) -> str:
 
 
 def age_problem(catalogues: Sequence[Catalogue], age_s: float, now: float) -> str:
-    """Return "" if there is a whole snapshot that is younger than `age_s`, else why not."""
+    """Return "" if a complete snapshot is newer than `age_s`, or else the problem."""
     # A time in the future comes from a wrong clock, and says nothing about the age.
     times = (s.record.at for c in catalogues for s in c.snapshots if not s.wrong)
     newest = max((at for at in times if at <= now), default=None)
     if newest is None:
-        return "there is no snapshot that is whole"
+        return "no complete snapshot found"
     if now - newest <= age_s:
         return ""
-    return f"the newest snapshot is {(now - newest) / 3600:.1f} h old, and --max-age is {age_s / 3600:.1f} h"
+    return f"the newest snapshot is {elapsed(now - newest)} old, but --max-age is {format_age(age_s)}"

@@ -1,20 +1,21 @@
-"""The results of commands about snapshots, as documents and as text."""
+"""The results of the snapshot commands, as documents and as text."""
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping, Sequence
 
+from orchestrator import suggest
 from orchestrator.cluster.stores import StoreEntry
 from orchestrator.etcd.backup.catalogue import Catalogue, StoredSnapshot
 from orchestrator.etcd.backup.destinations.url import subdirectory
 from orchestrator.etcd.backup.records import Record
 from orchestrator.etcd.backup.repository import Copy, default_directory
 from orchestrator.etcd.backup.retention import RetentionResult
+from orchestrator.etcd.backup.snapshot.output import compaction
 from orchestrator.etcd.backup.snapshot.snapshot import Snapshot
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.schema import Document, Shape
-from orchestrator.output.text import ago, bullets, columns
+from orchestrator.output.text import ago, bullets, columns, count
 from orchestrator.text import size
 
 #: The number of characters of a CA's checksum in the table.
@@ -30,7 +31,7 @@ class PlaceShape(Shape):
     """A destination that has a snapshot."""
 
     url: str  # The destination.
-    #: How the files differ from the record: one is missing or has another size. Empty if they do not. Only `etcd
+    #: How the files differ from the record: one is missing or has the wrong size. Empty if they do not. Only `etcd
     #: verify` reads the contents.
     wrong: str
     verified: str  # When the copy was last read completely.
@@ -42,19 +43,19 @@ class DrillShape(Shape):
     at: str  # When it ran.
     ok: bool  # Whether it succeeded.
     where: str  # The machine on which it ran.
-    text: str  # What was seen.
+    text: str  # A summary of the result.
 
 
 class SnapshotShape(Shape):
     """A snapshot of etcd."""
 
-    #: Cluster, time and revision. The files have this name, except a single unencrypted file with a name of its own.
+    #: Cluster, time and revision. The files have this name, except at a `FILE.db` destination.
     name: str
     at: str  # When it was taken.
     reason: str  # `manual`, `scheduled`, `pre-upgrade`, `pre-restore`, `pre-replace` or `pre-stop`.
     run: str | None  # The run that took it.
     cluster: str  # The name of the cluster in kubeadm's configuration.
-    authority: str  # SHA-256 of the certificate of the cluster's CA. It tells clusters with the same name apart.
+    authority: str  # SHA-256 of the cluster's CA certificate. It distinguishes clusters with the same name.
     node: str  # The node on which it was taken.
     etcd_version: str  # The version of the etcd member.
     kubernetes_version: str  # The version of the API server on the node.
@@ -66,7 +67,7 @@ class SnapshotShape(Shape):
     encrypted: bool  # Whether an identity is needed to read it.
     recovery_set: bool  # Whether the recovery set, which new machines need, is stored with it.
     members: list[str]  # The names of the etcd members at that time.
-    pin: str  # Why it is kept for ever. Empty if it is not pinned.
+    pin: str  # Why it is pinned. Empty if it is not pinned.
     verified: str  # When a copy was last read completely, by the backup or by `etcd verify`.
     drill: DrillShape | None  # The last test restore. Null without one.
     places: list[PlaceShape]  # The destinations that have it.
@@ -80,7 +81,7 @@ class UnreadableShape(Shape):
 
 
 class UnrecordedShape(Shape):
-    """A snapshot of another tool."""
+    """A snapshot from another tool."""
 
     file: str  # The file name, which commands accept as a snapshot.
     where: str  # The destination.
@@ -95,15 +96,16 @@ class SnapshotList(Document):
     snapshots: list[SnapshotShape]  # Newest first. A snapshot at several destinations is listed once.
     unreadable: list[UnreadableShape]  # Destinations and records that could not be read.
     strays: list[str]  # Data files that belong to no record, with their destination.
-    unrecorded: list[UnrecordedShape]  # Snapshots of other tools, newest first at each destination.
+    unrecorded: list[UnrecordedShape]  # Snapshots from other tools, newest first at each destination.
 
 
-def format_backup(record: Record, copies: Sequence[StoredSnapshot]) -> str:
-    """Describe a new snapshot, and end with its files and the command that restores it."""
+def format_backup(record: Record, copies: Sequence[StoredSnapshot], took: str) -> str:
+    """Describe a new snapshot, ending with its files and the command that restores it."""
     kind = "encrypted" if record.encrypted else "not encrypted"
     more = ", with a recovery set" if record.recovery else ""
     lines = [
-        f"{record.name}: revision {record.revision}, {record.keys} keys, verified",
+        f"Backed up etcd in {took}: revision {record.revision}, {count(record.keys, 'key')}, verified.",
+        f"Name:    {record.name}",
         f"Size:    {size(record.size_bytes)} ({size(record.data.size_bytes)} stored, {kind}{more})",
         *(f"File:    {subdirectory(_url(copy), copy.record.data.file)}" for copy in copies),
         f"Restore: {_restore_command(copies[0])}",
@@ -116,7 +118,7 @@ def _url(copy: StoredSnapshot) -> str:
     return copy.record.node + copy.url.removeprefix("node") if copy.url.startswith("node:/") else copy.url
 
 
-def _restore_command(copy: StoredSnapshot) -> str:
+def _restore_command(copy: StoredSnapshot) -> suggest.Suggestion:
     record = copy.record
     if not record.data.file.startswith(record.name):  # a plain file that the user named
         arguments = [subdirectory(_url(copy), record.data.file)]
@@ -126,7 +128,7 @@ def _restore_command(copy: StoredSnapshot) -> str:
         arguments = [record.name, "--from", _url(copy)]
     if record.encrypted:
         arguments += ["-i", "KEY_FILE"]
-    return shlex.join(["orchestrator", "etcd", "restore", *arguments])
+    return suggest.orchestrator("etcd restore", *arguments)
 
 
 def _by_snapshot(catalogues: Sequence[Catalogue]) -> list[tuple[Record, dict[str, StoredSnapshot]]]:
@@ -138,7 +140,9 @@ def _by_snapshot(catalogues: Sequence[Catalogue]) -> list[tuple[Record, dict[str
     return sorted(snapshots.values(), key=lambda snapshot: (-snapshot[0].at, snapshot[0].name))
 
 
-def format_list(catalogues: Sequence[Catalogue], failed: Sequence[tuple[str, str]], now: float) -> str:
+def format_list(
+    catalogues: Sequence[Catalogue], failed: Sequence[tuple[str, str]], now: float, *, wide: bool = False
+) -> str:
     snapshots = _by_snapshot(catalogues)
     foreign = [(c.url, file) for c in catalogues for file in c.unrecorded]
     urls = [url for _, copies in snapshots for url in copies] + [url for url, _ in foreign]
@@ -148,20 +152,24 @@ def format_list(catalogues: Sequence[Catalogue], failed: Sequence[tuple[str, str
     rows += [(file.modified, _foreign_row(file, numbers[url], now)) for url, file in foreign]
     newest_first = [row for _, row in sorted(rows, key=lambda row: -row[0])]
     searched = f" in {', '.join(c.url for c in catalogues)}" if catalogues else ""
-    lines = columns(_HEAD, newest_first) if rows else [f"no snapshots{searched}"]
-    lines += ["", *(f"{number}  {url}" for url, number in numbers.items())] if numbers else []
+    optional = ["ETCD", "PIN", "VERIFIED", "DRILL", "ENCRYPTED", "REASON", "SIZE"]
+    if len({record.authority for record, _ in snapshots}) < 2:  # otherwise the CA distinguishes the clusters
+        optional.insert(0, "CA")
+    lines = columns(_HEAD, newest_first, optional=optional, wide=wide) if rows else [f"No snapshots found{searched}."]
+    lines += ["", *(f"DEST {number}: {url}" for url, number in numbers.items())] if numbers else []
     pinned = [f"{record.name}: {record.pin}" for record, _ in snapshots if record.pin]
     lines += ["", "PINNED", *bullets(pinned)] if pinned else []
     problems = [f"{s.url}: {s.wrong}" for _, copies in snapshots for s in copies.values() if s.wrong]
-    problems += [f"{c.url}/{name} is no record: {why}" for c in catalogues for name, why in c.unread]
+    problems += [f"{r.name} failed its last drill: {r.drill.text}" for r, _ in snapshots if r.drill and not r.drill.ok]
+    problems += [f"invalid record {c.url}/{name}: {why}" for c in catalogues for name, why in c.unread]
     known = {(url, file.name) for url, file in foreign}
     strays = ((c.url, name) for c in catalogues for name in c.strays if (c.url, name) not in known)
-    problems += [f"{url}: {name} belongs to no record" for url, name in strays]
-    problems += [f"{url} could not be read: {why}" for url, why in failed]
+    problems += [f"{url}: {name} has no record" for url, name in strays]
+    problems += [f"cannot read {url}: {why}" for url, why in failed]
     return "\n".join([*lines, *(["", "ATTENTION", *bullets(problems)] if problems else [])])
 
 
-_HEAD = ("NAME", "AGE", "CA", "SIZE", "ETCD", "REASON", "SECRET", "PIN", "VERIFIED", "DRILL", "AT")
+_HEAD = ("NAME", "AGE", "CA", "SIZE", "ETCD", "REASON", "ENCRYPTED", "PIN", "VERIFIED", "DRILL", "DEST")
 
 
 def _row(
@@ -177,20 +185,20 @@ def _row(
         record.reason,
         "yes" if record.encrypted else "no",
         "yes" if record.pin else "-",
-        ago(now - _proven_at(copies)),
+        ago(now - _verified_at(copies)),
         drill,
         ", ".join(f"{numbers[url]}{' (DAMAGED)' if copy.wrong else ''}" for url, copy in copies.items()),
     )
 
 
 def _foreign_row(file: StoreEntry, number: str, now: float) -> tuple[str, ...]:
-    known = {"NAME": file.name, "AGE": ago(now - file.modified), "SIZE": size(file.size_bytes), "AT": number}
+    known = {"NAME": file.name, "AGE": ago(now - file.modified), "SIZE": size(file.size_bytes), "DEST": number}
     return tuple((known | {"REASON": "not recorded"}).get(name, "-") for name in _HEAD)
 
 
-def _proven_at(copies: Mapping[str, StoredSnapshot]) -> float:
-    """Return when a copy was last read whole."""
-    return max(copy.record.proven_at for copy in copies.values())
+def _verified_at(copies: Mapping[str, StoredSnapshot]) -> float:
+    """Return when a copy was last read completely."""
+    return max(copy.record.verified_at for copy in copies.values())
 
 
 def list_document(catalogues: Sequence[Catalogue], failed: Sequence[tuple[str, str]], now: float) -> SnapshotList:
@@ -221,9 +229,9 @@ def _snapshot(record: Record, copies: Mapping[str, StoredSnapshot]) -> SnapshotS
         stored_size_bytes=record.data.size_bytes,
         recovery_set=record.recovery is not None,
         members=[peer.name for peer in record.members],
-        verified=iso(_proven_at(copies)) or "",
+        verified=iso(_verified_at(copies)) or "",
         drill=DrillShape(iso(drill.at) or "", drill.ok, drill.where, drill.text) if drill else None,
-        places=[PlaceShape(url, s.wrong, iso(s.record.proven_at) or "") for url, s in copies.items()],
+        places=[PlaceShape(url, s.wrong, iso(s.record.verified_at) or "") for url, s in copies.items()],
     )
 
 
@@ -233,7 +241,7 @@ def _snapshot(record: Record, copies: Mapping[str, StoredSnapshot]) -> SnapshotS
 class SnapshotVerified(Document):
     """The result of `etcd verify`.
 
-    Printed if at least one copy is complete. The exit code is 40 if any copy is damaged.
+    Printed if at least one copy is intact. The exit code is 40 if any copy is damaged.
     """
 
     where: str  # The file, or the snapshot and its destination.
@@ -244,8 +252,8 @@ class SnapshotVerified(Document):
     keys: int  # The number of live keys.
     leases: int  # The number of leases.
     storage_version: str  # The version of the data format. Empty before etcd 3.6.
-    members: list[str]  # The names of the etcd members, or the ids of members without a name.
-    alarms: list[str]  # Alarms in words. They survive a restore.
+    members: list[str]  # The names of the etcd members, or the IDs of members without a name.
+    alarms: list[str]  # Alarms, as text. They survive a restore.
     prefixes: dict[str, int]  # `/registry/pods`, with the API group if there is one, to the number of live keys.
     copies: list[Copy]  # For a recorded snapshot: the state at each selected destination that could be read.
 
@@ -264,29 +272,29 @@ def verified_document(where: str, snapshot: Snapshot, copies: Sequence[Copy] = (
 
 def format_verified(result: SnapshotVerified) -> str:
     lines = [
-        f"{result.where}: whole",
+        f"{result.where}: intact",
         f"  size          {size(result.size_bytes)}, sha256 {result.sha256}",
-        f"  revision      {result.revision}, compacted at {result.compact_revision or 'none'}",
+        f"  revision      {result.revision}, {compaction(result.compact_revision)}",
         f"  keys          {result.keys} live, {result.leases} leases",
-        f"  data of       etcd {result.storage_version or 'before 3.6'}",
-        f"  members       {', '.join(result.members) or 'none known'}",
+        f"  data format   etcd {result.storage_version or 'before 3.6'}",
+        f"  members       {', '.join(result.members) or 'unknown'}",
     ]
     lines += [f"  ALARM         {alarm}" for alarm in result.alarms]
     several = len(result.copies) > 1
-    lines += [f"  {'at' if several else 'recovery set':12}  {_copy(c, several=several)}" for c in result.copies]
+    lines += [f"  {'copy' if several else 'recovery set':12}  {_copy(c, several=several)}" for c in result.copies]
     largest = sorted(result.prefixes.items(), key=lambda prefix: (-prefix[1], prefix[0]))
-    lines += ["", *columns(("KEYS UNDER", "LIVE"), [(name, str(number)) for name, number in largest[:_PREFIXES]])]
+    lines += ["", *columns(("PREFIX", "KEYS"), [(name, str(number)) for name, number in largest[:_PREFIXES]])]
     if len(largest) > _PREFIXES:
-        lines.append(f"... and {len(largest) - _PREFIXES} more (-o json has them all)")
+        lines.append(f"... and {len(largest) - _PREFIXES} more (-o json lists them all)")
     return "\n".join(lines)
 
 
 def _copy(copy: Copy, *, several: bool) -> str:
     """Describe a copy. The only copy is already named in the first line, so only its recovery set is described."""
     if copy.wrong or not copy.there:
-        return f"{copy.url}: {f'NOT WHOLE, {copy.wrong}' if copy.there else 'no copy there'}"
-    recovery = {None: "none", "": "whole"}.get(copy.recovery_set, f"NOT ENOUGH FOR A REBUILD, {copy.recovery_set}")
-    return f"{copy.url}: whole; recovery set: {recovery}" if several else recovery
+        return f"{copy.url}: {f'DAMAGED, {copy.wrong}' if copy.there else 'no copy there'}"
+    recovery = {None: "none", "": "complete"}.get(copy.recovery_set, f"UNUSABLE FOR A REBUILD, {copy.recovery_set}")
+    return f"{copy.url}: intact; recovery set: {recovery}" if several else recovery
 
 
 # ---- prune ------------------------------------------------------------------------------------------------------
@@ -298,8 +306,8 @@ class JudgedShape(Shape):
     where: str  # The destination.
     name: str  # The name of the snapshot.
     at: str  # When it was taken.
-    keep: bool  # Whether it stays. If not, it was deleted, or would be.
-    rules: list[str]  # The rules that keep it, the strongest first, or the reason why it goes. Texts.
+    keep: bool  # Whether it is kept. If not, it was deleted, or would be.
+    rules: list[str]  # The rules that keep it, the strongest first, or why it is deleted. Free text.
 
 
 class SnapshotsPruned(Document):
@@ -309,10 +317,19 @@ class SnapshotsPruned(Document):
     snapshots: list[JudgedShape]  # All snapshots, by destination, newest first.
 
 
-def format_pruned(url: str, judged: Sequence[RetentionResult], now: float, *, dry_run: bool) -> str:
-    verb = "would go" if dry_run else "removed"
-    rows = [(j.record.name, ago(now - j.record.at), "stays" if j.keep else verb, "; ".join(j.rules)) for j in judged]
-    return "\n".join([url, *columns(("NAME", "AGE", "", "WHY"), rows)] if rows else [url, "no snapshots"])
+def format_pruned(
+    url: str, results: Sequence[RetentionResult], now: float, *, dry_run: bool, wide: bool = False
+) -> str:
+    """Format what the policy keeps and deletes at one destination."""
+    if not results:
+        return f"No snapshots found in {url}."
+    deleted = sum(not result.keep for result in results)
+    summary = f"{'Would delete' if dry_run else 'Deleted'} {deleted} of {count(len(results), 'snapshot')} in {url}"
+    rows = [
+        (result.record.name, ago(now - result.record.at), "keep" if result.keep else "delete", "; ".join(result.rules))
+        for result in results
+    ]
+    return "\n".join([summary, *columns(("NAME", "AGE", "ACTION", "REASON"), rows, wide=wide)])
 
 
 def pruned_document(results: Sequence[tuple[str, Sequence[RetentionResult]]], *, dry_run: bool) -> SnapshotsPruned:
@@ -321,7 +338,7 @@ def pruned_document(results: Sequence[tuple[str, Sequence[RetentionResult]]], *,
         dry_run=dry_run,
         snapshots=[
             JudgedShape(url, j.record.name, iso(j.record.at) or "", j.keep, list(j.rules))
-            for url, judged in results
-            for j in judged
+            for url, decisions in results
+            for j in decisions
         ],
     )

@@ -1,4 +1,4 @@
-"""Plan a backup of etcd: take a snapshot, collect the recovery set, store both, delete what is expired."""
+"""Plan a backup of etcd: take a snapshot, collect the recovery set, store both, delete old snapshots."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from orchestrator.etcd.drill.steps import DrillParams
 from orchestrator.steps.hooks import TidyParams
 
 KIND = "backup"
-#: Enough for a large database over a slow line.
+#: Enough for a large database over a slow link.
 SNAPSHOT_S = 1800.0
 RECOVERY_S = 300.0
 DRILL_S = 3600.0
@@ -31,21 +31,21 @@ class BackupRequest:
     node: str = ""  # where the snapshot is taken; "" for a healthy follower
     destinations: tuple[str, ...] = ()  # none for this user's directory
     reason: str = "manual"  # one of `etcd.backup.records.REASONS`
-    recipients: tuple[str, ...] = ()  # public keys of age; none for no encryption
+    recipients: tuple[str, ...] = ()  # age public keys; none for no encryption
     level: int | None = 3  # the compression level of zstd; None for no compression
-    recovery: bool = True  # store a recovery set, too. It needs a recipient
+    recovery: bool = True  # also store a recovery set. This needs a recipient
     keep: str = ""  # the retention policy, as `--keep` takes it; "" deletes nothing
-    pin: str = ""  # why the snapshot is kept for ever; "" if it is not
+    pin: str = ""  # why the snapshot is pinned; "" if it is not
     drill: bool = False  # restore the snapshot into a temporary etcd before it is stored
 
-    unfinished: tuple[str, ...] = ()  # runs that have not ended well. Their snapshots stay
-    superseded: tuple[str, ...] = ()  # plans of failed runs whose files are not needed any more
-    used: tuple[str, ...] = ()  # directories that got a snapshot from an earlier backup, and are gone
-    #: The node whose disk has the lock of the run, for when the API is down or takes no writes, as under an alarm. All
-    #: runs then use the same node. "" if the lock is in the API.
+    unfinished: tuple[str, ...] = ()  # runs that have not completed. Their snapshots are kept
+    superseded: tuple[str, ...] = ()  # plans of failed runs whose files are no longer needed
+    used: tuple[str, ...] = ()  # directories that received an earlier backup, but no longer exist
+    #: The node whose disk holds the run's lock while the API is down or rejects writes, as during an alarm. All runs
+    #: then use the same node. "" if the lock is a Lease.
     lock: str = ""
     hosts: tuple[RecordedHost, ...] = ()  # for the snapshot's record
-    recovery_node: str = ""  # the control plane whose files make the recovery set; "" for `node`
+    recovery_node: str = ""  # the control plane node that provides the recovery set; "" for `node`
     servers: tuple[str, ...] = ()  # hosts with an API server, if `node` has none
 
 
@@ -81,7 +81,7 @@ def backup(request: BackupRequest) -> Plan:
             yield step(steps.CheckCompleteParams(file=staged), FILE_S, mark="/drill")
 
     build.wave(in_order())
-    return build.plan(KIND, f"back up etcd of {request.node}")
+    return build.plan(KIND, f"back up etcd from {request.node}")
 
 
 def undo(run: str, plan: Plan, previous: Past) -> Plan:
@@ -90,4 +90,4 @@ def undo(run: str, plan: Plan, previous: Past) -> Plan:
     leftovers: list[Step[Any]] = [*plan.steps_of(steps.UnstageParams), *plan.steps_of(TidyParams)]
     if previous and leftovers:
         build.wave([build.step(step.node, step.params, step.timeout_s) for step in leftovers])
-    return build.plan("release", f"release {run}")
+    return build.plan("release", f"undo {run}")

@@ -1,4 +1,4 @@
-"""The record of a snapshot: a JSON file beside it. Pure.
+"""The record of a snapshot: a JSON file next to it. Pure.
 
 A destination has `NAME.db` (with `.zst` if it is compressed, then `.age` if it is encrypted), the record `NAME.json`,
 and optionally the recovery set `NAME.recovery.tar` with the same endings.
@@ -20,14 +20,14 @@ SHAPE = 1
 RECORD = ".json"
 DATA = ".db"
 RECOVERY = ".recovery.tar"
-#: Of stored files: plain, compressed, encrypted, both.
+#: The suffixes of stored files: plain, compressed, encrypted, both.
 ENDINGS = ("", ".zst", ".age", ".zst.age")
-#: Why a snapshot was taken. Those that begin with `pre-` stay until their run has ended well.
+#: Why a snapshot was taken. Those that begin with `pre-` are kept until their run has completed.
 REASONS = ("manual", "scheduled", "pre-upgrade", "pre-restore", "pre-replace", "pre-stop")
 
 _NAME = re.compile(r"[a-z0-9](?:[a-z0-9.-]{0,80}[a-z0-9])?-[0-9]{8}T[0-9]{6}Z-r[0-9]+")
-_REMEDY = "see what wrote that file"
-#: The beginning of a record, even if the rest is lost.
+_REMEDY = "find out what wrote that file"
+#: Matches the start of a record, even a truncated one.
 _BEGINNING = re.compile(rb'\s*\{\s*"name"')
 
 
@@ -38,7 +38,7 @@ class Part(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
-    """A member of etcd when the snapshot was taken. `id` is in hex, as etcd prints it."""
+    """An etcd member at the time the snapshot was taken. `id` is in hex, as etcd prints it."""
 
     id: str
     name: str
@@ -47,7 +47,7 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RecordedHost(msgspec.Struct, frozen=True):
-    """A host with an API server or a member of etcd, and how it is reached."""
+    """A host with an API server or an etcd member, and its address."""
 
     name: str
     address: str
@@ -62,7 +62,7 @@ class KeyHash(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Drill(msgspec.Struct, frozen=True, kw_only=True):
-    """The last test of a restore."""
+    """The last test restore."""
 
     at: float  # seconds since the epoch
     ok: bool
@@ -76,7 +76,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     reason: str  # one of `REASONS`
     cluster: str  # the cluster's name in kubeadm's configuration
     cluster_id: str  # etcd's id of the cluster, in hex
-    authority: str  # SHA-256 of the certificate of the cluster's CA, in hex
+    authority: str  # SHA-256 of the cluster's CA certificate, in hex
     node: str  # the node where it was taken
     etcd: str  # the version of the member
     kubernetes: str  # the version of the API server on that node
@@ -93,16 +93,16 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     raft_index: int = 0
     raft_term: int = 0
     prefixes: dict[str, int] = {}  # `/registry/pods` -> live keys under it
-    alarms: tuple[str, ...] = ()  # in words. They survive a restore
+    alarms: tuple[str, ...] = ()  # as text. They survive a restore
     recovery: Part | None = None  # the stored recovery set; None without one
-    recipients: tuple[str, ...] = ()  # public keys of age; none if the files are not encrypted
+    recipients: tuple[str, ...] = ()  # age public keys; none if the files are not encrypted
     tool: str = ""
-    pin: str = ""  # why it is kept for ever; "" if it is not
-    drill: Drill | None = None  # the last test of a restore; None without one
-    hashed: KeyHash | None = None  # None if the member did not tell the hash at this revision
+    pin: str = ""  # why it is pinned; "" if it is not
+    drill: Drill | None = None  # the last test restore; None without one
+    hashed: KeyHash | None = None  # None if the member did not report the hash at this revision
     #: For a restore while the API is down. Empty for kubeadm's etcd, whose members are named after their nodes.
     hosts: tuple[RecordedHost, ...] = ()
-    verified: float = 0.0  # when this copy was last read whole since it was stored; 0.0 if never
+    verified: float = 0.0  # when this copy was last read completely since it was stored; 0.0 if never
 
     @property
     def encrypted(self) -> bool:
@@ -111,15 +111,15 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def of_kubernetes(self) -> bool:
-        """The snapshot has keys of an API server. The etcd of an application has none.
+        """The snapshot contains an API server's keys, unlike a snapshot of an application's etcd.
 
         They need not be under `/registry/`. Source: kube-apiserver, `--etcd-prefix`; every cluster has namespaces.
         """
         return any(p.startswith("/registry/") or p.endswith(("/namespaces", "/registry")) for p in self.prefixes)
 
     @property
-    def proven_at(self) -> float:
-        """When this copy was last read whole. That is also done when the snapshot is taken and stored."""
+    def verified_at(self) -> float:
+        """When this copy was last read completely. That also happens when the snapshot is taken and stored."""
         return max(self.at, self.verified)
 
     @property
@@ -143,7 +143,7 @@ def is_snapshot_name(file: str) -> bool:
 
 
 def is_record(content: bytes) -> bool:
-    """Check whether a JSON file is a record, even a damaged one. Other tools also write JSON beside their snapshots."""
+    """Check whether a JSON file is a record, even a damaged one. Other tools write JSON files too."""
     return bool(_BEGINNING.match(content)) or b'"shape"' in content
 
 
@@ -159,7 +159,7 @@ class _RecordVersion(msgspec.Struct):
 
 
 def decode(content: bytes, file: str, where: str) -> Record:
-    """Decode a record. The files that it names must begin with its own name, so that it names no others."""
+    """Decode a record. Its files must share its name, so that it cannot refer to unrelated files."""
     where = f"{where}/{file}"
     record = decode_as(Record, content, where, "a snapshot")
     stem = file.removesuffix(RECORD)
@@ -167,20 +167,20 @@ def decode(content: bytes, file: str, where: str) -> Record:
         part.file not in {stem + kind + end for end in ENDINGS} or part.size_bytes < 0
         for part, kind in zip(record.files, (DATA, RECOVERY), strict=False)
     ):
-        raise SnapshotInvalid(f"{where} names files that it may not", remedy=_REMEDY)
+        raise SnapshotInvalid(f"{where} refers to files that do not belong to it", remedy=_REMEDY)
     return record
 
 
 def decode_as(kind: type[T], content: bytes, where: str, what: str) -> T:
-    """Decode the record of a backup. A record of a later format is refused."""
+    """Decode the record of a backup. Refuse a record in a newer format."""
     with contextlib.suppress(msgspec.MsgspecError, UnicodeDecodeError):
         version = decoder(_RecordVersion).decode(content)
         if version.shape > SHAPE:
             raise SnapshotInvalid(
-                f"{where} was written by a later version of orchestrator ({version.tool})",
-                remedy="upgrade orchestrator",
+                f"{where} was written by a newer version of orchestrator ({version.tool})",
+                remedy="upgrade to that version or a newer one",
             )
     try:
         return decoder(kind).decode(content)
     except (msgspec.MsgspecError, UnicodeDecodeError) as err:
-        raise SnapshotInvalid(f"{where} is no record of {what}: {err}", remedy=_REMEDY) from err
+        raise SnapshotInvalid(f"{where} is not a valid record of {what}: {err}", remedy=_REMEDY) from err

@@ -1,4 +1,4 @@
-"""The tar archive of a recovery set. It has the keys of a cluster, so it is only opened in memory."""
+"""The tar archive of a recovery set. It contains the cluster's keys, so it is only opened in memory."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from orchestrator.etcd.backup.recovery_set import (
     RecoverySetInfo,
 )
 
-#: Most of a set are etcd's programs.
+#: etcd's binaries make up most of a set.
 LIMIT_BYTES = 1 << 30
 #: In the archive for a host: the directory with the host's files, and the configuration of `kubeadm init`.
 HOST, CONFIGURATION = "host", "kubeadm.yaml"
@@ -33,7 +33,7 @@ HOST, CONFIGURATION = "host", "kubeadm.yaml"
 
 @dataclass(frozen=True, slots=True)
 class ArchivedFile:
-    """A file as it was on its host. The owner is numeric, for a new machine may have other user names."""
+    """A file as it was on its host. The owner is numeric, because a new machine may have different user names."""
 
     content: bytes
     mode: int = 0o600
@@ -50,8 +50,8 @@ class RecoverySet:
 
 
 def with_configuration(archive: bytes, configuration: Callable[[], str]) -> bytes:
-    """Add kubeadm's configuration to a set from a host without kubectl. It is only asked for if the set lacks it."""
-    with _open(io.BytesIO(archive), "what was packed") as tar:
+    """Add kubeadm's configuration to a set from a host without kubectl. It is fetched only if the set lacks it."""
+    with _open(io.BytesIO(archive), "the collected archive") as tar:
         complete = CONFIGMAPS in map(_path, tar.getnames())
     if complete or not (text := configuration()):
         return archive
@@ -65,13 +65,13 @@ def with_configuration(archive: bytes, configuration: Callable[[], str]) -> byte
 
 
 def with_layout(archive: bytes, layout: HostLayout) -> bytes:
-    """Add to a set where its host has its files."""
+    """Add the host's file layout to a set."""
     return _append(archive, LAYOUT, msgspec.json.encode(layout))
 
 
 def _append(archive: bytes, name: str, content: bytes) -> bytes:
     file = io.BytesIO(archive)
-    with _open(file, "what was packed", append=True) as tar:
+    with _open(file, "the collected archive", append=True) as tar:
         _add(tar, name, ArchivedFile(content))
     return file.getvalue()
 
@@ -84,31 +84,31 @@ def read(archive: IO[bytes], where: str) -> RecoverySet:
 def check_collected(archive: IO[bytes], node: str) -> tuple[str, ...]:
     """Check a new set, and return warnings for the operator.
 
-    A file that the node should have is an error, for the operator can still provide it. A file that the cluster never
-    had on its nodes, such as the key of an external CA, is only a warning: no backup could have it.
+    A missing file that the node should have is an error, because the operator can still provide it. A file that was
+    never on the nodes, such as the key of an external CA, is only a warning, because no backup could contain it.
     """
-    files = _unpack(archive, f"what {node} packed")
+    files = _unpack(archive, f"the archive from {node}")
     texts = _texts(files)
     optional = recovery_set.optional_files(texts, files)
     missing = recovery_set.missing_files(texts, files)
     if lost := [path for path in missing if path not in optional]:
         # Source: `collect_recovery_set.sh`.
-        remedies = [f"see that the API server answers, or install kubectl on {node}"] if CONFIGMAPS in lost else []
+        remedies = [f"check that the API server responds, or install kubectl on {node}"] if CONFIGMAPS in lost else []
         if set(lost) - {CONFIGMAPS}:
-            remedies.append(f"see why {node} has not all of these files")
+            remedies.append(f"find out why these files are missing on {node}")
         raise BackupError(
             f"the recovery set of {node} lacks files that a rebuild needs: {', '.join(lost)}",
-            remedy=f"{'; '.join(remedies)}; or leave the set out: --no-recovery-set",
+            remedy=f"{'; '.join(remedies)}; or skip the set with --no-recovery-set",
         )
-    by_hand = "`etcd restore --onto` cannot use its recovery set, so a rebuild is manual"
+    by_hand = "`etcd restore --onto` cannot use its recovery set, so you would have to rebuild manually"
     if missing:
-        return (f"{node} has no {', '.join(missing)}: {by_hand}; back up what the set lacks, too",)
+        return (f"{node} has no {', '.join(missing)}: {by_hand}; back up the missing files separately",)
     try:
         if why := recovery_set.why_not_rebuilt(texts):
             return (f"{node} {why}: {by_hand}",)
         info = recovery_set.parse_set(texts, files.keys())
     except OrchestratorError as err:
-        err.remedy = f"see to it on {node}; or leave the set out: --no-recovery-set"
+        err.remedy = f"fix that on {node}, or skip the set with --no-recovery-set"
         raise
     return recovery_set.rebuild_warnings(info, texts)
 
@@ -120,7 +120,7 @@ def _open(archive: IO[bytes], where: str, *, append: bool = False) -> Iterator[t
             yield tar
     except (tarfile.TarError, EOFError, OSError) as err:
         raise SnapshotInvalid(
-            f"{where} is no recovery set: {err}", remedy="name a file NAME.recovery.tar.zst.age, as it was stored"
+            f"{where} is not a recovery set: {err}", remedy="use an unmodified NAME.recovery.tar.zst.age file"
         ) from err
 
 
@@ -134,7 +134,7 @@ def _unpack(archive: IO[bytes], where: str) -> dict[str, ArchivedFile]:
                     content.read(), entry.mode & 0o7777, entry.uid, entry.gid, entry.mtime
                 )
     if strange := [name for name in files if ".." in name.split("/")]:
-        raise SnapshotInvalid(f"{where} names {strange[0]}, which no set does", remedy="see who wrote that file")
+        raise SnapshotInvalid(f"{where} contains the invalid path {strange[0]}", remedy="find out what wrote that file")
     return files
 
 
@@ -147,13 +147,13 @@ def _texts(files: Mapping[str, ArchivedFile]) -> dict[str, str]:
 
 
 def _path(name: str) -> str:
-    """Return the key in `RecoverySet.files`. The host packs its files without the first slash."""
+    """Return the key in `RecoverySet.files`. The host packs its files without the leading slash."""
     name = name.removeprefix("./")
     return name if name == CONFIGMAPS or name.startswith("tools/") else f"/{name}"
 
 
 def pack_for_node(source: RecoverySet, node: NewMember, members: Iterable[NewMember], aside: str) -> bytes:
-    """Pack the files of one control plane as a tar archive. Its static pods go into the directory `aside`."""
+    """Pack the files of one control plane node as a tar archive. Its static pods go into the directory `aside`."""
     members, out = tuple(members), io.BytesIO()
     with tarfile.open(fileobj=out, mode="w") as tar:
         for path, file in sorted(source.files.items()):
@@ -173,7 +173,7 @@ def pack_for_node(source: RecoverySet, node: NewMember, members: Iterable[NewMem
 
 
 def _is_kubeconfig(path: str) -> bool:
-    """Check for a kubeconfig of kubeadm. It has a node's own certificate, which expires: kubeadm creates a new one."""
+    """Check for a kubeadm kubeconfig. It contains a node's own, expiring certificate, so kubeadm creates a new one."""
     return path.startswith("/etc/kubernetes/") and path.endswith(".conf") and path.count("/") == 3
 
 

@@ -1,8 +1,8 @@
 """Parse a recovery set, and adapt its files to another node. Pure.
 
-A set is taken on one control plane. The CAs, the key of service accounts, the API server's own files and the structure
-of the manifests are the same on every control plane, and are copied. Certificates, kubeconfigs, names and addresses
-differ, and are created or replaced.
+A set comes from one control plane node. The CAs, the service account key, the API server's own files and the structure
+of the manifests are the same on every control plane node, so they are copied. Certificates, kubeconfigs, names and
+addresses differ, so they are created or replaced.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from dataclasses import dataclass
 import msgspec
 import yaml
 
+from orchestrator import suggest
 from orchestrator.cluster.facts import kubeadm
 from orchestrator.cluster.facts.kubeadm import Manifest
 from orchestrator.cluster.facts.layout import HostLayout
@@ -37,9 +38,9 @@ SHARED = tuple(
 )  # fmt: skip
 #: Keys that may be kept elsewhere. Source: kubeadm's documentation, "External CA mode".
 _KEYS = frozenset(path for path in SHARED if path.endswith("ca.key"))
-#: Files that are missing if etcd is not a static pod of kubeadm.
+#: Files that are missing if etcd is not a kubeadm static pod.
 _ETCD = frozenset((f"{MANIFESTS}/etcd.yaml", f"{PKI}/etcd/ca.crt", f"{PKI}/etcd/ca.key"))
-#: Certificates and keys of one control plane, which kubeadm creates on each. Source: `kubeadm init phase certs all`,
+#: Per-node certificates and keys, which kubeadm creates on each node. Source: `kubeadm init phase certs all`,
 #: 1.36.
 SIGNED = tuple(
     f"{PKI}/{name}.{end}"
@@ -49,8 +50,8 @@ SIGNED = tuple(
     )
     for end in ("crt", "key")
 )  # fmt: skip
-#: Files of the kubelet. A node's name and address may be in any of them. Source: "Configuring each kubelet in your
-#: cluster using kubeadm": flags of users are in /etc/default with deb packages, in /etc/sysconfig with rpm packages.
+#: The kubelet's files. A node's name and address may be in any of them. Source: "Configuring each kubelet in your
+#: cluster using kubeadm": user flags are in /etc/default with deb packages, in /etc/sysconfig with rpm packages.
 KUBELET = (
     "/var/lib/kubelet/config.yaml", "/var/lib/kubelet/instance-config.yaml", "/var/lib/kubelet/kubeadm-flags.env",
     "/etc/default/kubelet", "/etc/sysconfig/kubelet",
@@ -68,12 +69,11 @@ _MEMBERS = re.compile(r"(--initial-cluster=)([^\s\"]+)")
 _ENDPOINT = re.compile(r"container-?runtime-?endpoint[:=]\s*\"?([^\s\"]+)", re.IGNORECASE)
 _PROVIDER = re.compile(r"--provider-id[= ]([^\s\"]+)")
 _PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
-BY_HAND = "rebuild by hand from the files of the set: orchestrator help disaster-recovery"
 
 
 @dataclass(frozen=True, slots=True)
 class NewMember:
-    """A control plane: the name of the node and of its member, the member's peer URL, the node's address."""
+    """A control plane node: its name (also the member's name), the member's peer URL, and its address."""
 
     name: str
     peer: str
@@ -82,14 +82,14 @@ class NewMember:
 
 @dataclass(frozen=True, slots=True)
 class RecoverySetInfo:
-    node: str  # the control plane where the set was taken
+    node: str  # the control plane node where the set was taken
     address: str
     data: str  # the path of etcd's data directory on the host
     manifests: Mapping[str, Manifest]
     configuration: str  # kubeadm's ClusterConfiguration, in YAML
     api_version: str  # of that configuration
     port: str  # the port of API servers
-    runtime: str  # the socket of the container runtime; "" if no file names it
+    runtime: str  # the socket of the container runtime; "" if no file specifies it
     provider: str  # the node's provider id; "" without one
     hostname_override: bool  # the kubelet gets the node's name by a flag, not from the host
     restore_tool: str  # the path in the set of the binary that restores snapshots; "" if it has none
@@ -111,7 +111,7 @@ def kubelet_files(layout: HostLayout) -> tuple[str, ...]:
 
 
 def why_not_rebuilt(texts: Mapping[str, str]) -> str:
-    """Return how the set's node differs from those that a rebuild can create, as words after its name; "" if not."""
+    """Return how the set's node differs from those that a rebuild can create, as a phrase after its name, or ""."""
     pki, etcd = layout_of(texts).pki, _manifests(texts).get("etcd")
     if pki == PKI and CONFIGMAPS in texts:
         pki = _cluster_configuration(texts[CONFIGMAPS])[2]
@@ -129,12 +129,13 @@ def parse_set(texts: Mapping[str, str], files: Collection[str]) -> RecoverySetIn
     if missing := missing_files(texts, files):
         raise Refused(
             f"the recovery set lacks {', '.join(missing)}",
-            remedy="use another set: `orchestrator etcd list` shows snapshots with one; what an authority outside of "
-            "kubeadm signs, and etcd outside of the control planes, are rebuilt by hand",
+            remedy="with an external CA or an external etcd, you have to rebuild manually\n"
+            f"otherwise use another snapshot's set: {suggest.orchestrator('etcd list')}",
         )
     if why := why_not_rebuilt(texts):
         raise Refused(
-            f"--onto creates only kubeadm's default layout, and the recovery set's node {why}", remedy=BY_HAND
+            f"--onto creates only kubeadm's default layout, but the recovery set's node {why}",
+            remedy=f"rebuild manually from the files in the set: {suggest.orchestrator('help disaster-recovery')}",
         )
     etcd, server = manifests["etcd"], manifests["kube-apiserver"]
     configuration, version, _ = _cluster_configuration(texts[CONFIGMAPS])
@@ -182,7 +183,7 @@ def _in_certificate_directory(paths: Iterable[str], texts: Mapping[str, str]) ->
 
 
 def referenced_files(text: str, component: str = "kube-apiserver") -> tuple[tuple[str, str], ...]:
-    """Return each flag in a component's manifest that names a file, and the path of the file on the host."""
+    """Return each flag in a component's manifest that refers to a file, and the path of the file on the host."""
     mounts = kubeadm.host_mounts(text, component)
     return tuple((flag, kubeadm.host_path(path, mounts)) for flag, path in _FILE.findall(text))
 
@@ -193,7 +194,7 @@ def encryption_config_path(text: str) -> str:
 
 
 def kms_socket_script(text: str) -> str:
-    """Return a script for sed(1) that replaces the sockets of KMS plugins by their paths on the host."""
+    """Return a script for sed(1) that replaces the sockets of KMS plugins with their paths on the host."""
     # Replaced sockets are marked until the end: a path of the host may also be a mount path in the container.
     lines = []
     for inner, outer in kubeadm.host_mounts(text, "kube-apiserver"):
@@ -203,7 +204,7 @@ def kms_socket_script(text: str) -> str:
 
 
 def optional_files(texts: Mapping[str, str], files: Collection[str]) -> frozenset[str]:
-    """Return the required files that some clusters do not have on their hosts. These are rebuilt by hand."""
+    """Return the required files that some clusters do not have on their hosts. Such clusters are rebuilt manually."""
     optional = _KEYS if f"{MANIFESTS}/etcd.yaml" in files else _KEYS | _ETCD
     return frozenset(_in_certificate_directory(optional, texts))
 
@@ -216,9 +217,9 @@ def rebuild_warnings(info: RecoverySetInfo, texts: Mapping[str, str]) -> tuple[s
     if info.kubelet_config != KUBELET[0]:
         warnings.append(kubelet_unit_warning(info))
     elif KUBELET[0] not in texts:
-        warnings.append(f"{node} has no {KUBELET[0]}: the kubelets of new machines need settings of their own")
+        warnings.append(f"{node} has no {KUBELET[0]}: new machines will need their own kubelet config")
     if any(_TWO_ADDRESSES.search(text) for text in texts.values()):
-        warnings.append(f"{node} has two addresses: only {node} can be made of its set, others have to join it")
+        warnings.append(f"{node} has two addresses: its set can rebuild only {node}; other nodes must join it")
     return tuple(warnings)
 
 
@@ -243,7 +244,7 @@ def _cluster_configuration(text: str) -> tuple[str, str, str]:
         version, directory = str(parsed["apiVersion"]), parsed.get("certificatesDir", PKI)
     except (yaml.YAMLError, StopIteration, KeyError, TypeError, AttributeError) as err:
         raise FactUnreadable(
-            f"the recovery set has no ClusterConfiguration of kubeadm ({type(err).__name__})", remedy="use another set"
+            f"the recovery set has no kubeadm ClusterConfiguration ({type(err).__name__})", remedy="use another set"
         ) from err
     return str(configuration), version, str(directory).rstrip("/")
 
@@ -254,7 +255,7 @@ def _data_directory(etcd: Manifest) -> str:
         volumes = yaml.safe_load(etcd.text)["spec"]["volumes"]
         return str(next(v["hostPath"]["path"] for v in volumes if v["name"] == "etcd-data"))
     except (yaml.YAMLError, StopIteration, KeyError, TypeError) as err:
-        raise FactUnreadable("etcd.yaml names no directory for its data", remedy="use another set") from err
+        raise FactUnreadable("etcd.yaml specifies no data directory", remedy="use another set") from err
 
 
 def _first_match(pattern: re.Pattern[str], text: str) -> str:
@@ -270,8 +271,8 @@ def file_for_node(path: str, text: str, info: RecoverySetInfo, node: NewMember, 
     if node.name != info.node:
         if _TWO_ADDRESSES.search(text):
             raise Refused(
-                f"{path} of {info.node} gives its node two addresses; the second one of {node.name} is not known",
-                remedy=f"name {info.node} only, then: kubeadm join --control-plane on {node.name}",
+                f"{path} of {info.node} sets two node addresses, and the second address of {node.name} is unknown",
+                remedy=f"rebuild only {info.node}, then run `kubeadm join --control-plane` on {node.name}",
             )
         text = _NAMING.sub(lambda m: m[1] + _replace_whole(m[2], info.node, node.name), text)
         text = _replace_whole(text, info.address, node.address)
@@ -288,7 +289,7 @@ def _replace_whole(text: str, old: str, new: str) -> str:
 
 
 def provider_id_for(info: RecoverySetInfo, node: str) -> str:
-    """Return the provider id of another control plane; "" if it cannot be derived from the node's name."""
+    """Return the provider id of another control plane node; "" if it cannot be derived from the node's name."""
     provider_id = _replace_whole(info.provider, info.node, node)
     return provider_id if node == info.node or provider_id != info.provider else ""
 

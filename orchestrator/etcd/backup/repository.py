@@ -14,6 +14,7 @@ from pathlib import Path
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.stores import RECORD_BYTES, Store
 from orchestrator.engine import runs
@@ -47,14 +48,14 @@ from orchestrator.output.schema import Shape
 
 Failed = tuple[str, OrchestratorError]
 
-#: The beginning of the names of temporary directories.
+#: The name prefix of temporary directories.
 _OPENED = "open-"
 #: Errors of one destination, after which the others are still tried.
 DESTINATION_ERRORS = (BackupError, HostError, ApiError)
 
 
 def default_directory() -> Path:
-    """Return the directory where this user's snapshots are, unless another destination is named."""
+    """Return the default destination for this user's snapshots."""
     return runs.snapshots()
 
 
@@ -72,7 +73,7 @@ class Repository:
     ) -> None:
         self._app = app
         self._node = node
-        self.identities = tuple(identities)  # the files of keys that decrypt snapshots
+        self.identities = tuple(identities)  # the key files that decrypt snapshots
         self.trailer = trailer  # False to read a copy of `member/snap/db`, which has no checksum at its end
         self.urls = tuple(dict.fromkeys(parse_destination(d).url for d in destinations)) or (str(default_directory()),)
 
@@ -84,7 +85,7 @@ class Repository:
             return self._app.external_host(name)
         node = self._node if name == "node" else name
         if not node:
-            raise BadUsage("node: stands for the node of a backup that is taken now", remedy="name it: NODE:/DIR")
+            raise BadUsage('"node:" is valid only in --to of `etcd backup`', remedy="use the node's name: NODE:/DIR")
         ensure_destination_known(self._app, node)
         return self._app.host(node)
 
@@ -101,7 +102,7 @@ class Repository:
         return tuple(contents), tuple(failed)
 
     def find(self, name: str) -> StoredSnapshot:
-        """Find a snapshot by its name, the beginning of its name, or `last` for the newest one that is whole."""
+        """Find a snapshot by its name, a prefix of its name, or `last` for the newest complete one."""
         return self._choose(name, *self.catalogues())
 
     def copies(self, name: str) -> tuple[tuple[StoredSnapshot, ...], tuple[str, ...], tuple[Failed, ...]]:
@@ -113,10 +114,10 @@ class Repository:
 
     def _choose(self, name: str, contents: Sequence[Catalogue], failed: Sequence[Failed]) -> StoredSnapshot:
         if not name:
-            raise BadUsage("the name of the snapshot is empty", remedy="orchestrator etcd list")
+            raise BadUsage("the snapshot name is empty", remedy=suggest.orchestrator("etcd list"))
         copies = sorted((s for c in contents for s in c.snapshots), key=lambda s: -s.record.at)
         if name == "last":
-            # A time in the future comes from a wrong clock. A pre-restore snapshot has the state that was given up.
+            # A time in the future comes from a wrong clock. A pre-restore snapshot holds the state that was discarded.
             now = self.now()
             whole = [s for s in copies if not s.wrong and s.record.at <= now]
             copies = ([s for s in whole if s.record.reason != "pre-restore"] or whole)[:1]
@@ -125,18 +126,17 @@ class Repository:
             copies = exact or [s for s in copies if s.record.name.startswith(name)]
         names = sorted({s.record.name for s in copies})
         if not names:
-            unread = "".join(f"; {url} could not be read: {err}" for url, err in failed)
+            unread = "".join(f"; cannot read {url}: {err}" for url, err in failed)
             known = [s.record.name for c in contents for s in c.snapshots]
             known += [file.name for c in contents for file in c.unrecorded]
             close = difflib.get_close_matches(name, known, n=1, cutoff=0.3) or known[:1]
+            hint = f"did you mean {close[0]}?" if close else "pass the destination that has it with --from"
             raise BadUsage(
-                f"there is no snapshot {name!r} at {', '.join(self.urls)}{unread}",
-                remedy=f"name one that is there, such as {close[0]}: orchestrator etcd list"
-                if close
-                else "name the destination that has it: --from; see what is there: orchestrator etcd list",
+                f"snapshot {name!r} not found in {', '.join(self.urls)}{unread}",
+                remedy=f"{hint}\nto list the snapshots: {suggest.orchestrator('etcd list')}",
             )
         if len(names) > 1:
-            raise BadUsage(f"several snapshots begin with {name!r}", remedy=f"one of: {', '.join(names[:5])}")
+            raise BadUsage(f"several snapshots begin with {name!r}", remedy=f"use one of: {', '.join(names[:5])}")
         return next((s for s in copies if not s.wrong), copies[0])
 
     def find_file(self, name: str) -> str:
@@ -165,11 +165,11 @@ class Repository:
         return tuple(done), tuple(failed)
 
     def rewrite_copy(self, copy: StoredSnapshot, **changes: object) -> None:
-        """Change the record of one copy. The record is read again: it may have been pinned or deleted meanwhile."""
+        """Change the record of one copy. The record is read again: it may have been pinned or deleted since."""
         store = self.store(copy.url)
         current = records.decode(store.get_bytes(copy.file), copy.file, copy.url)
         if current.sha256 != copy.record.sha256:
-            raise StoreError(f"{copy.url}: {copy.file} is of another snapshot by now", remedy="repeat")
+            raise StoreError(f"{copy.url}: {copy.file} now describes a different snapshot", remedy="try again")
         store.put_bytes(records.encode(msgspec.structs.replace(current, **changes)), copy.file)
 
     def now(self) -> float:
@@ -179,8 +179,8 @@ class Repository:
         self.store(url).get(part.file, target, limit_bytes=part.size_bytes)
         if (actual := encryption.measure(target).sha256) != part.sha256:
             raise SnapshotInvalid(
-                f"{url}: {part.file} has sha256 {actual[:16]}…, {part.sha256[:16]}… was recorded",
-                remedy="it was changed or damaged there: use another snapshot, or another destination",
+                f"{url}: {part.file} has SHA-256 {actual[:16]}…, but its record says {part.sha256[:16]}…",
+                remedy="the file was modified or damaged; use another snapshot, or another destination",
             )
 
 
@@ -194,10 +194,10 @@ def _copies(contents: Sequence[Catalogue], record: Record) -> tuple[StoredSnapsh
 
 @dataclass(frozen=True, slots=True)
 class VerifiedSnapshot:
-    """A decrypted snapshot that was read whole."""
+    """A decrypted snapshot that was read completely."""
 
     path: Path  # the file, which exists until the end of the context
-    where: str  # the file, or name and destination, for people
+    where: str  # the file, or name and destination, for messages
     snapshot: Snapshot
     record: Record | None  # None for a file without one
     stored: StoredSnapshot | None = None  # the copy at a destination; None for a file
@@ -207,7 +207,7 @@ class VerifiedSnapshot:
 
 @contextlib.contextmanager
 def open_verified(repository: Repository, name: str) -> Iterator[VerifiedSnapshot]:
-    """Verify a snapshot, and give its decrypted file for the time of the context.
+    """Verify a snapshot, and yield its decrypted file, which is valid inside the context.
 
     `name` is a local file, a file at a destination (`cp-1:/opt/backup/etcd.db`), or a name, as for `Repository.find`.
     """
@@ -221,14 +221,17 @@ def open_verified(repository: Repository, name: str) -> Iterator[VerifiedSnapsho
         if is_remote_file(name):
             url, file = split_file(name)
         elif "/" in name:
-            raise BadUsage(f"there is no file {name}", remedy="name a file, or a snapshot of `orchestrator etcd list`")
+            raise BadUsage(
+                f"file {name} not found",
+                remedy=f"check the path, or list the snapshots: {suggest.orchestrator('etcd list')}",
+            )
         else:
             try:
                 copy = repository.find(name)
             except BadUsage:
                 if not name or not (url := repository.find_file(name)):
                     raise
-                file = name  # of another tool
+                file = name  # from another tool
             else:
                 yield stack.enter_context(_open_recorded(repository, copy))
                 return
@@ -241,9 +244,9 @@ def open_verified(repository: Repository, name: str) -> Iterator[VerifiedSnapsho
 
 
 def _fetch_record(store: Store, snapshot: Path) -> None:
-    """Download the record of a downloaded snapshot, if it has one. That of `x.db` is not the record of `x.db.1`."""
+    """Download the record of a downloaded snapshot, if it has one. The record of `x.db` does not apply to `x.db.1`."""
     copy = snapshot.with_name(record_name(snapshot.name))
-    with contextlib.suppress(StoreError):  # files of other tools have no record
+    with contextlib.suppress(StoreError):  # files from other tools have no record
         store.get(copy.name, copy, limit_bytes=RECORD_BYTES)
     record = read_record(snapshot)
     if record and snapshot.name.startswith(f"{record.data.file}."):
@@ -251,13 +254,13 @@ def _fetch_record(store: Store, snapshot: Path) -> None:
 
 
 def _verify_file(repository: Repository, path: Path, where: str, directory: Path) -> VerifiedSnapshot:
-    """Decompress a file into `directory` if needed, and read it whole. Compare it with the record beside it."""
+    """Decompress a file into `directory` if needed, and read it completely. Compare it with the record next to it."""
     record = read_record(path)
     plain, trailer = foreign_snapshots.unpack(path, directory, repository.identities), repository.trailer
     snapshot = examine(plain, trailer=trailer)
     if record and trailer and record.sha256 != snapshot.sha256:
         raise SnapshotInvalid(
-            f"{where} is not the one that {record.name} records",
+            f"{where} does not match the record of {record.name}",
             remedy=f"use another snapshot; if you replaced it on purpose, delete its record {record_name(path.name)}",
         )
     return VerifiedSnapshot(plain, where, snapshot, record, trailer=trailer)
@@ -266,7 +269,9 @@ def _verify_file(repository: Repository, path: Path, where: str, directory: Path
 @contextlib.contextmanager
 def _open_recorded(repository: Repository, copy: StoredSnapshot) -> Iterator[VerifiedSnapshot]:
     if copy.wrong:
-        raise SnapshotInvalid(f"{copy.url}: {copy.wrong}", remedy="use another snapshot: orchestrator etcd list")
+        raise SnapshotInvalid(
+            f"{copy.url}: {copy.wrong}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
+        )
     with temp_directory() as directory:
         path = _fetch_plain(repository, copy, directory)
         yield VerifiedSnapshot(path, f"{copy.record.name} at {copy.url}", examine(path), copy.record, copy)
@@ -275,7 +280,7 @@ def _open_recorded(repository: Repository, copy: StoredSnapshot) -> Iterator[Ver
 def _fetch_plain(repository: Repository, copy: StoredSnapshot, directory: Path) -> Path:
     record, identities = copy.record, repository.identities
     if record.encrypted and not identities:
-        raise BadUsage(f"{record.name} is encrypted", remedy="give the file of an identity: --identity FILE")
+        raise BadUsage(f"{record.name} is encrypted", remedy="pass the private key with --identity FILE")
     stored, plain = directory / record.data.file, directory / f"{record.name}.plain.db"
     repository.fetch(copy.url, record.data, stored)
     compressed = ".zst" in record.data.file.partition(records.DATA)[2]
@@ -284,7 +289,7 @@ def _fetch_plain(repository: Repository, copy: StoredSnapshot, directory: Path) 
     part = encryption.unseal(stored, plain, compressed=compressed, identities=identities, limit_bytes=record.size_bytes)
     stored.unlink()
     if part.sha256 != record.sha256:
-        raise SnapshotInvalid(f"{copy.url}: {record.name} is not the one recorded", remedy="use another snapshot")
+        raise SnapshotInvalid(f"{copy.url}: {record.name} does not match its record", remedy="use another snapshot")
     return plain
 
 
@@ -296,28 +301,28 @@ class Copy(Shape):
 
     url: str  # The destination.
     there: bool = True  # Whether the destination has a copy.
-    wrong: str = ""  # Why the copy is damaged. Empty if it is complete, or does not exist.
+    wrong: str = ""  # Why the copy is damaged. Empty if it is intact, or does not exist.
     #: Why no machine can be rebuilt from the recovery set. Empty if one can, null without a set.
     recovery_set: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class VerifiedCopies:
-    proven: VerifiedSnapshot  # the first copy that is whole. Its file is deleted
+    first_intact: VerifiedSnapshot  # the first intact copy. Its file is deleted
     copies: tuple[Copy, ...] = ()  # the result for each destination that could be read; none for a file
-    failures: tuple[OrchestratorError, ...] = ()  # why copies are not whole, and why destinations could not be read
+    failures: tuple[OrchestratorError, ...] = ()  # why copies are damaged, and why destinations could not be read
     unrecorded: tuple[Failed, ...] = ()  # the destinations whose record could not be updated, with the errors
 
 
 def verify(repository: Repository, name: str) -> VerifiedCopies:
-    """Verify a file, or each copy of a snapshot with its recovery set. Records of whole copies get the time.
+    """Verify a file, or each copy of a snapshot and its recovery set. Write the time to the records of intact copies.
 
-    If no copy is whole, the error of the first is raised, with the others as notes.
+    If no copy is intact, raise the first copy's error, with the other errors as notes.
     """
     try:
         copies = None if "/" in name or Path(name).is_file() else repository.copies(name)
     except BadUsage:
-        copies = None  # a file of another tool, or an error, which `open_verified` raises again
+        copies = None  # a file from another tool, or an error, which `open_verified` raises again
     if copies is None:
         with open_verified(repository, name) as verified:
             return VerifiedCopies(verified)
@@ -370,7 +375,7 @@ def _recovery_problem(repository: Repository, copy: StoredSnapshot) -> str | Non
 
 @contextlib.contextmanager
 def temp_directory() -> Iterator[Path]:
-    """Create a directory for decrypted copies beside this user's snapshots, for /tmp may be too small, or in memory."""
+    """Create a directory for decrypted copies next to the snapshots, because /tmp may be small or in memory."""
     # Directories of killed commands are deleted first: nobody holds their locks.
     parent = default_directory() / STAGING
     parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -386,7 +391,7 @@ def temp_directory() -> Iterator[Path]:
 
 @contextlib.contextmanager
 def _locked(directory: Path, *, wait: bool = True) -> Iterator[None]:
-    """Hold the lock of a directory. The kernel releases it however the process ends."""
+    """Hold the lock of a directory. The kernel releases it even if the process is killed."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))

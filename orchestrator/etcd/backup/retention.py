@@ -10,9 +10,11 @@ from datetime import UTC, datetime
 
 from orchestrator.errors import BadUsage
 from orchestrator.etcd.backup.records import Record
+from orchestrator.kube.durations import long_duration
+from orchestrator.text import elapsed
 
 FLAG = "--keep"
-#: The rules that count periods, and the name of a period, in UTC. Weeks are those of ISO 8601: 2027-01-01 is in
+#: The rules that count periods, and the name of a period, in UTC. Weeks follow ISO 8601: 2027-01-01 is in
 #: 2026-W53 only.
 PERIODS = (
     ("hourly", "%Y-%m-%d %H:00"),
@@ -23,44 +25,44 @@ PERIODS = (
 )
 _COUNTS = ("last", *(word for word, _ in PERIODS))
 _WORDS = (*_COUNTS, "min", "max-age", "max-size")
-_AGES_S = {"s": 1, "h": 3600, "d": 86400, "w": 7 * 86400, "y": 365 * 86400}
+_AGES_S = {"d": 86400, "h": 3600, "m": 60}
 _SIZES = {"B": 1} | {
     f"{letter}{ending}": base**power
     for power, letter in enumerate("kMGT", start=1)
     for ending, base in (("B", 1000), ("iB", 1024))
 }
-_REMEDY = f"give rules and numbers, such as {FLAG}=last=7,daily=7,weekly=4,min=3,max-age=400d,max-size=50GB"
+_REMEDY = f"use RULE=NUMBER pairs, such as {FLAG}=last=7,daily=7,weekly=4,min=3,max-age=400d,max-size=50GB"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RetentionPolicy:
-    """How many snapshots of each cluster stay. A snapshot stays if one rule keeps it.
+    """How many snapshots of each cluster to keep. A snapshot is kept if any rule keeps it.
 
-    For each of the newest periods with a snapshot, the newest snapshot of that period stays. One snapshot may serve
-    several rules. Without any rule that counts, all snapshots stay until a limit is reached.
+    A periodic rule keeps the newest snapshot in each of the last N periods that have one. One snapshot may satisfy
+    several rules. Without a counting rule, all snapshots are kept until a limit is reached.
     """
 
-    last: int = 0  # keep the newest snapshots, whatever their time
-    hourly: int = 0  # the number of hours with a snapshot that stays, and so on
+    last: int = 0  # keep the newest snapshots, however old
+    hourly: int = 0  # the number of hours for which to keep a snapshot, and so on
     daily: int = 0
     weekly: int = 0
     monthly: int = 0
     yearly: int = 0
-    minimum: int = 1  # keep so many good snapshots, whatever the limits say
+    minimum: int = 1  # keep this many good snapshots, regardless of the limits
     max_age_s: float | None = None  # delete older snapshots, even if a rule keeps them
     max_total_bytes: int | None = None  # delete the oldest snapshots while the stored files of a cluster are larger
 
 
 @dataclass(frozen=True, slots=True)
 class RetentionResult:
-    """Whether a snapshot stays. `rules` names what keeps it, the strongest first, or the one reason to delete it."""
+    """Whether a snapshot is kept. `rules` lists what keeps it, the strongest first, or the reason to delete it."""
 
     record: Record
     keep: bool
     rules: tuple[str, ...]
 
 
-def judge(
+def evaluate(
     records: Sequence[Record],
     policy: RetentionPolicy,
     now: float,
@@ -68,24 +70,24 @@ def judge(
     unfinished: Collection[str] = (),
     good: Collection[str],
 ) -> tuple[RetentionResult, ...]:
-    """Decide for each snapshot whether it stays. The order of `records` does not matter; the result is newest first.
+    """Decide which snapshots to keep. The order of `records` does not matter; the result is newest first.
 
-    Each cluster has its own counts, limits and last good snapshot. Clusters are told apart by their name and their CA,
-    not by etcd's cluster id, which a restore changes. After the CA is renewed, older snapshots count as those of
-    another cluster, so too many stay, never too few.
+    Each cluster has its own counts, limits and last good snapshot. A cluster is identified by its name and its CA, not
+    by etcd's cluster ID, which a restore changes. After the CA is replaced, older snapshots count as a separate
+    cluster, so too many are kept, never too few.
 
-    A record whose time is after `now` comes from a wrong clock, or `now` does. Until that time it stays, and counts for
-    no rule and no limit. So it cannot displace a good snapshot, and a clock that went back cannot delete one.
+    If a record's time is after `now`, one of the two clocks is wrong. Until that time the snapshot is kept, and ignored
+    by all rules and limits. So it cannot displace a good snapshot, and a clock that jumped back cannot delete one.
 
-    A snapshot that is not good, or whose last drill failed, stays as long as a good one, but does not take the place of
-    a good one. If a cluster has no good snapshot, nothing is deleted: perhaps the files could only not be checked.
+    A snapshot that is damaged, or failed its last drill, is kept as long as a good one would be, but never displaces a
+    good one. If a cluster has no good snapshot, nothing is deleted, because the check itself may have failed.
 
     Args:
-        records: All records of one destination. Their names are unique.
-        policy: What stays.
+        records: All records at one destination. Their names are unique.
+        policy: What to keep.
         now: Seconds since the epoch.
-        unfinished: Runs that have not ended well. The snapshots taken before their changes stay.
-        good: The names of the snapshots whose files are all there.
+        unfinished: Runs that have not completed. The snapshots taken before their changes are kept.
+        good: The names of the snapshots whose files are all present.
 
     Source: etcd `server/etcdserver/api/membership`: a member's id is a hash of its peer URLs and the cluster token, the
     cluster's id one of its members' ids; `etcdutl snapshot restore` needs a new token.
@@ -110,7 +112,7 @@ def _age_order(record: Record) -> tuple[float, int, str]:
 def _verdicts(
     group: Sequence[Record], policy: RetentionPolicy, now: float, unfinished: Collection[str], sound: Collection[str]
 ) -> Mapping[str, tuple[bool, tuple[str, ...]]]:
-    """Return for each snapshot of one cluster, newest first, whether it stays, and the reasons."""
+    """Return for each snapshot of one cluster, newest first, whether it is kept, and the reasons."""
     due = [r for r in group if r.at <= now]
     due_sound = [r for r in due if r.name in sound]
     protected = _protected(group, due_sound, now, unfinished)
@@ -137,9 +139,9 @@ def _verdicts(
 def _protected(
     group: Sequence[Record], due_sound: Sequence[Record], now: float, unfinished: Collection[str]
 ) -> dict[str, tuple[str, ...]]:
-    """Return the snapshots that stay whatever rules and limits say, with the reasons."""
+    """Return the snapshots that are kept regardless of rules and limits, with the reasons."""
     last = due_sound[0] if due_sound else None
-    # After a clock went back, the newest snapshot has not the latest time, but the highest revision. Revisions can only
+    # After a clock jumped back, the newest snapshot has the highest revision, not the latest time. Revisions can only
     # be compared within one cluster id.
     same_id = [r for r in due_sound if last and r.cluster_id == last.cluster_id]
     furthest = max(same_id, key=lambda r: (r.revision, *_age_order(r)), default=None)
@@ -149,15 +151,15 @@ def _protected(
         if record.pin:
             reasons.append(f"pinned: {record.pin}")
         if record.reason.startswith("pre-") and record.run in unfinished:
-            reasons.append(f"{record.reason}: run {record.run} has not ended well")
+            reasons.append(f"{record.reason}: run {record.run} has not completed")
         if record.at > now:
-            reasons.append(f"its time is {(record.at - now) / 3600:.3g} h ahead: a clock was wrong")
+            reasons.append(f"dated {elapsed(record.at - now)} in the future: a clock is wrong")
         elif last is None:
-            reasons.append("its cluster has no good one: none goes")
+            reasons.append("its cluster has no good snapshot")
         elif record.name == last.name:
-            reasons.append("the last good one")
+            reasons.append("last good snapshot")
         elif furthest and record.name == furthest.name:
-            reasons.append("the last good one by revision: a clock went back")
+            reasons.append("last good snapshot by revision: a clock jumped back")
         if reasons:
             protected[record.name] = tuple(reasons)
     return protected
@@ -166,7 +168,7 @@ def _protected(
 def _kept_by_rules(records: Sequence[Record], policy: RetentionPolicy) -> dict[str, tuple[str, ...]]:
     """Return the snapshots that the counting rules keep, with the rules. `records` are newest first."""
     if not any(getattr(policy, word) for word in _COUNTS):
-        return {r.name: ("no rule counts: all stay",) for r in records}
+        return {r.name: ("within the limits",) for r in records}
     kept: dict[str, tuple[str, ...]] = {}
     for number, record in enumerate(records[: policy.last], start=1):
         kept[record.name] = (f"last {number} of {policy.last}",)
@@ -192,7 +194,7 @@ def _apply_limits(
     expired: dict[str, str] = {}
     for record in reversed(kept):
         if policy.max_age_s is not None and now - record.at > policy.max_age_s:
-            why = f"older than {_format_age(policy.max_age_s)}"
+            why = f"older than {format_age(policy.max_age_s)}"
         elif policy.max_total_bytes is not None and total > policy.max_total_bytes:
             why = f"total size over {_format_size(policy.max_total_bytes)}"
         else:
@@ -218,8 +220,7 @@ def stored_bytes(record: Record) -> int:
 def parse(text: str) -> RetentionPolicy:
     """Parse a policy such as `last=7,daily=7,min=3,max-age=400d,max-size=50GB`.
 
-    Missing rules keep nothing. Ages are in s, h, d, w or y (365 d), sizes in B, kB, MB, GB, TB, KiB, ...; only whole
-    numbers are allowed.
+    Missing rules keep nothing. `max-age` is a duration. Sizes are whole numbers in B, kB, MB, GB, TB, KiB and so on.
     """
     given: dict[str, str] = {}
     for item in text.split(",") if text.strip() else ():
@@ -227,53 +228,74 @@ def parse(text: str) -> RetentionPolicy:
         if word not in _WORDS:
             close = difflib.get_close_matches(word, _WORDS, n=1, cutoff=0.5)
             hint = f"did you mean {close[0]}? " if close else ""
-            raise BadUsage(f"{FLAG}: there is no rule {word!r}", remedy=hint + _REMEDY)
+            raise BadUsage(f"{FLAG}: unknown rule {word!r}", remedy=hint + _REMEDY)
         if not equals or not number:
-            raise BadUsage(f"{FLAG}: {word} has no number", remedy=_REMEDY)
+            raise BadUsage(f"{FLAG}: {word} needs a value", remedy=_REMEDY)
         if word in given:
-            raise BadUsage(f"{FLAG}: {word} is given twice, as {given[word]} and {number}", remedy="leave out one")
+            raise BadUsage(f"{FLAG}: {word} is given twice, as {given[word]} and {number}", remedy="remove one of them")
         given[word] = number
     if not given:
         raise BadUsage(f"{FLAG} is empty", remedy=_REMEDY)
     counts = {word: _parse_count(word, number) for word, number in given.items() if not word.startswith("max-")}
     named = [word for word in _COUNTS if word in counts]
     if named and not any(counts[word] for word in named):
-        raise BadUsage(f"{FLAG}: {', '.join(named)} of 0 would keep nothing", remedy=_REMEDY)
+        raise BadUsage(f"{FLAG}: setting {', '.join(named)} to 0 would keep nothing", remedy=_REMEDY)
     age, size = given.get("max-age"), given.get("max-size")
     return RetentionPolicy(
         **{word: counts[word] for word in named},
         minimum=counts.get("min", 1),
-        max_age_s=None if age is None else float(_parse_measure("max-age", age, _AGES_S)),
-        max_total_bytes=None if size is None else _parse_measure("max-size", size, _SIZES),
+        max_age_s=None if age is None else _parse_age(age),
+        max_total_bytes=None if size is None else _parse_size(size),
     )
 
 
 def _parse_count(word: str, number: str) -> int:
     if re.fullmatch(r"-[0-9]+", number):
-        raise BadUsage(f"{FLAG}: {word}={number} is negative", remedy=f"leave {word} out to keep none by it")
+        raise BadUsage(f"{FLAG}: {word}={number} is negative", remedy=f"use a positive number, or omit {word}")
     if not re.fullmatch(r"[0-9]{1,9}", number):
         raise BadUsage(f"{FLAG}: {word}={number} is not a whole number of up to 9 digits", remedy=_REMEDY)
     return int(number)
 
 
-def _parse_measure(word: str, text: str, units: Mapping[str, int]) -> int:
-    known = {unit.lower(): size for unit, size in units.items()}
+def _parse_age(text: str) -> float:
+    if text.startswith("-"):
+        raise BadUsage(f"{FLAG}: max-age={text} is negative", remedy="use a positive duration, or omit max-age")
+    seconds = long_duration(text, f"{FLAG} max-age")
+    # Someone who writes `60m` or `1y6m` probably means months, too. Only after hours is `m` clearly minutes.
+    if "m" in text and "h" not in text.lower():
+        raise BadUsage(
+            f'invalid {FLAG} max-age "{text}": m could mean minutes or months',
+            remedy="use h, d, w or y, such as max-age=180d",
+        )
+    if not seconds:
+        raise _keeps_nothing("max-age", text)
+    return seconds
+
+
+def _parse_size(text: str) -> int:
+    known = {unit.lower(): size for unit, size in _SIZES.items()}
     parts = re.fullmatch(r"(-?[0-9]+) ?([A-Za-z]+)", text)
     if parts is None or parts[2].lower() not in known:
-        example = "400d" if word == "max-age" else "50GB"
         raise BadUsage(
-            f"{FLAG}: {word}={text} is not a whole number with a unit",
-            remedy=f"give {word} one of the units {', '.join(units)}, such as {word}={example}",
+            f"{FLAG}: max-size={text} is not a whole number with a unit",
+            remedy=f"use one of the units {', '.join(_SIZES)}, such as max-size=50GB",
         )
-    value = _parse_count(word, parts[1]) * known[parts[2].lower()]
-    if not value:
-        raise BadUsage(f"{FLAG}: {word}={text} would leave no more than the minimum", remedy=f"leave {word} out")
-    return value
+    size_bytes = _parse_count("max-size", parts[1]) * known[parts[2].lower()]
+    if not size_bytes:
+        raise _keeps_nothing("max-size", text)
+    return size_bytes
 
 
-def _format_age(seconds: float) -> str:
-    unit = next(unit for unit in ("d", "h", "s") if seconds % _AGES_S[unit] == 0 or unit == "s")
-    return f"{seconds / _AGES_S[unit]:.15g} {unit}"
+def _keeps_nothing(word: str, text: str) -> BadUsage:
+    return BadUsage(f"{FLAG}: {word}={text} would delete all but the minimum", remedy=f"omit {word} for no limit")
+
+
+def format_age(seconds: float) -> str:
+    """Format an age limit in the largest unit that divides it, such as `400d` or `26h`."""
+    for unit, unit_s in _AGES_S.items():
+        if seconds % unit_s == 0:
+            return f"{seconds / unit_s:.15g}{unit}"
+    return f"{seconds:.15g}s"
 
 
 def _format_size(size_bytes: int) -> str:

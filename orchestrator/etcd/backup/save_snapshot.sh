@@ -2,7 +2,7 @@ set -u; umask 077
 . ./etcd/external_member.sh
 file=$1 patience=$2 needed=$3 share=$4
 [ -n "$pid$remote" ] || { echo "no etcd runs on this host" >&2; exit 3; }
-[ -n "$(tool etcdctl)" ] || { echo "there is no etcdctl, neither on this host nor in etcd's container" >&2; exit 4; }
+[ -n "$(tool etcdctl)" ] || { echo "etcdctl was not found on this host or in etcd's container" >&2; exit 4; }
 dir=$(dirname -- "$file")
 unit="orchestrator-snapshot-$(basename -- "$dir")"
 systemctl stop "$unit-*" 2> /dev/null
@@ -16,4 +16,4 @@ if [ -n "$share" ]; then
   then started_by="$started_by --unit=$unit-$$"; else started_by="nice -n 19"; fi
 fi
 etcdctl snapshot save "$file" < /dev/null >&2 || { rc=$?; rm -f -- "$file" "$file.part"; exit "$rc"; }
-[ -s "$file" ] || { echo "etcdctl was ended" >&2; rm -f -- "$file.part"; exit 6; }
+[ -s "$file" ] || { echo "etcdctl was terminated" >&2; rm -f -- "$file.part"; exit 6; }

@@ -31,12 +31,12 @@ from orchestrator.steps.packages import host_facts
 #: The local directory of files on their way to a destination.
 STAGING = "staging"
 _PROBLEM = ".lacks"
-#: Flags that name files which a component writes.
+#: Flags that refer to files that a component writes.
 _WRITTEN = re.compile(r"log-(path|file|dir|outputs)$|^(data|wal)-dir$")
 
-# With the authorities, the key of service accounts and its configuration, kubeadm creates everything else again. The
-# manifests have only the paths of files that their flags name, such as encryption keys and audit policies: the script
-# gets these paths as the host has them. Links are followed.
+# Given the CAs, the service account key and its configuration, kubeadm can recreate everything else. The manifests
+# only contain the paths of files such as encryption keys and audit policies, so the script gets those paths, translated
+# to the host. Symlinks are followed.
 # Source: kubeadm's documentation, "Certificate management", and its phases.
 _COLLECT = script(__file__, "collect_recovery_set.sh")
 
@@ -48,7 +48,7 @@ class RecoverySetParams(Params, frozen=True):
     ACTION = "etcd.recovery"
 
     file: str
-    recipients: tuple[str, ...]  # public keys of age; none for no encryption
+    recipients: tuple[str, ...]  # age public keys; none for no encryption
     snapshot: str = ""  # the staged file of the snapshot that the set belongs to
 
 
@@ -61,11 +61,13 @@ class StoreRecoverySet:
         return {"there": reader.local_file(step.params.file) is not None}
 
     def decide(self, facts: Facts, step: Step[RecoverySetParams], previous: Past) -> Decision:
-        return Done("collected") if facts["there"] else Needed("certificates, keys, manifests and settings to collect")
+        return (
+            Done("collected") if facts["there"] else Needed("collect certificates, keys, manifests and configuration")
+        )
 
     def apply(self, writer: ClusterWriter, step: Step[RecoverySetParams], facts: Facts, run: StepContext) -> None:
         """Pack the set on the host, check it as a rebuild would, and encrypt it before any of it is on a disk here."""
-        # A set that lacks something stops nothing here, so that the snapshot is stored: see `CheckComplete`.
+        # An incomplete set does not fail this step, so that the snapshot is still stored: see `CheckComplete`.
         run.guard()
         host = writer.host(step.node)
         timeout_s = step.timeout_s or 0.0
@@ -73,7 +75,9 @@ class StoreRecoverySet:
         flags = [pair for name, manifest in manifests.items() for pair in referenced_files(manifest.text, name)]
         named = [*kubelet_files(layout), *(path for flag, path in flags if not _WRITTEN.search(flag))]
         result = host.run(["sh", "-c", _COLLECT, "sh", *named], timeout_s=timeout_s, repeatable=True, private=True)
-        check_result(host, result, remedy=f"see that tar works on {step.node}, or leave it out: --no-recovery-set")
+        check_result(
+            host, result, remedy=f"check that tar works on {step.node}, or skip the set with --no-recovery-set"
+        )
         archive = result.stdout
         try:
             archive = recovery.with_layout(archive, layout)
@@ -117,15 +121,15 @@ class CheckComplete:
     def decide(self, facts: Facts, step: Step[CheckCompleteParams], previous: Past) -> Decision:
         """Done when the file is complete, or its problem was reported before. Needed before there is a file."""
         if facts or not previous:
-            return Needed(facts.get("why", "it has to be complete"))
+            return Needed(facts.get("why", "check that the backup is complete"))
         before = known_problem(step, previous)
         return Done(f"reported before: {before}" if before else "nothing is missing")
 
     def apply(self, writer: ClusterWriter, step: Step[CheckCompleteParams], facts: Facts, run: StepContext) -> None:
-        """Report the problem, once: a resumed run collects no other set."""
+        """Report the problem only once, because a resumed run does not collect a new set."""
         if facts:
             _problem_file(writer.local_path(step.params.file)).unlink(missing_ok=True)
-            remedy = f"{facts['remedy']}; then take another: orchestrator etcd backup"
+            remedy = f"{facts['remedy']}\nthen run the backup again"
             raise BackupError(f"the snapshot is stored, but {facts['why']}", remedy=remedy)
 
 
@@ -152,7 +156,7 @@ def _kubeadm_configuration(reader: ClusterReader, step: Step[Any]) -> str:
     """Read kubeadm's configuration from the API, or else from the snapshot; "" if neither has it."""
     try:
         if step.params.without_api:
-            reader.ping_api()  # fails at once, where the next request would wait for the API
+            reader.ping_api()  # fails fast, whereas the next request would wait for the API
         return reader.kubeadm_configuration()
     except ApiError:
         path = reader.local_file(step.params.snapshot)
@@ -168,10 +172,10 @@ class StoreParams(Params, frozen=True):
     file: str
     recovery: str  # the staged recovery set; "" without one
     destinations: tuple[str, ...]
-    recipients: tuple[str, ...]  # public keys of age; none for no encryption
+    recipients: tuple[str, ...]  # age public keys; none for no encryption
     level: int | None  # the compression level of zstd; None for no compression
-    pin: str  # why the snapshot is kept for ever; "" if it is not
-    used: tuple[str, ...] = ()  # directories that got a snapshot from an earlier backup, and are gone
+    pin: str  # why the snapshot is pinned; "" if it is not
+    used: tuple[str, ...] = ()  # directories that received an earlier backup, but no longer exist
 
 
 class StoreSnapshot:
@@ -220,8 +224,8 @@ class StoreSnapshot:
             # Such as a directory on a share that is not mounted.
             make = f"mkdir {shlex.quote(str(gone))}"
             raise StoreError(
-                f"{url} had snapshots at the last backup, and is gone",
-                remedy=f"mount its disk or share, then repeat; if it was deleted on purpose: {make}",
+                f"{url} had snapshots at the last backup, but no longer exists",
+                remedy=f"mount its disk or share and try again; if it was deleted on purpose: {make}",
             )
         changes: dict[str, Any] = {"pin": step.params.pin}
         if destination.file:
@@ -240,7 +244,7 @@ class StoreSnapshot:
         run.emit("etcd.stored", destination=store.url, file=data.file, size_bytes=data.size_bytes)
 
     def _seal(self, step: Step[StoreParams], path: Path, record: Record) -> tuple[Path, Part]:
-        """Compress and encrypt the snapshot, once in this process. An earlier process may have left half a file."""
+        """Compress and encrypt the snapshot, once per process. An earlier process may have left half a file."""
         if step.id not in self._sealed:
             level, recipients = step.params.level, step.params.recipients
             target = path.with_name(path.name + (".zst" if level is not None else "") + (".age" if recipients else ""))
@@ -277,7 +281,7 @@ class RetentionParams(Params, frozen=True):
     file: str
     destinations: tuple[str, ...]
     keep: str  # the policy, as `--keep` takes it
-    unfinished: tuple[str, ...]  # runs that have not ended well. Their snapshots stay
+    unfinished: tuple[str, ...]  # runs that have not completed. Their snapshots are kept
     recovery: str  # the staged recovery set; "" without one
 
 
@@ -298,20 +302,20 @@ class ApplyRetention:
             return {"going": None}
         recovery_set = step.params.recovery
         if recovery_set and has_problem(reader.local_path(recovery_set)):
-            return {"going": {}, "why": "the new recovery set is not whole"}
+            return {"going": {}, "why": "the new recovery set is incomplete"}
         urls = (url for url in step.params.destinations if not parse_destination(url).file)
         return {"going": {url: self._expired(reader, step, url, record) for url in urls}}
 
     def decide(self, facts: Facts, step: Step[RetentionParams], previous: Past) -> Decision:
         if facts["going"] is None:
-            return Needed(f"delete what {step.params.keep} does not keep")
+            return Needed(f"apply the retention policy {step.params.keep}")
         names = [name for expired in facts["going"].values() for name in expired]
         if not names:
-            return Done(facts.get("why", "nothing to remove"))
-        return Needed(f"{len(names)} to remove: {', '.join(names[:3])}")
+            return Done(facts.get("why", "nothing to delete"))
+        return Needed(f"{len(names)} to delete: {', '.join(names[:3])}")
 
     def apply(self, writer: ClusterWriter, step: Step[RetentionParams], facts: Facts, run: StepContext) -> None:
-        """Delete the files of each snapshot, the record last, so that a half deleted snapshot is deleted later."""
+        """Delete the files of each snapshot, the record last, so that a partly deleted snapshot is deleted later."""
         for url, expired in (facts["going"] or {}).items():
             store = writer.store(url, step.node, open_store)
             for stored in catalogue.read(store).snapshots:
@@ -325,7 +329,7 @@ class ApplyRetention:
     def _expired(self, reader: ClusterReader, step: Step[RetentionParams], url: str, new: Record) -> dict[str, str]:
         stored = catalogue.read(reader.read_store(url, step.node, open_store)).snapshots
         ours = [s for s in stored if (s.record.cluster, s.record.authority) == (new.cluster, new.authority)]
-        results = retention.judge(
+        results = retention.evaluate(
             [s.record for s in ours],
             retention.parse(step.params.keep),
             self._clock.wall(),
@@ -346,7 +350,7 @@ def staged_files(directory: Path, plan: str) -> list[Path]:
 class SupersedeParams(Params, frozen=True):
     ACTION = "etcd.supersede"
 
-    plans: tuple[str, ...]  # failed runs, whose files are not needed any more
+    plans: tuple[str, ...]  # failed runs, whose files are no longer needed
 
 
 class _StagedFilesStep:
@@ -367,8 +371,8 @@ class SupersedeBackups(_StagedFilesStep):
 
     def decide(self, facts: Facts, step: Step[SupersedeParams], previous: Past) -> Decision:
         if facts["left"]:
-            return Needed(f"temporary files of failed runs: {', '.join(step.params.plans)}")
-        return Done("no temporary files of failed runs")
+            return Needed(f"temporary files from failed runs: {', '.join(step.params.plans)}")
+        return Done("no temporary files from failed runs")
 
 
 class UnstageParams(Params, frozen=True):
@@ -381,7 +385,7 @@ class UnstageFiles(_StagedFilesStep):
     params = UnstageParams
 
     def probe(self, reader: ClusterReader, step: Step[UnstageParams]) -> Facts:
-        """List the files. Only a release deletes the problems of staged files: `CheckComplete` reads them."""
+        """List the files. Only `undo` deletes the saved problems, because `CheckComplete` reads them."""
         staged = staged_files(reader.local_path(STAGING), step.params.plan)
         return {"left": sorted(path.name for path in staged if step.params.of_run or path.suffix != _PROBLEM)}
 

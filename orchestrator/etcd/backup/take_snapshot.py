@@ -28,13 +28,13 @@ from orchestrator.steps.packages import host_facts
 
 DOWNLOAD_S = 1800.0
 
-# `etcdctl snapshot save` takes one endpoint, and waits for ever for an endpoint that does not answer. It writes
-# FILE.part, syncs and renames it. etcd sends as fast as its client reads, and slows down for everybody else: where
-# systemd can start this program, it gets a share of a processor, in slices that are shorter than a request to the API.
-# (SELinux may forbid systemd to start a program of a container.) systemd-run reports success for a unit that SIGTERM
-# ended. Source: etcdctl; measured, docs/dev/benchmarks.md; systemd.resource-control(5); systemd 252, `is_clean_exit`.
+# `etcdctl snapshot save` takes one endpoint, and waits forever if it does not respond. It writes FILE.part, syncs it
+# and renames it. etcd sends as fast as the client reads, which slows down all other clients. So if systemd can start
+# etcdctl (SELinux may prevent that for a container's binary), it gets a CPU quota, in slices that are shorter than an
+# API request. systemd-run reports success for a unit that SIGTERM terminated.
+# Source: etcdctl; measured, docs/dev/benchmarks.md; systemd.resource-control(5); systemd 252, `is_clean_exit`.
 _SAVE = script(__file__, "save_snapshot.sh")
-#: The share of one processor. Before a restore etcdctl gets all of it, for time counts then.
+#: The CPU quota. Before a restore, etcdctl has no quota, because speed matters more then.
 _SHARE = "10%"
 #: The database may grow while it is copied.
 _ROOM = 1.1
@@ -46,7 +46,7 @@ def record_name(file: str) -> str:
 
 
 def read_record(snapshot: Path | None) -> Record | None:
-    """Read the record beside a snapshot; None without one. Other tools also write JSON files there."""
+    """Read the record next to a snapshot; None without one. Other tools also write JSON files there."""
     if snapshot is None:
         return None
     file = snapshot.with_name(record_name(snapshot.name))
@@ -59,7 +59,7 @@ def staged_snapshot(reader: ClusterReader, file: str) -> tuple[Path, Record]:
     path = reader.local_file(file)
     record = read_record(path)
     if path is None or record is None:
-        raise FactUnreadable("the staged snapshot is gone", remedy="start a new backup")
+        raise FactUnreadable("the staged snapshot no longer exists", remedy="start a new backup")
     return path, record
 
 
@@ -85,7 +85,7 @@ class TakeSnapshot:
         self._verified: dict[Path, tuple[int, ...]] = {}
 
     def probe(self, reader: ClusterReader, step: Step[SnapshotParams]) -> Facts:
-        """Check whether the snapshot is here, whole, and has a record."""
+        """Check whether the snapshot is here, is intact, and has a record."""
         # A file that this process has verified is not read again, unless it was changed.
         path = reader.local_file(step.params.file)
         intact = (
@@ -112,7 +112,7 @@ class TakeSnapshot:
         share = "" if step.params.reason == "pre-restore" else _SHARE
         argv = ["sh", "-c", _SAVE, "sh", path, f"{timeout_s:.0f}s", str(needed), share]
         result = host.run(argv, timeout_s=timeout_s, repeatable=True)
-        check_result(host, result, remedy=f"see that etcd runs on {step.node} and {STATE} has room")
+        check_result(host, result, remedy=f"check that etcd is running on {step.node} and that {STATE} has free space")
         at = self._clock.wall()
         local = writer.download(step.node, path, step.params.file, timeout_s=DOWNLOAD_S, compared=False)
         try:
@@ -137,7 +137,7 @@ def _file_version(path: Path) -> tuple[int, ...]:
 
 
 def _api_server(reader: ClusterReader, etcd: EtcdHost, control_planes: Sequence[str]) -> EtcdHost:
-    """Return the member's host if it has an API server, else the first control plane that answers."""
+    """Return the member's host if it has an API server, else the first control plane node that responds."""
     for name in () if etcd.servers else control_planes:
         with contextlib.suppress(HostError):
             if (host := parse_host(name, reader.ask(name, ETCD_HOST))).servers:
@@ -152,9 +152,9 @@ def _check_keys(snapshot: Snapshot, node: str, server: EtcdHost, host: HostFacts
     # `prefixes` have only the beginning of a long root.
     if not any(f"{prefix}/".startswith(root) or root.startswith(f"{prefix}/") for prefix in snapshot.prefixes):
         raise FactUnreadable(
-            f"the snapshot of {node} has no keys of Kubernetes ({root}…) and {snapshot.keys} others: "
-            "it is no backup of this cluster",
-            remedy=f"see which etcd the API server uses: --etcd-servers in "
+            f"the snapshot from {node} is not a backup of this cluster: "
+            f"none of its {snapshot.keys} keys is under {root}",
+            remedy=f"check which etcd the API server uses: --etcd-servers in "
             f"{server.units.get('kube-apiserver', 'kube-apiserver.yaml')} on {server.node}",
         )
 
@@ -165,7 +165,7 @@ def _record(
     host = host_facts(reader, step.node)
     try:
         if step.params.without_api:
-            reader.ping_api()  # fails at once, where the next request would wait for the API
+            reader.ping_api()  # fails fast, whereas the next request would wait for the API
         name = cluster_name(reader.kubeadm_configuration())
     except ApiError:  # during a restore the API is down
         # Source: kubeadm writes `clusterName` of its ClusterConfiguration into this manifest, as `--cluster-name`.
@@ -205,9 +205,9 @@ def _record(
 
 
 def _key_hash(reader: ClusterReader, node: str, revision: int) -> KeyHash | None:
-    """Ask the member for the hash of its keys at a revision; None if it cannot tell, as after a compaction."""
+    """Ask the member for the hash of its keys at a revision; None if it is unavailable, as after a compaction."""
     # Source: seen on etcd 3.6.6: after a compaction the member may answer with the stored hash of a later revision, and
-    # names that revision. etcd 3.5 does not name the revision of its answer.
+    # reports that revision. etcd 3.5 does not report the revision.
     answer = parse_hash(reader.ask(node, ETCD_HASH, str(revision)))
     if answer is None or answer.revision != revision:
         return None

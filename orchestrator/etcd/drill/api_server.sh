@@ -1,18 +1,18 @@
 # `start_server FLAG…` starts `$program` as an API server on this etcd, without the admission plugins in `$off`. The
-# program is that of the host's own API server, or of its image if it does not run, with the settings that decide which
-# objects it reads and takes. `k` is kubectl for this server. Its token is new, and is in no command line.
-# The server reaches only its etcd and plugins that have encryption keys. etcd is a socket in the directory. If the
-# script runs as root, the server is in a network namespace with nothing but loopback. Requests to the cluster, such as
-# webhooks and aggregated APIs, go to a socket that does not exist.
+# binary comes from the host's own API server, or from its image if that is not running, with the flags that determine
+# which objects it can read and accept. `k` is kubectl for this server. Its token is new, and never on a command line.
+# The server can reach only its etcd, through a socket in the directory, and KMS plugins. If the script runs as root,
+# the server is in a network namespace with only loopback. Requests to the cluster, such as webhooks and aggregated
+# APIs, go to a socket that does not exist.
 # Source: k8s.io/apiserver, EgressSelectorConfiguration: `cluster` is for Services, `controlplane` for the URLs of
 # webhooks. unshare(1), nsenter(1), proc(5).
 # Source: the flags of kube-apiserver 1.35 to 1.37. Without a watch cache, the server reads only what is requested. It
-# makes its own certificate. RBAC is off, because the only user may read everything.
+# generates its own certificate. RBAC is off, because the only user may read everything.
 . ./etcd/drill/serve_etcd.sh
 serving=; : > flags
 if [ -z "$programs" ]; then
   serving=$({ services kube-apiserver; pids_of kube-apiserver; } | tail -n 1)
-  # One that ends at this very moment is none.
+  # The process may exit at this very moment.
   if ! { [ -n "$serving" ] && cp "/proc/$serving/root$(readlink "/proc/$serving/exe")" kube-apiserver &&
     tr '\0' '\n' < "/proc/$serving/cmdline" > flags && [ -s flags ]; } 2> /dev/null; then serving=; fi
 fi
@@ -23,14 +23,14 @@ elif [ -s manifest ]; then
   sed -n 's/^ *- "\{0,1\}\(--[^"]*\)"\{0,1\}$/\1/p' manifest > flags
 else
   program=$(place_of kube-apiserver)
-  # That of a service that does not run.
+  # The binary of a stopped service.
   [ -n "$programs" ] || server_words > flags
   [ ! -s flags ] || program=$(sed 1q flags)
 fi
 [ -x "$program" ] || { head missing kube-apiserver; exit 0; }
 kubectl=$(place_of kubectl) || { head missing kubectl; exit 0; }
 setting() { value_of "$1" < flags; }
-# As the server that runs has them; else where its manifest says that the host does.
+# Use the running server's keys, or else the host file that its manifest refers to.
 keys=$(setting encryption-provider-config)
 if [ ! -f encryption.yaml ] && [ -n "$keys" ]; then
   if [ -z "$serving" ] || ! cp "/proc/$serving/root$keys" encryption.yaml 2> /dev/null; then
@@ -67,7 +67,7 @@ END
 off=
 serve() {
   for name in service-cluster-ip-range runtime-config feature-gates; do
-    # Gates and APIs add up if their flag is repeated.
+    # Feature gates and APIs accumulate if their flag is repeated.
     value=$(sed -n -e "s/^--*$name=//p" -e "/^--*$name\$/{n;p;}" flags | paste -s -d , -)
     [ "$name" != service-cluster-ip-range ] || value=$(setting "$name" | grep . || echo 10.96.0.0/12)
     [ -z "$value" ] || set -- "$@" "--$name=$value"

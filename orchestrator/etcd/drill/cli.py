@@ -42,7 +42,13 @@ class Form(StrEnum):
     JSON = "json"
 
 
-@command("orchestrator etcd drill last --from s3://backups/prod -i key.txt", ssh=True)
+@command(
+    "orchestrator etcd drill last",
+    "orchestrator etcd drill last --api-server --from s3://backups/prod -i key.txt",
+    "orchestrator etcd drill ./etcd.db --here --binaries /opt/etcd",
+    ssh=True,
+    exits={20: "The host belongs to a different cluster", 40: "The snapshot is damaged, or the test restore failed"},
+)
 def drill(
     snapshot: Snapshot = "last",
     source: From = None,
@@ -60,41 +66,58 @@ def drill(
     *,
     common: Common,
 ) -> None:
-    """Rehearse a restore with a temporary etcd.
+    """Test a snapshot by restoring it into a temporary etcd.
 
-    The command restores the snapshot into a temporary etcd, and compares the keys. The cluster is not changed. The
-    temporary etcd has the lowest priority, and only root can connect. Exits with 40 if the keys differ. The snapshot's
-    record gets the result. With --api-server, each object is decrypted, decoded and counted.
+    The command compares the restored keys with the snapshot, and saves the result in the snapshot's record. It does not
+    change the cluster. The temporary etcd runs at the lowest priority, and only root can connect to it. With
+    --api-server, every object is also decrypted, decoded and counted.
     """
     if encryption and not api_server:
-        raise BadUsage("--encryption-config is for --api-server", remedy="add --api-server, or leave it out")
+        raise BadUsage(
+            "--encryption-config requires --api-server", remedy="add --api-server, or omit --encryption-config"
+        )
     location = server_location(node, programs, encryption, here=here)
     app = application(common, quiet=quiet)
-    library = Repository(app, source or (), identities=identity or (), trailer=trailer)
+    repository = Repository(app, source or (), identities=identity or (), trailer=trailer)
     log = discard if quiet else say
-    result = drills.drill(app, library, snapshot, location, log, api_server=api_server, metrics_file=metrics_file)
+    result = drills.drill(app, repository, snapshot, location, log, api_server=api_server, metrics_file=metrics_file)
     if not quiet or not common.output.for_people:
         show(common.output, result, report.drill(result))
     drills.check(result)
 
 
-@command("orchestrator etcd extract last --namespace shop | kubectl apply -f -", output=False, ssh=True)
+@command(
+    "orchestrator etcd extract last deployment shop/web",
+    "orchestrator etcd extract last -n shop | kubectl apply -f -",
+    "orchestrator etcd extract last -n shop ./shop",
+    output=False,
+    ssh=True,
+    exits={
+        2: "Invalid argument, or the object is not in the snapshot",
+        20: "The host belongs to a different cluster",
+        40: "The snapshot is damaged, or the object cannot be read",
+    },
+)
 def extract(
     snapshot: Snapshot,
     kind: Annotated[
         str,
         typer.Argument(
             metavar="KIND|DIR",
-            help="As kubectl takes it: deploy, deployments.apps, Secret. With a slash: a directory for all objects of "
-            "--namespace.",
+            help="A kind as kubectl accepts it, such as deploy or Secret. Or a path with a slash, to write all objects "
+            "in --namespace to files.",
         ),
     ] = "",
-    name: Annotated[str, typer.Argument(metavar="[NAMESPACE/]NAME", help="The object.")] = "",
+    name: Annotated[str, typer.Argument(metavar="[NAMESPACE/]NAME", help="The object to extract.")] = "",
     namespace: Annotated[
-        str, typer.Option("--namespace", "-n", help="The namespace. Without NAME, all objects that people made.")
+        str,
+        typer.Option(
+            "--namespace", "-n", metavar="NAMESPACE",
+            help="The object's namespace. Without NAME, extract all objects in it that no controller recreates.",
+        ),
     ] = "",
     clean: Annotated[
-        bool, typer.Option("--clean/--whole", help="Only fields to apply, or also those of the server.")
+        bool, typer.Option("--clean/--whole", help="Remove or keep server-set fields, such as status and uid.")
     ] = True,
     source: From = None,
     identity: Identity = None,
@@ -104,26 +127,27 @@ def extract(
     encryption: Encryption = None,
     trailer: Trailer = True,
     quiet: Quiet = False,
-    output: Annotated[Form, typer.Option("--output", "-o", help="The form of the object.")] = Form.YAML,
+    output: Annotated[Form, typer.Option("--output", "-o", metavar="FORMAT", help="yaml or json.")] = Form.YAML,
     *,
     common: Common,
-) -> None:
-    """Get objects out of a snapshot as YAML.
+) -> None:  # fmt: skip
+    """Extract objects from a snapshot as YAML that kubectl can apply.
 
-    Pipe one object or a whole namespace into kubectl apply. With --namespace shop ./shop, all objects of the namespace
-    are written to files. The command starts a temporary etcd and API server from the snapshot, and removes them
-    afterwards. They connect only to a KMS plugin, and nobody else can connect to them. The cluster is not changed.
+    The command starts a temporary etcd and API server from the snapshot, and removes them afterwards. They are isolated
+    from everything except KMS plugins. The cluster is not changed.
     """
     target = Path(kind) if namespace and not name and ("/" in kind or kind.endswith(ARCHIVE)) else None
     if target and output is Form.JSON:
-        raise BadUsage("--output=json: files are YAML", remedy="leave it out")
+        raise BadUsage(
+            "--output json cannot be used with a directory: the files are always YAML", remedy="omit --output"
+        )
     writer = open_new_export(target) if target else None
     wanted = parse_reference("" if target else kind, name, namespace)
     location = server_location(node, programs, encryption, here=here)
     app, log = application(common, quiet=quiet), discard if quiet else say
-    library = Repository(app, source or (), identities=identity or (), trailer=trailer)
+    repository = Repository(app, source or (), identities=identity or (), trailer=trailer)
     whole = not clean or target is not None
-    extracted = extracts.extract(app, library, snapshot, wanted, location, log, whole=whole)
+    extracted = extracts.extract(app, repository, snapshot, wanted, location, log, whole=whole)
     for note in extracted.notes:
         log(f"note: {note}")
     if writer:
@@ -136,7 +160,7 @@ def extract(
                 raw=not clean,
                 unread=extracted.unread,
             )
-        log(f"wrote {count} objects to {target}, with the values of Secrets")
+        log(f"wrote {count} objects to {target}, including Secret values")
         return
     write((manifests.all_as_json if output is Form.JSON else manifests.all_as_yaml)(extracted.manifests))
 
@@ -146,8 +170,8 @@ def server_location(
 ) -> ServerLocation:
     """Return the location of the temporary server. Refuse options that contradict each other."""
     if here and node:
-        raise BadUsage("--here and --node are two places", remedy="leave one of them out")
+        raise BadUsage("--here and --via cannot be combined", remedy="use only one of them")
     if programs and not here:
-        raise BadUsage("--programs is for --here", remedy="add --here, or leave it out")
+        raise BadUsage("--binaries requires --here", remedy="add --here, or omit --binaries")
     directories = tuple(directory.absolute() for directory in programs or ())
     return ServerLocation(node.removeprefix("node/"), here=here, programs=directories, encryption=encryption)

@@ -1,4 +1,4 @@
-"""Restore a snapshot into a temporary etcd, and compare the keys: `etcd drill`, and the rehearsal of a restore."""
+"""Restore a snapshot into a temporary etcd, and compare the keys: for `etcd drill`, and before a real restore."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _READ_OBJECTS = script(__file__, "read_objects.sh")
 
 def drill(
     app: Connection,
-    library: Repository,
+    repository: Repository,
     name: str,
     location: server.ServerLocation,
     say: Callable[[str], None],
@@ -44,21 +44,21 @@ def drill(
 ) -> DrillResult:
     """Restore a snapshot into a temporary etcd, and compare the keys.
 
-    With `api_server`, also start an API server, which reads all objects. The snapshot's record gets the result at every
-    destination; one that fails is only reported. `metrics_file` gets the result, too.
+    With `api_server`, also start an API server, which reads all objects. The result is saved in the record at every
+    destination; a failure there is only a warning. It is also written to `metrics_file`.
     """
     say("reading the snapshot")
-    with open_verified(library, name) as copy:
+    with open_verified(repository, name) as copy:
         location = server.resolve_location(app, location, copy, say)
-        what = ", and starting an API server on it" if api_server else ""
-        say(f"restoring it on {location.where}{what}")
+        what = ", with a temporary API server" if api_server else ""
+        say(f"restoring it into a temporary etcd on {location.where}{what}")
         result = (_with_api_server if api_server else compare_keys)(location.connect(app), copy, location)
     if copy.stored is None:
         return replace(result, snapshot=name)
     record = copy.stored.record
-    outcome = Drill(at=library.now(), ok=result.ok, where=result.where, text=summary(result))
-    for url, err in library.rewrite(record, drill=outcome)[1]:
-        say(f"the result is not in the record at {url}: {err}")
+    outcome = Drill(at=repository.now(), ok=result.ok, where=result.where, text=summary(result))
+    for url, err in repository.rewrite(record, drill=outcome)[1]:
+        say(f"cannot save the result in the record at {url}: {err}")
     if metrics_file:
         found = metrics.Metrics(cluster=record.cluster, drill_at=outcome.at, drill_ok=outcome.ok)
         metrics.update(metrics_file, found)
@@ -87,16 +87,14 @@ def _with_api_server(host: Host, copy: VerifiedSnapshot, location: server.Server
 
 
 def _arguments(expected: Snapshot) -> list[str]:
-    """Return the arguments of `_COUNT_KEYS`. Only prefixes with a slash count, because leases may end meanwhile."""
+    """Return the arguments of `_COUNT_KEYS`. Only prefixes with a slash count, because leases may expire."""
     largest = sorted(expected.prefixes, key=lambda prefix: -expected.prefixes[prefix])
     return [str(expected.revision), *[f"{name}/" for name in largest if name.startswith("/")][:_PREFIXES]]
 
 
 def check(result: DrillResult) -> None:
     if result.wrong:
-        sealed = f"objects that are encrypted at rest were not read: add their keys: {results.KEYS}"
-        other = "this snapshot may not restore: take another, and see `orchestrator etcd verify`"
-        raise BackupError(
-            f"{result.snapshot}: the drill on {result.where} failed: {summary(result)}",
-            remedy=sealed if results.only_encrypted(result) else other,
-        )
+        hint = "this snapshot may not be restorable: take a new one, and run the drill again"
+        if results.only_encrypted(result):
+            hint = f"some objects are encrypted at rest: {results.KEYS}"
+        raise BackupError(f"{result.snapshot}: the drill on {result.where} failed: {summary(result)}", remedy=hint)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.errors import BackupError, BadUsage, FactUnreadable
@@ -24,14 +25,14 @@ from orchestrator.text import names
 NAMESPACES = f"{ROOT}namespaces/".encode()
 
 _GET_OBJECT = script(__file__, "get_object.sh")
-#: Gets all objects of a namespace but events and leases. kubectl prints the kinds that it can read, and errors for
+#: Gets all objects in a namespace except events and leases. kubectl prints the kinds that it can read, and errors for
 #: others. Source: kubectl 1.36, `pkg/cmd/get`, printGeneric.
 _GET_NAMESPACE = script(__file__, "get_namespace.sh")
 
 
 def extract(
     app: Connection,
-    library: Repository,
+    repository: Repository,
     name: str,
     wanted: ObjectRef,
     location: server.ServerLocation,
@@ -39,19 +40,19 @@ def extract(
     *,
     whole: bool = False,
 ) -> Extracted:
-    """Read an object of a snapshot, or the objects of a namespace that people made.
+    """Read one object from a snapshot, or all objects in a namespace that no controller recreates.
 
     With `whole`, the fields that the server wrote are kept.
     """
     say("reading the snapshot")
-    with open_verified(library, name) as copy:
+    with open_verified(repository, name) as copy:
         # Start no server for an object that cannot exist.
         if not wanted.name:
             _check_namespace(copy, wanted.namespace)
         elif not (similar := _find_similar(copy, wanted)).exists:
             raise _not_found(copy, wanted, similar)
         location = server.resolve_location(app, location, copy, say)
-        say(f"starting an API server on it on {location.where}")
+        say(f"starting a temporary API server on {location.where}")
         job = _GET_OBJECT if wanted.name else _GET_NAMESPACE
         words = (wanted.kind, wanted.namespace or NO_NAMESPACE, *([wanted.name] if wanted.name else []))
         answer = server.run_on_temporary_server(
@@ -80,7 +81,7 @@ def _check_namespace(copy: VerifiedSnapshot, namespace: str) -> None:
     known = {parse_key(entry.key).name for entry in entries(copy.path, trailer=copy.trailer, prefix=NAMESPACES)}
     if namespace not in known:
         close = difflib.get_close_matches(namespace, known, n=1)
-        hint = f"did you mean {close[0]}?" if close else f"it has: {names(sorted(known), 20)}"
+        hint = f"did you mean {close[0]}?" if close else f"its namespaces are {names(sorted(known), 20)}"
         raise BadUsage(f"{copy.where} has no namespace {namespace!r}", remedy=hint)
 
 
@@ -89,9 +90,10 @@ def _find_similar(copy: VerifiedSnapshot, wanted: ObjectRef) -> SimilarObjects:
 
 
 def _not_found(copy: VerifiedSnapshot, wanted: ObjectRef, similar: SimilarObjects) -> BadUsage:
+    snapshot = copy.stored.record.name if copy.stored else copy.location
     return BadUsage(
         f"{copy.where} has no {wanted.text}; {similar.text}",
-        remedy="name an object that exists; to count all of them by kind: orchestrator etcd verify SNAPSHOT --deep",
+        remedy=f"to count its objects by kind: {suggest.orchestrator('etcd verify', snapshot, '--deep')}",
     )
 
 
@@ -99,7 +101,7 @@ def _not_found(copy: VerifiedSnapshot, wanted: ObjectRef, similar: SimilarObject
 
 #: The number of similar objects in an error.
 _MOST = 5
-#: The number of names that are compared with a misspelt name.
+#: The number of names that are compared with a misspelled name.
 _COMPARED = 20_000
 _KIND = re.compile(r"[A-Za-z][A-Za-z0-9.-]{0,316}")
 _NAME = re.compile(r"[^/%\s,]{1,253}")
@@ -111,7 +113,7 @@ NO_NAMESPACE = "-"
 
 @dataclass(frozen=True, slots=True)
 class ObjectRef:
-    kind: str  # a kind as kubectl takes it: `deployment`, `deploy`, `deployments.apps`, `widgets.example.com`
+    kind: str  # a kind as kubectl accepts it: `deployment`, `deploy`, `deployments.apps`, `widgets.example.com`
     namespace: str  # "" for kinds without namespaces
     name: str  # "" for all objects of the namespace, of this kind if there is one
 
@@ -124,15 +126,15 @@ def parse_reference(kind: str, path: str, namespace: str = "") -> ObjectRef:
     """Parse a kind and `NAMESPACE/NAME` or `NAME`."""
     if namespace and not path:
         if not _NAME.fullmatch(namespace) or (kind and not _KIND.fullmatch(kind)):
-            raise BadUsage(f"invalid --namespace={namespace} {kind}", remedy="give the name of a namespace")
+            raise BadUsage(f"invalid --namespace={namespace} {kind}", remedy="pass a valid namespace name")
         return ObjectRef(kind, namespace, "")
     if namespace and "/" in path:
-        raise BadUsage(f"--namespace={namespace} and {path} both name a namespace", remedy="leave one of them out")
+        raise BadUsage(f"--namespace={namespace} and {path} both specify a namespace", remedy="use only one of them")
     within, slash, name = (f"{namespace}/{path}" if namespace else path).rpartition("/")
     if not _KIND.fullmatch(kind) or not _NAME.fullmatch(name) or bool(slash) != bool(_NAME.fullmatch(within)):
         raise BadUsage(
             f"invalid object {f'{kind} {path}'!r}",
-            remedy="give a kind, and NAMESPACE/NAME, or NAME of a kind without namespaces: deployment shop/web",
+            remedy="pass KIND NAMESPACE/NAME, such as `deployment shop/web`, or KIND NAME if cluster-scoped",
         )
     return ObjectRef(kind, within, name)
 
@@ -148,8 +150,8 @@ class SimilarObjects:
     @property
     def text(self) -> str:
         if self.same or self.near:
-            return f"there is {', '.join(dict.fromkeys((*self.near, *self.same)))}"
-        return "and nothing of nearly that name"
+            return f"similar objects: {', '.join(dict.fromkeys((*self.near, *self.same)))}"
+        return "no similar names found"
 
 
 def find_similar(keys: Iterable[Key], wanted: ObjectRef) -> SimilarObjects:
@@ -187,10 +189,11 @@ def parse_object(answer: str, wanted: ObjectRef, where: str) -> dict[str, Any] |
         return _decode(parts["object"][0].text, wanted)
     if "failed" in parts:
         raise BackupError(
-            f"on {where}: {describe_failure(parts['failed'][0])}", remedy="see whether it restores: etcd drill"
+            f"on {where}: {describe_failure(parts['failed'][0])}",
+            remedy=f"check that the snapshot can be restored: {suggest.orchestrator('etcd drill SNAPSHOT')}",
         )
     if "said" not in parts:
-        raise BackupError(f"on {where}: the API server did not finish", remedy="extract it again")
+        raise BackupError(f"on {where}: the API server did not finish", remedy="try again")
     error = " ".join(parts["said"][0].text.split())
     if absent := _NOT_FOUND.search(error):
         resource, name = absent.groups()
@@ -199,14 +202,14 @@ def parse_object(answer: str, wanted: ObjectRef, where: str) -> dict[str, Any] |
     if _NO_KIND.search(error):
         kinds, kind = [line.split()[0] for line in parts["served"][0].text.splitlines()], wanted.kind.lower()
         close = [k for k in kinds if k.startswith(kind)][:_MOST] or difflib.get_close_matches(kind, kinds, _MOST)
-        all_kinds = "to list all kinds: orchestrator etcd verify SNAPSHOT --deep"
+        all_kinds = f"to list all kinds: {suggest.orchestrator('etcd verify SNAPSHOT --deep')}"
         raise BadUsage(
-            f"the snapshot's API server knows no kind {wanted.kind!r}",
-            remedy=f"one of: {', '.join(close)}" if close else all_kinds,
+            f"the snapshot has no kind {wanted.kind!r}",
+            remedy=f"use one of: {', '.join(close)}" if close else all_kinds,
         )
     raise BackupError(
-        f"{wanted.text} could not be read on {where}: {error[-300:]}",
-        remedy=f"if the object is encrypted at rest by keys that this host does not have, add them: {KEYS}",
+        f"cannot read {wanted.text} on {where}: {error[-300:]}",
+        remedy=f"if the object is encrypted at rest with keys that this host lacks, {KEYS}",
     )
 
 
@@ -229,10 +232,10 @@ def parse_namespace(answer: str, wanted: ObjectRef, where: str) -> Extracted:
         items = json.loads(parts["objects"][0].text)["items"]
         namespace = [json.loads(section.text) for section in parts.get("namespace", ()) if not wanted.kind]
     except (ValueError, KeyError, TypeError) as err:
-        raise FactUnreadable(f"namespace {wanted.namespace} cannot be read: {err}", remedy="extract it again") from err
+        raise FactUnreadable(f"cannot read namespace {wanted.namespace}: {err}", remedy="try again") from err
     served = [line.split() for line in parts["served"][0].text.splitlines()]
     resources = {(line[-3], line[-1]): line[0] for line in served if len(line) >= 4}
-    notes = (f"could not be read: {error[:300]}",) if error else ()
+    notes = (f"some objects could not be read: {error[:300]}",) if error else ()
     return Extracted((*namespace, *items), notes, error[:300], resources)
 
 
@@ -241,7 +244,7 @@ def _decode(text: str, wanted: ObjectRef) -> dict[str, Any]:
         stored = json.loads(text)
         namespace, name = stored["metadata"].get("namespace", ""), stored["metadata"]["name"]
     except (ValueError, KeyError, TypeError, AttributeError) as err:
-        raise FactUnreadable(f"{wanted.text} cannot be read: {err}", remedy="extract it again") from err
+        raise FactUnreadable(f"cannot read {wanted.text}: {err}", remedy="try again") from err
     if namespace != wanted.namespace:
-        raise BadUsage(f"{stored['kind']} {name} is in no namespace", remedy=f"name it: {wanted.kind} {name}")
+        raise BadUsage(f"{stored['kind']} {name} is cluster-scoped", remedy=f"omit the namespace: {wanted.kind} {name}")
     return dict(stored)

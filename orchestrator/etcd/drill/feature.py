@@ -11,9 +11,9 @@ def _actions(tools: Tools) -> Actions:
 
 FEATURE = Feature(
     commands=(
-        Command("etcd drill", "Rehearse a restore with a temporary etcd", "etcd.drill.cli:drill"),
-        Command("etcd extract", "Get objects out of a snapshot as YAML", "etcd.drill.cli:extract"),
+        Command("etcd drill", "Test a snapshot in a temporary etcd", "etcd.drill.cli:drill"),
+        Command("etcd extract", "Extract objects from a snapshot as YAML", "etcd.drill.cli:extract"),
     ),
-    steps={"etcd.drill": "rehearse a restore of it"},
+    steps={"etcd.drill": "test the snapshot"},
     actions=_actions,
 )

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.sections import Section, sections
 from orchestrator.errors import BackupError, BadUsage
 from orchestrator.etcd import members as etcd
@@ -20,21 +21,21 @@ from orchestrator.output.bodies import build
 #: Kinds of which an API server deletes some objects when it starts: expired ones, and its own.
 #: Source: Kubernetes 1.37: its leases and APIServices, the defaults of priority and fairness, addresses of Services.
 _OWN = frozenset({"APIService", "Event", "FlowSchema", "IPAddress", "Lease", "PriorityLevelConfiguration"})
-#: Kinds that an API server serves to nobody.
+#: Kinds that an API server does not serve.
 _HIDDEN = frozenset({OTHER, "MasterLease", "PeerServerLease", "RangeAllocation"})
-#: The remedy for objects that are encrypted at rest.
-KEYS = "--encryption-config FILE; where a KMS has them, its plugin has to run there"
-_UNKNOWN = "that of the member is not known"
+#: The hint for objects that are encrypted at rest.
+KEYS = "pass the keys with --encryption-config FILE; a KMS plugin must be running on that host"
+_UNKNOWN = "the member's hash is unknown"
 _WEBHOOK = "conversion webhook"
 #: Source: k8s.io/apiserver 1.36, `storage/etcd3/store.go`: the error if a value cannot be decrypted.
-_SEALED = "unable to transform key"
+_CANNOT_DECRYPT = "unable to transform key"
 _RELEASE = re.compile(r'"gitVersion": *"([^"]+)"')
 _LOCKED = "keys"
 #: The first word of a section `failed` -> the stage.
 _STAGES = {
     "restore": "restore",
     "start": "start",
-    _LOCKED: "reading the keys of encryption at rest",
+    _LOCKED: "reading the encryption keys",
     "server": "kube-apiserver",
 }
 
@@ -62,7 +63,7 @@ def compare(name: str, node: str, answer: str, expected: Snapshot, record: Recor
         if record and record.hashed and not incomparable and hashed and hashed.hash != record.hashed.value:
             wrong.append(
                 f"at revision {expected.revision} the keys have the hash {hashed.hash:x}, "
-                f"but {record.hashed.value:x} in the member of {record.node}"
+                f"but {record.hashed.value:x} on the member on {record.node}"
             )
     times = {name: float(parts.text(name) or 0.0) for name in ("began", "restored", "started")}
     return build(
@@ -85,29 +86,31 @@ def compare(name: str, node: str, answer: str, expected: Snapshot, record: Recor
 
 def _why_incomparable(hashed: etcd.MemberHash | None, revision: int, version: str, record: Record | None) -> str:
     """Say why the hash of the keys cannot be compared with the hash in the member. Return "" if it can."""
-    # Source: etcd 3.6, `HashByRev`, and seen on 3.6.6: the hash is of all keys up to the revision, without what was
+    # Source: etcd 3.6, `HashByRev`, and seen on 3.6.6: the hash covers all keys up to the revision, without what was
     # compacted. So both must have the same compact revision. Patch releases keep different tombstones (etcd #18274). A
     # restore changes the hash only if it raises the revision; the restore of a drill does not.
     if record is None or record.hashed is None:
         return _UNKNOWN
     if hashed is None or hashed.revision != revision:
-        return "etcd did not tell it"
+        return "etcd did not report a hash"
     if hashed.compact_revision != record.hashed.compact_revision:
-        return f"the member had compacted up to {record.hashed.compact_revision} when it was asked for its own"
+        return f"the member had compacted up to {record.hashed.compact_revision} when its hash was read"
     if version != record.etcd:
-        return f"that of the member is of etcd {record.etcd}"
+        return f"the member's hash comes from etcd {record.etcd}"
     return ""
 
 
 def _differences(revision: int, counts: Mapping[str, int], expected: Snapshot, version: str) -> list[str]:
     wrong = []
     if revision < expected.revision:
-        wrong.append(f"etcd has revision {revision}, the snapshot {expected.revision}")
+        wrong.append(f"etcd has revision {revision}, but the snapshot has {expected.revision}")
     wanted = {"all": expected.keys, **{f"{name}/": count for name, count in expected.prefixes.items()}}
-    wrong += [f"{n}: {count} keys, {wanted[n]} in the snapshot" for n, count in counts.items() if count != wanted[n]]
+    wrong += [
+        f"{n}: {count} keys, but {wanted[n]} in the snapshot" for n, count in counts.items() if count != wanted[n]
+    ]
     storage, program = parse(expected.storage or "3.5.0"), parse(version)
     if storage and program and program.line < storage.line:
-        wrong.append(f"etcd {version} is older than the data, which are of {expected.storage}")
+        wrong.append(f"etcd {version} is older than the data format, {expected.storage}")
     if "all" not in counts:
         wrong.append("the keys could not be counted")
     return wrong
@@ -117,18 +120,18 @@ def check_programs(parts: Mapping[str, list[Section]], where: str) -> None:
     if "missing" not in parts:
         return
     binary = parts["missing"][0].words[0]
-    remedy = "on a control plane its own are used: --node NAME; or name a directory with them: --programs DIR"
+    remedy = "use a control plane node with --via HOST, or pass --here --binaries DIR"
     if binary == "kubectl":
-        remedy = f"install kubectl on {where}, or use another node: --node NAME"
+        remedy = f"install kubectl on {where}, or choose another node with --via HOST"
     if binary == "etcdutl":
-        remedy = f"to install it, see the restore tool in `orchestrator help disaster-recovery`\n{remedy}"
-    raise BadUsage(f"there is no {binary} on {where}", remedy=remedy)
+        remedy += f"\nto install the restore tool, see: {suggest.orchestrator('help disaster-recovery')}"
+    raise BadUsage(f"{binary} not found on {where}", remedy=remedy)
 
 
 def check_decryption(parts: Mapping[str, list[Section]], where: str) -> None:
     """Raise BackupError if the encryption keys could not be read. This is not an error of the snapshot."""
     if "failed" in parts and parts["failed"][0].words[0] == _LOCKED:
-        raise BackupError(f"on {where}: {describe_failure(parts['failed'][0])}", remedy=f"give them: {KEYS}")
+        raise BackupError(f"on {where}: {describe_failure(parts['failed'][0])}", remedy=KEYS)
 
 
 def describe_failure(section: Section) -> str:
@@ -164,7 +167,7 @@ def add_api_server(result: DrillResult, answer: str, kinds: Sequence[Kind]) -> D
     unread |= {name: "their conversion webhook is needed" for name, error in failed.items() if _WEBHOOK in error}
     lost = {name: error for name, error in failed.items() if name not in unread}
     missing = [
-        f"{name}: {counts[name]} objects, {number} in the snapshot"
+        f"{name}: {counts[name]} objects, but {number} in the snapshot"
         for name, number in expected.items()
         if name in counts and name not in own and counts[name] < number
     ]
@@ -176,15 +179,15 @@ def add_api_server(result: DrillResult, answer: str, kinds: Sequence[Kind]) -> D
         read_s=max(0.0, times["listed"] - times["ready"]),
         objects=sum(counts.values()),
         counts=counts,
-        unread={name: f"{expected[name]} of them: {why}" for name, why in unread.items()},
+        unread={name: f"{why} ({expected[name]} in the snapshot)" for name, why in unread.items()},
     )
     wrong = [*(f"{name} could not be read: {error}" for name, error in lost.items()), *missing]
     return replace(result, wrong=wrong, ok=not wrong, api_server=server)
 
 
 def only_encrypted(result: DrillResult) -> bool:
-    """Whether nothing is wrong but that the API server could not decrypt objects."""
-    return bool(result.wrong) and all(_SEALED in text for text in result.wrong)
+    """Whether the only problem is that the API server could not decrypt objects."""
+    return bool(result.wrong) and all(_CANNOT_DECRYPT in text for text in result.wrong)
 
 
 def _served_resource(line: str) -> str:

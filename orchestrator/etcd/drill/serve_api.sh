@@ -8,9 +8,9 @@ for plugin in MutatingAdmissionWebhook ValidatingAdmissionWebhook MutatingAdmiss
   ! grep -q "$plugin" help || off=$off,$plugin
 done
 start_server
-# Its caches are not waited for: where Secrets cannot be decrypted, that of Secrets is never filled, and the rest can be
-# read all the same; nor are plugins that have keys. Who asks for Secrets is told.
-# Source: k8s.io/apiserver 1.37, `server/options/encryptionconfig`: plugins of KMS v2 are one check, of v1 one each.
+# Do not wait for its caches or KMS plugins. If Secrets cannot be decrypted, their cache never fills, but everything
+# else can still be read. A request for Secrets then returns the error.
+# Source: k8s.io/apiserver 1.37, `server/options/encryptionconfig`: KMS v2 plugins share one check; v1 has one each.
 unasked='exclude=informer-sync&exclude=kms-providers&exclude=kms-provider-0&exclude=kms-provider-1'
 n=0
 until k --request-timeout=5s get --raw "/readyz?$unasked" > said 2>&1; do
@@ -20,15 +20,15 @@ until k --request-timeout=5s get --raw "/readyz?$unasked" > said 2>&1; do
   fi
   sleep 0.25
 done
-# Custom resources are served some time after it is ready; those whose definition is not established never are.
+# Custom resources are served some time after it is ready; never if their CRD is not established.
 n=0
 until k api-resources --verbs=list --no-headers 2> /dev/null | sed -e 's/  */ /g' > kinds &&
   [ -z "$(awk 'FNR == NR { g = $(NF - 2); sub("/.*", "", g); s[$1 "." g]; next } !($1 in s)' kinds definitions)" ]; do
   n=$((n + 1)); [ "$n" -lt 60 ] || break
   sleep 0.5
 done
-# A custom resource may have to be converted by a webhook, from the version that it was stored in to that which is asked
-# for. No webhook is reached here: so it is asked for again as it was stored, which the error names.
+# Converting a custom resource from its stored version to the requested one may need a webhook. No webhook is reachable
+# here, so the request is repeated with the stored version, which the error contains.
 # Source: k8s.io/apiextensions-apiserver 1.36.
 STORED_AS='conversion webhook for \([^ ,/]*\)/\([^ ,/]*\), Kind=\([A-Za-z0-9]*\) failed'
 head ready; clock | body

@@ -1,12 +1,12 @@
-# Starts an etcd of the snapshot's minor. It serves every Secret, so it listens on sockets in a directory that only
-# root can enter. It has the lowest priority, and memory in proportion to the database. etcd ends with the shell, even
-# if the shell is killed. Then the next drill removes the directory, because nobody holds its lock. The shell gets
-# SIGPIPE if the client is gone.
+# Starts an etcd of the snapshot's minor version. It serves every Secret, so it listens on sockets in a directory that
+# only root can enter. It has the lowest priority, and a memory limit in proportion to the database. etcd exits with the
+# shell, even if the shell is killed. The next drill then removes the directory, because nobody holds its lock. The
+# shell gets SIGPIPE if the client is gone.
 # Source: for URLs `unix://HOST:PORT`, etcd listens on Unix sockets of that name in its working directory.
 # Source: `etcdutl snapshot restore` checks the checksum of the snapshot.
 # Source: etcd 3.5 waits for its election timeout, one second by default, even as the only member.
-# Source: setpriv(1), `--pdeathsig`: the signal for a process whose parent ends. The setting outlasts execve(2).
-# $1 directory; $2 programs; $3 trailer: yes or no; $4 memory of etcd; $5 memory of an API server; $6 … for the next
+# Source: setpriv(1), `--pdeathsig`: the signal for a process whose parent exits. The setting survives execve(2).
+# $1 directory; $2 binaries; $3 trailer: yes or no; $4 memory of etcd; $5 memory of an API server; $6 … for the next
 # script
 . ./at_exit.sh; . ./cluster/facts/frame.sh; . ./cluster/facts/layout.sh; . ./etcd/member_tools.sh
 umask 077
@@ -25,7 +25,7 @@ if [ -n "$programs" ]; then
 else
   unpacked; find_member_restore_tool
 fi
-unset -f etcdctl  # `command -v` has to find the program
+unset -f etcdctl  # `command -v` must find the binary
 place_of() {
   place=
   if [ "$1" = etcdutl ]; then

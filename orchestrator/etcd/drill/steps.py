@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
@@ -28,7 +29,7 @@ class DrillParams(Params, frozen=True):
 class DrillSnapshot:
     """Restore the snapshot into a temporary etcd on its node, and write the result into its record.
 
-    A failed drill stops nothing here, so that the snapshot is stored: see `CheckComplete` in `etcd/backup/steps.py`.
+    A failed drill does not fail this step, so the snapshot is still stored: see `backup.steps.CheckComplete`.
     """
 
     params = DrillParams
@@ -42,7 +43,7 @@ class DrillSnapshot:
         return {"drilled": bool(path and record and (record.drill or has_problem(path)))}
 
     def decide(self, facts: Facts, step: Step[DrillParams], previous: Past) -> Decision:
-        return Done("restored before") if facts["drilled"] else Needed("restore it into a temporary etcd")
+        return Done("already tested") if facts["drilled"] else Needed("restore it into a temporary etcd")
 
     def apply(self, writer: ClusterWriter, step: Step[DrillParams], facts: Facts, run: StepContext) -> None:
         run.guard()
@@ -51,7 +52,7 @@ class DrillSnapshot:
         drill = None
         try:
             result = compare_keys(writer.host(step.node), copy, ServerLocation(step.node))
-            text, ok, remedy = summary(result), result.ok, "see `orchestrator etcd status`"
+            text, ok, remedy = summary(result), result.ok, f"check etcd's health: {suggest.orchestrator('etcd status')}"
             drill = Drill(at=self._clock.wall(), ok=ok, where=step.node, text=text)
         except OrchestratorError as err:  # says nothing about the snapshot
             text, ok, remedy = str(err), False, err.remedy

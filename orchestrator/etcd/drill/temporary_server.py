@@ -21,7 +21,7 @@ from orchestrator.shell import script
 #: For the upload of a large snapshot, and for the whole script.
 SEND_S = SERVE_S = 1800.0
 
-#: Prints the manifest of the host's API server, also if a run has moved the manifest away.
+#: Prints the manifest of the host's API server, even if a run has moved the manifest away.
 MANIFEST = script(__file__, "api_server_manifest.sh")
 #: Tries three times: the cleanup of another plan may remove the empty parent in between.
 _MAKE_DIRECTORY = script(__file__, "make_directory.sh")
@@ -29,15 +29,15 @@ _MAKE_DIRECTORY = script(__file__, "make_directory.sh")
 
 @dataclass(frozen=True, slots=True)
 class ServerLocation:
-    """The machine and the programs of a temporary server."""
+    """The machine and the binaries of a temporary server."""
 
-    node: str = ""  # the node whose host and programs are used. "" is the node where the snapshot was taken
+    node: str = ""  # the node whose host and binaries are used. "" is the node where the snapshot was taken
     here: bool = False
     #: Directories on this machine with etcd, etcdctl and etcdutl, and for an API server kube-apiserver and kubectl.
-    #: Other programs come from PATH.
+    #: Other binaries come from PATH.
     programs: tuple[Path, ...] = ()
-    #: The EncryptionConfiguration of the snapshot's objects. None is that of the host's API server, even if the server
-    #: does not run.
+    #: The EncryptionConfiguration of the snapshot's objects. None means that of the host's API server, even a
+    #: stopped one.
     encryption: Path | None = None
 
     @property
@@ -56,7 +56,7 @@ def resolve_location(
         return replace(location, node="")
     node = location.node or (copy.record.node if copy.record else "")
     if not node:
-        raise BadUsage("the file has no record of the node where it was taken", remedy="name a --node, or pass --here")
+        raise BadUsage("the snapshot has no record, so its node is unknown", remedy="pass --via HOST, or --here")
     ensure_address_known(app, node, copy.record, say, chosen=bool(location.node))
     return replace(location, node=node)
 
@@ -79,7 +79,7 @@ def run_on_temporary_server(
     """Run a script that needs serve_etcd.sh, and return its output: sections, the first about etcd's start.
 
     A script that needs serve_api.sh has `lines` as the file `input`: it waits for the CustomResourceDefinitions in
-    lines that begin with `definition`. The output may have Secrets then.
+    lines that begin with `definition`. The output may then contain Secrets.
     """
     here, api_server = location.here, lines is not None
     files = _api_server_files(host, location) if api_server else {}
@@ -110,8 +110,8 @@ def _api_server_files(host: Host, location: ServerLocation) -> dict[str, bytes]:
             files["encryption.yaml"] = location.encryption.read_bytes()
         except OSError as err:
             raise BadUsage(
-                f"{location.encryption} cannot be read: {err.strerror}",
-                remedy="name the API server's EncryptionConfiguration: it is in the recovery set",
+                f"cannot read {location.encryption}: {err.strerror}",
+                remedy="pass the API server's EncryptionConfiguration; the recovery set contains it",
             ) from err
     if not location.programs:
         done = host.run(["sh", "-c", MANIFEST], timeout_s=30.0, sudo=not location.here, repeatable=True)
@@ -123,7 +123,7 @@ def _api_server_files(host: Host, location: ServerLocation) -> dict[str, bytes]:
 
 
 def _new_key() -> bytes:
-    """Make a key for the tokens of service accounts."""
+    """Generate a signing key for service account tokens."""
     # Source: kube-apiserver 1.36 reads EC keys only in the traditional format, for flags that also take public keys.
     from cryptography.hazmat.primitives import serialization  # noqa: PLC0415  slow to import
     from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415

@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from orchestrator import suggest
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import Common, From, Identity
@@ -19,14 +20,23 @@ from orchestrator.resources.diff import output as differences
 DIFFERENT = 3
 
 
-@command("orchestrator resources diff before after", "orchestrator resources diff last --live", ssh=True)
+@command(
+    "orchestrator resources diff before after",
+    "orchestrator resources diff last --live",
+    ssh=True,
+    exits={0: "No differences", DIFFERENT: "There are differences", 40: "A stored export is damaged or unreadable"},
+)
 def diff(
     before: Annotated[
         str,
-        typer.Argument(metavar="A", help="An export, or a directory with manifests; or `last`, or a name of --from."),
+        typer.Argument(
+            metavar="BEFORE", help="An export, a directory of manifests, a stored export's name, or `last`."
+        ),
     ],
-    after: Annotated[str | None, typer.Argument(metavar="B", help="Another one.")] = None,
-    live: Annotated[bool, typer.Option("--live", help="Compare with the cluster as it is now.")] = False,
+    after: Annotated[
+        str | None, typer.Argument(metavar="AFTER", help="The export to compare with. Omit it with --live.")
+    ] = None,
+    live: Annotated[bool, typer.Option("--live", help="Compare with the running cluster.")] = False,
     identity: Identity = None,
     source: From = None,
     *,
@@ -34,10 +44,12 @@ def diff(
 ) -> None:
     """Compare two exports, or an export with the cluster.
 
-    Exits with 3 if there are differences, and with 0 if there are none. Values of Secrets are not shown.
+    Secret values are never shown.
     """
     if (after is None) != live:
-        raise BadUsage("name two exports, or one and --live", remedy="orchestrator resources diff A --live")
+        raise BadUsage(
+            "pass either a second export or --live", remedy=suggest.orchestrator("resources diff", before, "--live")
+        )
     app, destinations, identities = application(common, patience_s=repository.PATIENCE_S), source or (), identity or ()
     with repository.open_export(app, before, destinations, identities) as old:
         if after is None:

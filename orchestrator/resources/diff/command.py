@@ -10,11 +10,12 @@ from typing import Any
 
 import yaml
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.errors import ApiError, BadUsage
 from orchestrator.output.text import count
 from orchestrator.resources.diff.compare import LEFT_OUT as VALUES_LEFT_OUT
-from orchestrator.resources.diff.compare import Difference, ObjectKey, compare, homes, key_of
+from orchestrator.resources.diff.compare import Difference, ObjectKey, compare, implied_namespaces, key_of
 from orchestrator.resources.export.command import ExportOptions, SecretValues, export
 from orchestrator.resources.export.selection import ExportSelection
 from orchestrator.resources.layout import ENCRYPTED, LEFT_OUT, parse_path
@@ -26,9 +27,9 @@ def diff(before: Path, after: Path) -> Difference:
     exports = read_export(before), read_export(after)
     found = compare(*map(_objects, exports))
     notes = tuple(_notes(*exports))
-    if places := homes(found):  # manifests of people often leave the namespace to `kubectl -n`
+    if places := implied_namespaces(found):  # handwritten manifests often leave the namespace to `kubectl -n`
         found = compare(*(_placed(_objects(export), places) for export in exports))
-        notes = (*notes, f"compared without a namespace of their own: {count(len(places), 'object')}")
+        notes = (*notes, f"{count(len(places), 'object')} without a namespace matched by kind and name")
     return replace(found, notes=notes)
 
 
@@ -36,7 +37,9 @@ def diff_live(app: Connection, before: Path) -> Difference:
     """Compare an export with the same selection of objects in the cluster."""
     index = read_export(before).index
     if not index:
-        raise BadUsage(f"{before} is no export: its selection is not known", remedy="orchestrator resources export DIR")
+        raise BadUsage(
+            f"--live needs an export, but {before} is not one", remedy=suggest.orchestrator("resources export DIR")
+        )
     chosen = index["selection"]
     selection = ExportSelection(
         namespaces=tuple(chosen.get("namespaces", ())),
@@ -44,15 +47,15 @@ def diff_live(app: Connection, before: Path) -> Difference:
         excluded=tuple(chosen.get("excluded", ())),
         selector=chosen.get("selector", ""),
     )
-    # Values of Secrets are only read if the export has them, too. Only this user can read the directory.
+    # Secret values are read only if the export contains them. Only this user can read the directory.
     secrets = SecretValues.PLAIN if index["secrets"] == SecretValues.PLAIN else SecretValues.OMIT
     with tempfile.TemporaryDirectory(prefix="orchestrator-") as directory:
         target = Path(directory, "live")
         result = export(app, ExportOptions(target, selection, raw=index["raw"], secrets=secrets))
         if result.unread:
             raise ApiError(
-                f"the cluster cannot be compared: {'; '.join(f'{name}: {why}' for name, why in result.unread.items())}",
-                remedy="export without these kinds, then compare: orchestrator resources export DIR --exclude KIND",
+                f"cannot read all of the cluster: {'; '.join(f'{name}: {why}' for name, why in result.unread.items())}",
+                remedy=f"export without these kinds: {suggest.orchestrator('resources export DIR --exclude KIND')}",
             )
         return diff(before, target)
 
@@ -65,15 +68,15 @@ def _placed(manifests: Iterable[dict[str, Any]], places: Mapping[ObjectKey, str]
 
 
 def _notes(before: Export, after: Export) -> Iterator[str]:
-    """Yield what makes the comparison doubtful, once both were read."""
+    """Yield reasons why the comparison may be unreliable. Call this after reading both exports."""
     for source in (before, after):
         yield from source.notes()
         if not source.index.get("complete", True):
             unread = ", ".join(source.index.get("unread", ())) or "its export was interrupted"
-            yield f"{source.title} is not complete: {unread}"
+            yield f"{source.title} is incomplete: {unread}"
     for name in ("selection", "raw"):
         if before.index and after.index and before.index.get(name) != after.index.get(name):
-            yield f"the exports were made with other options ({name})"
+            yield f"the exports were made with different options ({name})"
 
 
 def _objects(source: Export) -> Iterator[dict[str, Any]]:

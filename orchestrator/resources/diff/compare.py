@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-#: A field of Secrets whose values an export left out. Its value has what is known: `type`, `keys` or `encrypted`.
+#: A field that replaces the values of a Secret in an export. It holds what is known: `type`, `keys` or `encrypted`.
 LEFT_OUT = "leftOut"
-#: The parts of a Secret whose values nobody may see. The annotation of `kubectl apply` has them, too.
+#: The parts of a Secret that must not be shown. The `kubectl apply` annotation also contains the values.
 _SECRET_PARTS = (("data",), ("stringData",), ("metadata", "annotations"), ("encrypted",))
 
 _Path = tuple[str, ...]
@@ -17,7 +17,7 @@ _Path = tuple[str, ...]
 
 @dataclass(frozen=True, slots=True, order=True)
 class ObjectKey:
-    """What makes two objects the same one: neither its version nor the name of its file."""
+    """The identity of an object. It does not depend on the API version or the file name."""
 
     namespace: str  # "" for objects without a namespace
     group: str  # "" for the core group
@@ -26,7 +26,7 @@ class ObjectKey:
 
     @property
     def text(self) -> str:
-        """The object for people."""
+        """The object as shown in messages."""
         kind = f"{self.kind}.{self.group}" if "." in self.group else self.kind
         return f"{kind} {self.namespace}{'/' if self.namespace else ''}{self.name}"
 
@@ -49,7 +49,7 @@ class Difference:
     removed: tuple[ObjectKey, ...]
     changed: Mapping[ObjectKey, tuple[FieldChange, ...]]
     secrets_not_compared: int = 0  # Secrets whose values at least one export left out
-    notes: tuple[str, ...] = ()  # what else makes the comparison doubtful
+    notes: tuple[str, ...] = ()  # other reasons why the comparison may be unreliable
 
     @property
     def same(self) -> bool:
@@ -64,9 +64,9 @@ def key_of(manifest: Mapping[str, Any]) -> ObjectKey:
 
 
 def compare(before: Iterable[Mapping[str, Any]], after: Iterable[Mapping[str, Any]]) -> Difference:
-    """Compare the objects of two exports. Only the first ones are in memory at once, as text.
+    """Compare the objects of two exports. Only `before` is held in memory, as text.
 
-    If files have an object twice, the last one counts, as with `kubectl apply`.
+    If an object appears twice, the last one wins, as with `kubectl apply`.
     """
     old = {key_of(manifest): _json(manifest) for manifest in before}
     found: set[ObjectKey] = set()
@@ -91,7 +91,7 @@ def compare(before: Iterable[Mapping[str, Any]], after: Iterable[Mapping[str, An
     return Difference(tuple(added), tuple(removed), dict(sorted(changed.items())), not_compared)
 
 
-def homes(found: Difference) -> dict[ObjectKey, str]:
+def implied_namespaces(found: Difference) -> dict[ObjectKey, str]:
     """Return the namespaces of objects that one side has without a namespace, and the other side in a single one."""
     placed: dict[ObjectKey, list[str]] = {}
     for key in (*found.added, *found.removed):
@@ -100,7 +100,7 @@ def homes(found: Difference) -> dict[ObjectKey, str]:
 
 
 def compare_objects(before: Mapping[str, Any], after: Mapping[str, Any], *, secret: bool) -> Iterator[FieldChange]:
-    """Yield the smallest fields that differ. Of a Secret, the values are left out."""
+    """Yield the smallest fields that differ. The values of a Secret are omitted."""
     for path, old, new in _compare(before, after, ()):
         if secret and any(path[: len(part)] == part for part in _SECRET_PARTS):
             yield FieldChange(_join(path), old and "", new and "", secret=True)
@@ -109,7 +109,7 @@ def compare_objects(before: Mapping[str, Any], after: Mapping[str, Any], *, secr
 
 
 def _outline(secret: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return what an export that leaves out values tells of a Secret."""
+    """Return what an export without values records about a Secret."""
     return secret.get(LEFT_OUT) or {"type": secret.get("type", ""), "keys": sorted(secret.get("data") or ())}
 
 
@@ -130,7 +130,7 @@ def _compare(before: Any, after: Any, path: _Path) -> Iterator[tuple[_Path, str 
 
 
 def _as_maps(*lists: list[Any]) -> Iterator[dict[str, Any]]:
-    """Turn two lists into maps: by the names of their items if they have some, as containers do, else by place."""
+    """Turn two lists into maps: by item name if the items have names, as containers do, or else by index."""
     names = [[item.get("name") if isinstance(item, dict) else None for item in items] for items in lists]
     named = all(None not in found and len(set(map(str, found))) == len(found) for found in names)
     for items, found in zip(lists, names, strict=True):

@@ -14,7 +14,7 @@ from orchestrator.output.text import count
 from orchestrator.resources.diff.compare import Difference, FieldChange
 
 _WIDTH = 80
-#: The most lines of a text that are shown, and the most characters that are compared line by line.
+#: The maximum number of lines to show, and of characters to compare line by line.
 _MOST_LINES = 20
 _MOST_CHARACTERS = 100_000
 
@@ -25,7 +25,7 @@ class FieldDifferenceShape(Shape):
     path: str  # Such as `spec.template.spec.containers[web].image`.
     before: str | None  # The old value as JSON. Null if there is no such field.
     after: str | None  # The new value as JSON. Null if there is no such field.
-    secret: bool  # Whether the field belongs to a Secret. Then empty strings stand for its values.
+    secret: bool  # Whether the field belongs to a Secret. If so, its values are replaced by empty strings.
 
 
 class ObjectDifferenceShape(Shape):
@@ -46,11 +46,11 @@ class ResourceDifference(Document):
     objects: list[ObjectDifferenceShape]  # The objects that differ.
     #: The number of Secrets that are in both exports, but without their values in at least one.
     secrets_not_compared: int
-    notes: list[str]  # What makes the comparison doubtful, such as an incomplete export. Texts.
+    notes: list[str]  # Why the comparison may be unreliable, such as an incomplete export. Free text.
 
 
 def difference(found: Difference) -> str:
-    """Format the differences for a person."""
+    """Format the differences as text."""
     lines = [f"added    {key.text}" for key in found.added]
     lines += [f"removed  {key.text}" for key in found.removed]
     for key, changes in found.changed.items():
@@ -60,14 +60,14 @@ def difference(found: Difference) -> str:
     numbers = f"{len(found.added)} added, {len(found.removed)} removed, {len(found.changed)} changed"
     lines.append("no differences" if found.same else numbers)
     if found.secrets_not_compared:
-        lines.append(f"not compared: the values of {count(found.secrets_not_compared, 'Secret')}, which were left out")
+        lines.append(f"not compared: the values of {count(found.secrets_not_compared, 'Secret')} that an export omits")
     return "\n".join([*lines, *(f"note: {note}" for note in found.notes)])
 
 
 def _field(change: FieldChange) -> Iterator[str]:
     if change.secret:
         how = "added" if change.before is None else "removed" if change.after is None else "changed"
-        yield f"  {change.path}: {how} (the value is secret)"
+        yield f"  {change.path}: {how} (value hidden)"
         return
     before, after = (_text(value) for value in (change.before, change.after))
     line = f"  {change.path}: {before or '(none)'} → {after or '(none)'}"
@@ -87,7 +87,7 @@ def _field(change: FieldChange) -> Iterator[str]:
         yield f"    {line[0]} {_cut(line[2:], same)}"
         same = same if line[0] == "-" else 0
     if len(lines) > _MOST_LINES:
-        yield f"    and {count(len(lines) - _MOST_LINES, 'line')} more"
+        yield f"    ... and {count(len(lines) - _MOST_LINES, 'more line')}"
 
 
 def _cut(line: str, same: int) -> str:

@@ -28,24 +28,27 @@ from orchestrator.resources.export.store import export_to
     "orchestrator resources export shop.tar.zst --namespace shop",
     "orchestrator resources export --to s3://backups/prod --keep daily=7,weekly=4",
     ssh=True,
+    exits={PARTIAL: "Some kinds could not be read; the rest was exported", 40: "A destination could not be written"},
 )
 def export(
     target: Annotated[
         Path | None,
         typer.Argument(
-            metavar="DIR|FILE.tar.zst", help="A directory, such as a git repository, or one file.", show_default="--to"
+            metavar="DIR|FILE.tar.zst", help="A directory, such as a Git checkout, or an archive.", show_default="--to"
         ),
     ] = None,
     namespace: Namespaces = None,
     kind: Kinds = None,
     exclude: ExcludedKinds = None,
-    selector: Annotated[str, typer.Option("--selector", "-l", help="Only objects with these labels.")] = "",
-    raw: Annotated[bool, typer.Option("--raw", help="Write every object exactly as the server has it.")] = False,
+    selector: Annotated[
+        str, typer.Option("--selector", "-l", metavar="LABELS", help="Only objects with these labels.")
+    ] = "",
+    raw: Annotated[bool, typer.Option("--raw", help="Export all objects with all of their fields.")] = False,
     secrets: Annotated[
         exports.SecretValues | None,
         typer.Option(
-            "--secrets", help="What becomes of the values of Secrets.",
-            show_default="omit; encrypted with --recipient and without DIR",
+            "--secrets", metavar="MODE", help="How to export Secret values: omit, encrypted or plain.",
+            show_default="omit, or encrypted if you pass --recipient without DIR",
         ),
     ] = None,
     recipient: Recipient = None,
@@ -53,30 +56,32 @@ def export(
         list[str] | None,
         typer.Option(
             "--to", metavar="DEST", envvar="ORCHESTRATOR_BACKUP_TO",
-            help="Without DIR: keep one archive here, as `etcd backup` does. Can be repeated.",
-            show_default="this user's directory",
+            help="Instead of DIR: store an archive at this backup destination. Can be repeated.",
+            show_default="your state directory",
         ),
     ] = None,
     keep: Keep = "",
     *,
     common: Common,
 ) -> None:  # fmt: skip
-    """Write each object of the cluster to a YAML file.
+    """Export each object in the cluster to a YAML file.
 
-    kubectl apply takes the files as they are, in any cluster. What Kubernetes makes again is left out. A second export
-    into the same directory changes only the files of objects that have changed.
+    kubectl can apply the files to any cluster. Objects that Kubernetes recreates, such as a Deployment's pods, are
+    skipped. Exporting to the same directory again rewrites only the files of changed objects.
 
-    Without DIR, one archive is stored at each destination, encrypted with --recipient.
-
-    Exits with 13 if some kinds could not be read.
+    Without DIR, the command stores one archive at each destination, encrypted if you pass --recipient.
     """
     parse_selector("--selector", selector)
     if target and (typed := [option for option in ("--to", "--keep") if _is_typed(option)]):
-        raise BadUsage(f"{typed[0]} is for exports without DIR", remedy=f"leave out {typed[0]}, or {target}")
+        raise BadUsage(
+            f"{typed[0]} cannot be combined with a directory or file", remedy=f"omit either {typed[0]} or {target}"
+        )
     encrypted = secrets is exports.SecretValues.ENCRYPTED
     recipients = check_recipients(recipient or ()) if encrypted or not target else ()
     if encrypted and not recipients:
-        raise BadUsage("--secrets=encrypted needs to know for whom", remedy="add --recipient KEY; see --help")
+        raise BadUsage(
+            "--secrets=encrypted requires --recipient", remedy="add --recipient with an age or SSH public key"
+        )
     options = exports.ExportOptions(
         target=target or Path(),
         selection=ExportSelection(split(namespace), split(kind), split(exclude), selector),

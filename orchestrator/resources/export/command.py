@@ -1,4 +1,4 @@
-"""Read all objects of a cluster, and write each to a file of its own."""
+"""Read all objects of a cluster, and write each to its own file."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.engine.parallel import TaskFailed, Workers
 from orchestrator.errors import ApiError, ApiForbidden, BadUsage
@@ -24,14 +25,14 @@ from orchestrator.resources.export.selection import ExportSelection, choose_type
 from orchestrator.resources.files import ExportWriter, as_file
 from orchestrator.resources.layout import ENCRYPTED, LEFT_OUT, ObjectPath, path_of
 
-#: Kinds that are read at once. More would only wait for the interpreter, and hold more pages in memory.
+#: How many kinds are read in parallel. More would only wait for the interpreter, and hold more pages in memory.
 AT_ONCE = 4
 #: Part of a selection -> its option.
 _FLAGS = {"namespaces": "--namespace", "kinds": "--kind", "excluded": "--exclude", "selector": "--selector"}
 
 
 class SecretValues(StrEnum):
-    """What becomes of the values of Secrets."""
+    """How Secret values are exported."""
 
     OMIT = "omit"
     ENCRYPTED = "encrypted"
@@ -58,7 +59,7 @@ class Exported:
     secrets: SecretValues
     counts: Mapping[str, int]  # `deployments.apps` -> objects with a file
     secrets_left_out: int  # Secrets without their values
-    created_again: int  # objects without a file, because Kubernetes makes them again
+    created_again: int  # objects without a file, because Kubernetes recreates them
     unread: Mapping[str, str]  # kinds and versions of API groups that could not be read -> why
     destinations: tuple[str, ...] = ()  # where the archive is, if it was not written to `target`, which is its name
     deleted: tuple[str, ...] = ()  # the names of old exports there
@@ -113,7 +114,7 @@ def export(app: Connection, options: ExportOptions) -> Exported:
 
 
 def _check_former_export(writer: ExportWriter, options: ExportOptions) -> None:
-    """Refuse a directory of which this export would delete other objects, or the only copy of Secrets' values."""
+    """Refuse a directory in which this export would delete other objects, or the only copy of Secret values."""
     # Kinds can be excluded later, such as those of an API that is down.
     former, now = writer.former.get("selection"), selection_of(options)
     if former is not None and {**former, "excluded": None} != {**now, "excluded": None}:
@@ -123,14 +124,14 @@ def _check_former_export(writer: ExportWriter, options: ExportOptions) -> None:
             if (value := former.get(name))
         )
         raise BadUsage(
-            f"{options.target} has an export of another selection: {' '.join(flags) or 'all objects'}",
-            remedy="repeat that selection, or name a new directory",
+            f"{options.target} contains an export with a different selection: {' '.join(flags) or 'all objects'}",
+            remedy="use the same selection, or a new directory",
         )
     secrets = writer.former.get("secrets", SecretValues.OMIT)
     if options.secrets is SecretValues.OMIT and secrets != SecretValues.OMIT:
         raise BadUsage(
-            f"{options.target} has the values of Secrets, and this export would delete them",
-            remedy=f"add --secrets {secrets}, or name a new directory",
+            f"{options.target} contains Secret values, which this export would delete",
+            remedy=f"add --secrets {secrets}, or use a new directory",
         )
 
 
@@ -139,11 +140,11 @@ def _check_namespaces(reader: ApiObjects, namespaces: tuple[str, ...]) -> None:
     for name in namespaces:
         with suppress(ApiForbidden):
             if not reader.found(f"/api/v1/namespaces/{quote(name, safe='')}"):
-                raise BadUsage(f"--namespace={name}: there is no such namespace", remedy="kubectl get namespaces")
+                raise BadUsage(f'namespace "{name}" not found', remedy=suggest.kubectl("get namespaces"))
 
 
 def selection_of(options: ExportOptions) -> dict[str, Any]:
-    """Return the selection as the index has it."""
+    """Return the selection in the format of the index."""
     chosen = asdict(options.selection).items()
     return {name: value if isinstance(value, str) else list(value) for name, value in chosen if value}
 
@@ -225,7 +226,7 @@ class _Export:
                 yield [namespace]
 
     def _write(self, stored: dict[str, Any], tally: _Tally) -> None:
-        """Write the file of an object, unless Kubernetes makes the object again."""
+        """Write the file of an object, unless Kubernetes recreates the object."""
         known, metadata, options = tally.known, stored["metadata"], self._options
         if not options.raw and created_again(stored):
             tally.created_again += 1
@@ -237,7 +238,7 @@ class _Export:
             kind, keys = json.dumps(stored.get("type", "")), json.dumps(sorted(stored.get("data") or ()))
             self._writer.add(path_of(ref, LEFT_OUT), f"type: {kind}\nkeys: {keys}\n".encode())
         elif known.full_name == "secrets" and options.secrets is SecretValues.ENCRYPTED:
-            # The same text gives another ciphertext each time, so one is kept until any of these changes.
+            # The same text encrypts differently each time, so keep the old file until any of these changes.
             made_of = [metadata.get("uid"), metadata.get("resourceVersion"), options.recipients, options.raw]
             path, source = path_of(ref, ENCRYPTED), hashlib.sha256(json.dumps(made_of).encode()).hexdigest()[:32]
             tally.encrypted[path] = source

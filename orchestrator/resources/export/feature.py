@@ -3,5 +3,5 @@
 from orchestrator.features import Command, Feature
 
 FEATURE = Feature(
-    commands=(Command("resources export", "Write each object to a YAML file", "resources.export.cli:export"),)
+    commands=(Command("resources export", "Export each object to a YAML file", "resources.export.cli:export"),)
 )

@@ -17,8 +17,8 @@ class ExportResult(Document):
     counts: dict[str, int]  # Resource, with its API group, to the number of objects.
     secrets: str  # `omit`, `encrypted` or `plain`.
     secrets_left_out: int  # The number of Secrets whose file does not have their values.
-    created_again: int  # The number of objects without a file, because Kubernetes creates them again.
-    unread: dict[str, str]  # A resource or a version of an API group to why it could not be read. A text.
+    created_again: int  # The number of objects without a file, because Kubernetes recreates them.
+    unread: dict[str, str]  # A resource or a version of an API group to why it could not be read. Free text.
     destinations: list[str]  # Where the export is stored. Empty if it is in a directory or a file.
     deleted: list[str]  # The names of old exports that `--keep` deleted there.
 
@@ -26,11 +26,11 @@ class ExportResult(Document):
 def export(result: Exported) -> str:
     """Format the result of an export."""
     objects = count(sum(result.counts.values()), "object")
-    lines = [f"{result.target}: {objects} of {count(len(result.counts), 'kind')}"]
+    lines = [f"Exported {objects} of {count(len(result.counts), 'kind')} to {result.target}"]
     if result.created_again:
-        lines.append(f"  left out   {count(result.created_again, 'object')} that Kubernetes makes again (see --raw)")
+        lines.append(f"  skipped    {count(result.created_again, 'object')} that Kubernetes recreates (see --raw)")
     if result.secrets_left_out:
-        lines.append(f"  left out   the values of {count(result.secrets_left_out, 'Secret')} (see --secrets)")
+        lines.append(f"  omitted    the values of {count(result.secrets_left_out, 'Secret')} (see --secrets)")
     lines += [f"  NOT READ   {name}: {why}" for name, why in result.unread.items()]
     lines += [f"  stored at  {url}" for url in result.destinations]
     lines += [f"  deleted    {name}" for name in result.deleted]

@@ -1,4 +1,4 @@
-"""Export into one archive, and keep it at the destinations of backups."""
+"""Export into one archive, and keep it at backup destinations."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ from orchestrator.resources.repository import ExportRecord, cluster_id, open_sto
 def export_to(
     app: Connection, options: ExportOptions, destinations: Sequence[str], recipients: Sequence[str], keep: str
 ) -> tuple[Exported, list[OrchestratorError]]:
-    """Store an export at each destination, and delete old ones there. Return also why destinations failed.
+    """Store an export at each destination, and delete old ones there. Also return the destinations' errors.
 
-    Without `destinations`, this user's directory is the only one. Values of Secrets are only encrypted with the
-    archive, for `recipients`. `keep` is the retention policy; "" to delete nothing.
+    Without `destinations`, use the default directory. Secret values are not encrypted individually: the whole archive
+    is encrypted for `recipients`. `keep` is the retention policy; "" deletes nothing.
     """
     shown = options.secrets
     if recipients and shown is not SecretValues.OMIT:
@@ -35,7 +35,7 @@ def export_to(
     policy = retention.parse(keep) if keep else None
     for url in destinations:
         if parse_destination(url).file:
-            raise BadUsage(f"--to={url} is one file for a snapshot of etcd", remedy="name a directory or a bucket")
+            raise BadUsage(f"--to={url} is a file name for an etcd snapshot", remedy="use a directory or a bucket")
     repository = Repository(app, destinations)
     stores = [open_store(repository, url) for url in repository.urls]
     at, cluster = app.clock.wall(), app.session.choice.cluster
@@ -79,7 +79,7 @@ def export_to(
 
 
 def _store(store: Store, path: Path, record: ExportRecord) -> None:
-    """Upload the record, then the archive. An archive that never arrives is seen, and later deleted, by its record."""
+    """Upload the record, then the archive. The record lets a failed upload be noticed and cleaned up later."""
     store.put_bytes(encode(record), record.name + RECORD)
     try:
         store.put(path, record.data.file, record.data.sha256)

@@ -11,11 +11,18 @@ from orchestrator.resources import repository
 from orchestrator.resources.list import output as lists
 
 
-@command("orchestrator resources list --from s3://backups/prod", ssh=True)
+@command(
+    "orchestrator resources list",
+    "orchestrator resources list --from s3://backups/prod -o wide",
+    ssh=True,
+    exits={40: "A destination or a record is unreadable"},
+)
 def listing(source: From = None, *, common: Common) -> None:
-    """List the exports of all destinations, newest first, and their problems."""
+    """List the exports at all destinations, newest first, and report missing or truncated archives."""
     app = application(common, patience_s=repository.PATIENCE_S)
-    catalogue = repository.read(Repository(app, source or ()))
-    show(common.output, lists.document(catalogue), lists.text(catalogue, app.clock.wall()))
+    destinations = Repository(app, source or ())
+    catalogue = repository.read(destinations)
+    text = lists.text(catalogue, app.clock.wall(), destinations.urls, wide=common.wide)
+    show(common.output, lists.document(catalogue), text)
     if catalogue.failed:
         raise catalogue.failed[0][1]

@@ -6,7 +6,7 @@ FEATURE = Feature(
     commands=(
         Command(
             "resources list",
-            "List the exports at destinations, newest first",
+            "List stored exports, newest first",
             "resources.list.cli:listing",
         ),
     )

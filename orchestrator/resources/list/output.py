@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from orchestrator.etcd.backup.output import UnreadableShape
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.schema import Document, Shape
@@ -17,10 +19,10 @@ class StoredExportShape(Shape):
     where: str  # The directory of the export.
     at: str  # When the export began.
     cluster: str  # The name of the cluster in the kubeconfig.
-    cluster_id: str  # The UID of the namespace `kube-system`. It tells clusters with the same name apart.
+    cluster_id: str  # The UID of the namespace `kube-system`. It distinguishes clusters with the same name.
     complete: bool  # Whether everything that was selected could be read.
     objects: int  # The number of objects that have a file.
-    contents: str  # What was selected. A text.
+    contents: str  # What was selected. Free text.
     secrets: str  # `omit`, `encrypted` or `plain`.
     encrypted: bool  # Whether an identity is needed to read it.
     stored_size_bytes: int  # The size of the archive.
@@ -37,17 +39,24 @@ class ExportList(Document):
 _HEAD = ("NAME", "AGE", "OBJECTS", "CONTENTS", "SECRETS", "SIZE", "ENCRYPTED", "STATE")
 
 
-def text(catalogue: ExportCatalogue, now: float) -> str:
+def text(catalogue: ExportCatalogue, now: float, searched: Sequence[str], *, wide: bool = False) -> str:
     """Format the exports of each destination, then problems."""
     blocks = []
     for url in dict.fromkeys(export.url for export in catalogue.exports):
         rows = [_row(export, now) for export in catalogue.exports if export.url == url]
-        blocks.append("\n".join([url, *columns(_HEAD, rows)]))
+        blocks.append(
+            "\n".join(
+                [
+                    url,
+                    *columns(_HEAD, rows, optional=("ENCRYPTED", "SIZE", "OBJECTS", "SECRETS", "CONTENTS"), wide=wide),
+                ]
+            )
+        )
     problems = [f"{e.url}: {e.wrong}" for e in catalogue.exports if e.wrong]
     problems += [str(err) for _, err in catalogue.failed]
     if problems:
         blocks.append("\n".join(["ATTENTION", *bullets(problems)]))
-    return "\n\n".join(blocks or ["no exports"])
+    return "\n\n".join(blocks or [f"No exports found in {', '.join(searched)}."])
 
 
 def _row(export: StoredExport, now: float) -> tuple[str, ...]:

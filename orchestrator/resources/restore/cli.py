@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
+from orchestrator import suggest
 from orchestrator.cli import perform
 from orchestrator.cli.context import application, attended, split
 from orchestrator.cli.declare import command
@@ -24,42 +25,49 @@ from orchestrator.resources.restore.steps import FinishParams
 
 
 @command(
-    "orchestrator resources restore prod --namespace shop",
-    "orchestrator resources restore prod --namespace shop --rename shop=shop-copy",
+    "orchestrator resources restore prod -n shop --dry-run",
+    "orchestrator resources restore prod -n shop --rename shop=shop-copy",
+    "orchestrator resources restore last --kind configmaps --existing update",
     ssh=True,
     changes=True,
+    exits={
+        PARTIAL: "Some objects could not be restored",
+        20: "The API server would reject some objects; nothing was changed",
+        40: "A stored export is damaged or unreadable",
+    },
 )
 def restore(
     source: Annotated[
         str,
         typer.Argument(
-            metavar="SOURCE", help="A directory or file with an export or manifests; or `last`, or a name of --from."
+            metavar="SOURCE", help="An export, a file or directory of manifests, a stored export's name, or `last`."
         ),
     ],
     namespace: Namespaces = None,
     kind: Kinds = None,
     exclude: ExcludedKinds = None,
     everything: Annotated[
-        bool, typer.Option("--all", help="Also kube-system, cluster-wide roles, webhooks and aggregated APIs.")
+        bool, typer.Option("--all", help="Also restore kube-system, cluster-wide roles, webhooks and aggregated APIs.")
     ] = False,
     rename: Annotated[
         list[str] | None,
         typer.Option("--rename", metavar="OLD=NEW", help="Restore a namespace under another name. Can be repeated."),
     ] = None,
     existing: Annotated[
-        restores.Existing, typer.Option("--existing", help="What becomes of objects that exist.")
+        restores.Existing,
+        typer.Option(
+            "--existing", metavar="ACTION", help="What to do with existing objects: skip, update or recreate."
+        ),
     ] = restores.Existing.SKIP,
     identity: Identity = None,
     origin: From = None,
     *,
     common: Common,
 ) -> None:
-    """Create the objects of an export in the cluster.
+    """Restore the objects from an export into the cluster.
 
-    The API server checks every object before the first one is created. Objects that exist stay as they are, unless
-    --existing says otherwise.
-
-    Exits with 13 if some objects could not be restored.
+    The API server validates every object before the first one is created. Existing objects are left unchanged unless
+    you pass --existing.
     """
     selection = RestoreSelection(split(namespace), split(kind), split(exclude), everything)
     names = _names(split(rename))
@@ -73,7 +81,7 @@ def restore(
             decrypt=decryptor(path, identity) if identity else None,
         )
         if attended():  # thousands of objects take a while
-            tell("the API server checks the objects ...\n")
+            tell("Validating the objects with the API server...\n")
         prepared = restores.prepare(app, options)
     for note in prepared.notes:
         warn(note)
@@ -97,14 +105,14 @@ def _result(results: Sequence[Result]) -> tuple[dict[str, Any], str, int]:
 
 
 def released(app: App, outcome: RunOutcome) -> tuple[str, str]:
-    """Return the result of the release of a run, as a word and as text: what stays, and how to delete it."""
+    """Return the result of undoing a run, as a word and as text: what remains, and how to delete it."""
     steps = [p.step for p in outcome.previews]
     if not steps:
         return "ended", ""
-    text = f"the run has ended{perform.suffix(app)}; the objects that it restored stay"
+    text = f"The run is closed{perform.suffix(app)}. The objects that it restored remain in the cluster."
     if created := steps[0].params.created:
-        text += "\nto delete the namespaces that it created, with everything in them: "
-        text += f"kubectl delete namespace {' '.join(created)}"
+        delete = suggest.kubectl("delete namespace", *created)
+        text += f"\nTo delete the namespaces that it created, with everything in them: {delete}"
     return "ended", text
 
 
@@ -113,7 +121,9 @@ def _names(pairs: tuple[str, ...]) -> dict[str, str]:
     for pair in pairs:
         old, _, new = pair.partition("=")
         if not old or not new:
-            raise BadUsage(f"--rename={pair} has no two names", remedy="for example --rename shop=shop-copy")
+            raise BadUsage(
+                f'invalid --rename "{pair}": expected OLD=NEW', remedy="for example, --rename shop=shop-copy"
+            )
         if names.setdefault(old, new) != new:
-            raise BadUsage(f"--rename: {old} has two new names, {names[old]} and {new}", remedy="give it one")
+            raise BadUsage(f"--rename: {old} has two new names, {names[old]} and {new}", remedy="use only one of them")
     return names

@@ -1,4 +1,4 @@
-"""What the cluster of a restore has: its kinds, with those that the restore adds, and the objects that exist."""
+"""The target cluster of a restore: its kinds, including those that the restore adds, and its existing objects."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class TargetCluster:
         self._api = api
         self._served = frozenset(self.kinds)
         self._down = found.failed  # API version -> why the cluster does not serve it now
-        self._undefined: dict[tuple[str, str], str] = {}  # a kind -> its definition, which is not restored
+        self._undefined: dict[tuple[str, str], str] = {}  # a kind -> its CRD or APIService, which is not restored
         self._stored: dict[tuple[str, str], dict[str, dict[str, Any]]] = {}
         self._dependents: dict[str, dict[str, str]] = {}
 
@@ -35,7 +35,7 @@ class TargetCluster:
 
     @property
     def identity(self) -> str:
-        """The UID that tells this cluster from others, as `ApiObjects.identity`."""
+        """The UID that identifies this cluster, like `ApiObjects.identity`."""
         return str(self.namespaces.get("kube-system", {}).get("uid", ""))
 
     def find(self, api_version: str, kind: str) -> ResourceType | None:
@@ -51,7 +51,7 @@ class TargetCluster:
         return ResourceType(group, version, kind.lower(), kind, namespaced=namespaced, verbs=frozenset())
 
     def add_kinds(self, definition: Mapping[str, Any], index: Mapping[str, Any], *, restored: bool) -> None:
-        """Add the kinds that the cluster serves because of an object, if that is a definition or an aggregated API.
+        """Add the kinds that the cluster serves because of an object, if that is a CRD or an APIService.
 
         The index of the export has the kinds of aggregated APIs.
         """
@@ -64,7 +64,7 @@ class TargetCluster:
     def why_not_served(self, manifest: Mapping[str, Any]) -> str | None:
         """Return why the cluster does not serve the kind of an object, or "".
 
-        None: the cluster will serve it, because the definition is restored, too.
+        None: the cluster will serve it, because its CRD or APIService is also restored.
         """
         known = self.kind_of(manifest)
         key = known.group, known.kind
@@ -73,7 +73,7 @@ class TargetCluster:
         definition = self._undefined.get(key)
         if key in self.kinds and not definition:
             return None
-        first = f"; restore its definition first, with --kind {definition}" if definition else ""
+        first = f"; restore the object that defines it first, with --kind {definition}" if definition else ""
         return self._down.get(manifest["apiVersion"]) or f"the cluster does not serve this kind{first}"
 
     def stored(self, known: ResourceType, namespace: str) -> Mapping[str, Mapping[str, Any]]:
@@ -95,7 +95,7 @@ class TargetCluster:
         return {stored["metadata"]["name"]: stored for page in pages for stored in page}
 
     def dependents(self, namespace: str) -> Mapping[str, str]:
-        """Return the owners that have something in a namespace that nobody makes again: UID -> such an object.
+        """Return owner UID -> an object in the namespace that it owns and that nothing would recreate.
 
         The garbage collector deletes an object with the last of its owners.
         """
@@ -114,8 +114,8 @@ class TargetCluster:
 
 
 def may_define_kinds(content: bytes) -> bool:
-    """Whether a file can have definitions or aggregated APIs, so that few files are parsed for them."""
-    return bool(_DEFINITIONS.search(content.replace(b"\0", b"")))  # UTF-16 has zeros
+    """Whether a file may contain CRDs or APIServices, so that few files are parsed for them."""
+    return bool(_DEFINITIONS.search(content.replace(b"\0", b"")))  # UTF-16 contains zero bytes
 
 
 def _defined(manifest: Mapping[str, Any], index: Mapping[str, Any]) -> Iterator[ResourceType]:

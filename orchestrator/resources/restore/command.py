@@ -1,4 +1,4 @@
-"""Find the objects of an export to restore, have each of them checked, and plan the run."""
+"""Find the objects to restore from an export, validate each of them, and plan the run."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from typing import Any
 
 from msgspec import structs
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.engine.plan import Plan
@@ -44,7 +45,7 @@ from orchestrator.resources.restore.selection import (
 from orchestrator.resources.restore.steps import AT_ONCE, FinishParams
 from orchestrator.text import names
 
-#: What the API server says of an address that is taken, or that is not in its range.
+#: Matches the API server's error for a cluster IP that is taken or out of range.
 _ADDRESS = re.compile(r"spec\.clusterIPs?\b")
 _VOLUMES, _CLASSES = "persistentvolumes", "storageclasses.storage.k8s.io"
 _BATCH = 64
@@ -53,7 +54,7 @@ _NAMESPACE = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 
 
 class Existing(StrEnum):
-    """What becomes of objects that exist."""
+    """What to do with objects that exist."""
 
     SKIP = "skip"
     UPDATE = "update"
@@ -73,7 +74,7 @@ class ResourceRestoreOptions:
 
 @dataclass(frozen=True, slots=True)
 class Prepared:
-    """A restore that can start, and what people have to know of it."""
+    """A restore that can start, and the notes to show first."""
 
     plan: Plan
     records: Records
@@ -85,7 +86,7 @@ def prepare(app: Connection, options: ResourceRestoreOptions) -> Prepared:
     """Check every object, and plan the restore. Nothing is changed in the cluster."""
     for old, new in options.names.items():
         if not _NAMESPACE.fullmatch(new):
-            raise BadUsage(f"--rename={old}={new}: this is no name for a namespace", remedy="use a-z, 0-9 and -")
+            raise BadUsage(f"--rename={old}={new}: invalid namespace name", remedy="use only a-z, 0-9 and -")
     api = ApiObjects(app.session, app.clock, app.sink, patience_s=app.settings.patience_s)
     name = plan_name(planner.KIND, app.clock.wall())
     records = Records(app.reader, name)
@@ -104,7 +105,7 @@ def prepare(app: Connection, options: ResourceRestoreOptions) -> Prepared:
 
 @dataclass(slots=True)
 class _Preparation:
-    """One reading of an export."""
+    """The state of one pass over an export."""
 
     api: ApiObjects
     options: ResourceRestoreOptions
@@ -122,7 +123,7 @@ class _Preparation:
     missing: set[str] = field(default_factory=set)  # namespaces to create
     described: dict[str, dict[str, Any]] = field(default_factory=dict)  # the namespaces of the export, selected or not
     counts: Counter[str] = field(default_factory=Counter)  # wave -> objects
-    left_out: Counter[str] = field(default_factory=Counter)  # what has to be named -> objects
+    left_out: Counter[str] = field(default_factory=Counter)  # what must be selected explicitly -> objects
     converted: Counter[str] = field(default_factory=Counter)  # a change of versions -> objects
     stay: int = 0  # objects that exist, and are not touched
     unchecked: int = 0
@@ -141,7 +142,7 @@ class _Preparation:
                 known = self.cluster.kind_of(entry.manifest)
                 if why and known.full_name == "services" and _ADDRESS.search(why):
                     entry = structs.replace(entry, manifest=without_address(entry.manifest))
-                    self.notes.tell("get another address, because the cluster refuses theirs", entry.title)
+                    self.notes.add("Services that get a new cluster IP, because theirs is unavailable", entry.title)
                     why = self._check(entry)
                 if why:
                     self.refusals.append(f"  {entry.title}: {why}")
@@ -153,8 +154,8 @@ class _Preparation:
             number = count(len(self.refusals), "object")
             recreate = ", or replace them with --existing recreate" if options.existing is Existing.UPDATE else ""
             raise Refused(
-                "\n".join([f"{number} would be refused; nothing was changed", *self.refusals]),
-                remedy=f"correct the files, or leave objects out with --exclude KIND{recreate}",
+                "\n".join([f"the API server would reject {number}; nothing was changed", *self.refusals]),
+                remedy=f"fix the files, or skip objects with --exclude KIND{recreate}",
             )
         if not self.counts and not self.stay:
             raise self._nothing()
@@ -166,36 +167,39 @@ class _Preparation:
 
     def _notes(self) -> Iterator[str]:
         if not self.export.index.get("complete", True):
-            lacks = ", ".join(self.export.index.get("unread", ())) or "what came after it was stopped"
+            lacks = (
+                ", ".join(self.export.index.get("unread", ())) or "everything after the point where it was interrupted"
+            )
             yield f"the export is incomplete: it lacks {lacks}"
         for what, number in self.left_out.items():
-            yield f"left out: {count(number, 'object')} of {what}; name them with --namespace or --kind, or use --all"
+            yield f"skipping {what} ({count(number, 'object')}); select them with --namespace or --kind, or use --all"
         yield from self.export.notes()
         yield from self.notes.lines()
         if self.stay:
-            yield f"{count(self.stay, 'object')} already in the cluster: not touched; see --existing"
+            yield f"skipping {count(self.stay, 'object')} already in the cluster (see --existing)"
         if self.secrets:
             lacking = count(len(self.secrets), "Secret")
-            yield f"left out: {lacking} whose values the export does not have: {names(self.secrets)}"
+            yield f"skipping {lacking} exported without values: {names(self.secrets)}"
         for versions, number in self.converted.items():
-            yield f"{count(number, 'object')} in another version: {versions}"
+            yield f"converting {count(number, 'object')}: {versions}"
         if self.unchecked:
-            yield f"not checked by the API server: {count(self.unchecked, 'object')}; see `orchestrator help resources`"
+            yield f"{count(self.unchecked, 'object')} could not be validated in advance"
         if self.options.names:
-            yield "in renamed namespaces, Services get new addresses and node ports, and claims new volumes"
+            yield "in renamed namespaces, Services get new IPs and node ports, and PVCs get new volumes"
 
     def _nothing(self) -> BadUsage:
         text = f"{self.export.title} has nothing to restore"
         if self.notes.harmful:
-            return BadUsage(f"{text} but objects {next(iter(self.notes.harmful))}", remedy="name them with --kind")
+            return BadUsage(f"{text} except objects {next(iter(self.notes.harmful))}", remedy="select them with --kind")
         if self.left_out:
             what = ", ".join(self.left_out)
-            return BadUsage(f"{text} but {what}", remedy="name them with --namespace or --kind, or use --all")
+            return BadUsage(f"{text} except {what}", remedy="select them with --namespace or --kind, or use --all")
         if self.secrets:
             return BadUsage(
-                f"{text} but Secrets without values", remedy="export them with --secrets encrypted or --secrets plain"
+                f"{text} except Secrets without values",
+                remedy="export them with --secrets encrypted or --secrets plain",
             )
-        return BadUsage(text, remedy="name an export or other manifests, or select other objects")
+        return BadUsage(text, remedy="check the source and the selection")
 
     # ---- what the export has -----------------------------------------------------------------------------------------
 
@@ -203,7 +207,7 @@ class _Preparation:
         """Find kinds that the restore adds to the cluster, and what the export lacks."""
         if not self.export.index.get("complete", True):
             for name in self.export.index.get("unread") or ("the rest of the export",):
-                self.notes.lack(name, "the export does not have them")
+                self.notes.lack(name, "missing from the export")
         for path, content in self.export.files():
             if may_define_kinds(content):
                 for found in self.export.objects_of(path, content):
@@ -223,11 +227,9 @@ class _Preparation:
             namespace = self.options.names.get(ref.namespace, ref.namespace)
             self.secrets.append(f"{ref.namespace}/{ref.name}")
             if ref.name not in self.cluster.stored(known, namespace):
-                self.notes.lack(f"secrets {namespace}/{ref.name}", "the export does not have its values")
+                self.notes.lack(f"secrets {namespace}/{ref.name}", "exported without its values")
         elif not self.options.decrypt:
-            raise BadUsage(
-                f"{path} is encrypted", remedy="add --identity FILE, or leave Secrets out: --exclude secrets"
-            )
+            raise BadUsage(f"{path} is encrypted", remedy="add --identity FILE, or skip Secrets with --exclude secrets")
 
     def _is_restored(self, known: ResourceType, place: str) -> bool:
         selection = self.options.selection
@@ -264,7 +266,7 @@ class _Preparation:
             yield known, manifest, facts, found.path
 
     def _origin(self, manifest: Mapping[str, Any]) -> str | None:
-        """Return whether an object is of this cluster or another one, as `why_left_out` wants it."""
+        """Return whether an object comes from this cluster or another one, for `why_left_out`."""
         known, here = self.export.index.get("cluster"), self.cluster.identity
         if not self.export.index and "uid" not in manifest["metadata"]:
             return None
@@ -272,13 +274,13 @@ class _Preparation:
 
     @contextmanager
     def _naming_file(self, found: ExportedObject) -> Iterator[None]:
-        """Name the file of an object that has a text where a map belongs, or the like."""
+        """Report the file of an object whose fields have the wrong type, such as a string instead of a map."""
         try:
             yield
         except (AttributeError, KeyError, TypeError) as err:
             raise BadUsage(
-                f"{self.export.name_of(found.path)}: a field of this {found.manifest['kind']} has a wrong type",
-                remedy="correct the file, or leave it out",
+                f"{self.export.name_of(found.path)}: a field of this {found.manifest['kind']} has the wrong type",
+                remedy="fix or remove the file",
             ) from err
 
     # ---- entries -----------------------------------------------------------------------------------------------------
@@ -288,9 +290,10 @@ class _Preparation:
         for known, manifest, facts, file in self._selected():
             place = _place(known, manifest)
             if "deletionTimestamp" in self.cluster.namespaces.get(place, ()):
+                wait = suggest.kubectl("wait --for=delete", f"namespace/{place}", "--timeout=5m")
                 raise Refused(
-                    f"the namespace {place} is being deleted; nothing was changed",
-                    remedy=f"wait until it is gone: kubectl wait --for=delete namespace/{place} --timeout=5m",
+                    f"namespace {place} is being deleted; nothing was changed",
+                    remedy=f"wait until it is gone: {wait}",
                 )
             entry = self._entry(known, manifest, facts, file)
             if self._does_harm(known, entry, facts):
@@ -324,7 +327,7 @@ class _Preparation:
         namespace = metadata.get("namespace", "")
         title = _title(known, manifest)
         if title in self.titles:
-            remedy = "choose another name with --rename" if self.options.names else "leave out one of its files"
+            remedy = "choose another name with --rename" if self.options.names else "remove one of its files"
             files = " and ".join(map(self.export.name_of, (self.titles[title], file)))
             raise BadUsage(f"{title} would be restored twice, from {files}", remedy=remedy)
         self.titles[title] = file
@@ -345,14 +348,14 @@ class _Preparation:
         return Owner(version, owner["kind"], owner["name"], path, owner.get("controller", False))
 
     def _stays(self, entry: Entry) -> bool:
-        """Whether the object exists, and is not touched. That is its result then."""
+        """Whether the object exists, and is left unchanged. If so, record that as its result."""
         stays = bool(entry.uid) and self.options.existing is Existing.SKIP
         if entry.uid and self.options.existing is Existing.RECREATE:
             known, metadata = self.cluster.kind_of(entry.manifest), entry.manifest["metadata"]
             namespace = metadata.get("namespace", "")
             stored = self.cluster.stored(known, namespace)[metadata["name"]]
             if why := why_kept(known, stored, lambda: self.cluster.dependents(namespace)):
-                self.notes.tell(f"not deleted, because {why}; see --existing update", entry.title)
+                self.notes.add(f"not recreated, because {why} (see --existing update)", entry.title)
                 stays = True
         if stays:
             self.records.report(Result("", entry.title, "existing"))
@@ -360,7 +363,7 @@ class _Preparation:
         return stays
 
     def _does_harm(self, known: ResourceType, entry: Entry, facts: Mapping[str, Any]) -> bool:
-        """Whether an object is left out, because it would do harm and nobody named its kind."""
+        """Whether an object is skipped, because it would do harm and --kind does not select it."""
         if (entry.uid and self.options.existing is Existing.SKIP) or is_named(known, self.options.selection.kinds):
             return False
         harm = why_left_out(known, entry.manifest, facts)
@@ -371,7 +374,7 @@ class _Preparation:
     # ---- what objects need -------------------------------------------------------------------------------------------
 
     def _place_claims(self) -> Iterator[Entry]:
-        """Yield the claims, new ones with the volume that they get."""
+        """Yield the PVCs; new ones with the volume that they will get."""
         if not self.claims:
             return
         try:
@@ -383,8 +386,8 @@ class _Preparation:
         for entry in self.claims:
             if entry.uid:
                 if why := why_unbound(self.api.found(entry.path) or {}, storage):
-                    self.notes.tell("have no volume", f"{entry.title} ({why})")
-                    self.notes.lack(entry.title, f"the claim has no volume: {why}")
+                    self.notes.add("existing PVCs without a volume", f"{entry.title} ({why})")
+                    self.notes.lack(entry.title, f"the PVC has no volume: {why}")
                 yield entry
                 continue
             found = place(entry.manifest, storage)
@@ -393,14 +396,14 @@ class _Preparation:
                 continue
             manifest = entry.manifest
             if found.keeps:
-                self.notes.tell("get their volumes back, with the data", f"{entry.title} ({found.keeps})")
+                self.notes.add("PVCs that get their volume and data back", f"{entry.title} ({found.keeps})")
             else:
                 spec = {key: value for key, value in (manifest.get("spec") or {}).items() if key != "volumeName"}
                 manifest = {**manifest, "spec": spec}
             if found.pending:
-                self.notes.tell("get no volume, and stay Pending", f"{entry.title} ({found.pending})")
+                self.notes.add("PVCs that get no volume and stay Pending", f"{entry.title} ({found.pending})")
             elif found.lost:
-                self.notes.tell("get new, empty volumes", f"{entry.title} ({found.lost})")
+                self.notes.add("PVCs that get a new, empty volume", f"{entry.title} ({found.lost})")
             volume = f"/api/v1/persistentvolumes/{found.keeps}" if found.keeps else ""
             yield structs.replace(
                 entry, manifest=manifest, volume=volume, released_by=found.released_by, pending=found.pending
@@ -414,10 +417,11 @@ class _Preparation:
                 with suppress(ApiForbidden):
                     if name not in self.cluster.stored(known, ""):
                         missing = f"{known.full_name} {name}"
-                        self.notes.tell(
-                            "missing in the cluster; restore them first, with --kind", f"{missing} for {title}"
+                        self.notes.add(
+                            "classes missing from the cluster (restore them first with --kind)",
+                            f"{missing} for {title}",
                         )
-                        self.notes.lack(missing, f"{title} needs it, and the cluster does not have it")
+                        self.notes.lack(missing, f"{title} needs it, but the cluster does not have it")
 
     def _check(self, entry: Entry) -> str | None:
         return why_refused(self.api, self.cluster, entry, self.options.existing)

@@ -13,14 +13,14 @@ FEATURE = Feature(
     commands=(
         Command(
             "resources restore",
-            "Create the objects of an export in the cluster",
+            "Restore objects from an export",
             "resources.restore.cli:restore",
         ),
     ),
     steps={
         "resources.apply": "apply",
-        "resources.finish": "set owners, and clean up",
-        "resources.discard": "delete copies of objects",
+        "resources.finish": "set owner references and clean up",
+        "resources.discard": "delete local copies",
     },
     doing={"resources.apply": "applying"},
     actions=_actions,

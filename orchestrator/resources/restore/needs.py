@@ -1,4 +1,4 @@
-"""What restored objects need of their cluster: volumes for claims, and classes. Pure."""
+"""What restored objects need from their cluster: volumes for PVCs, and classes. Pure."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-#: Source: storage.k8s.io/v1, StorageClass, `provisioner`: the word for classes whose volumes people create.
+#: Source: storage.k8s.io/v1, StorageClass, `provisioner`: the value for classes without dynamic provisioning.
 _BY_HAND = "kubernetes.io/no-provisioner"
-_ANEW = "; delete the claim, and restore it again"
+_RECREATE = "; delete the PVC, and restore it again"
 _DEFAULT = "storageclass.kubernetes.io/is-default-class"
 
 
@@ -22,7 +22,7 @@ class Storage:
 
 @dataclass(frozen=True, slots=True)
 class ClaimOutcome:
-    """What becomes of a restored claim."""
+    """What happens to a restored PVC."""
 
     keeps: str = ""  # the volume that it had before, with its data
     released_by: str = ""  # the UID of the deleted claim that the volume still has
@@ -31,16 +31,16 @@ class ClaimOutcome:
 
 
 def place(claim: Mapping[str, Any], storage: Storage | None) -> ClaimOutcome:
-    """Choose the volume of a claim.
+    """Choose the volume for a PVC.
 
     `storage` is what the cluster has, and what is restored with the claim; None if this user may not see that.
     """
     # Source: kubernetes, `pkg/controller/volume/persistentvolume/pv_controller.go`, syncUnboundClaim: a claim that
-    # names a volume waits for that one, for ever if need be.
+    # names a volume waits for that one, forever if necessary.
     spec = claim.get("spec") or {}
     name = spec.get("volumeName", "")
     if storage is None:
-        return ClaimOutcome(lost=f"this user may not see the volume {name}" if name else "")
+        return ClaimOutcome(lost=f"no permission to read volume {name}" if name else "")
     lost = ""
     if name:
         volume = storage.volumes.get(name)
@@ -51,33 +51,33 @@ def place(claim: Mapping[str, Any], storage: Storage | None) -> ClaimOutcome:
 
 
 def why_unbound(claim: Mapping[str, Any], storage: Storage | None) -> str:
-    """Return why a claim of the cluster stays without a volume, or "". Its volume cannot be changed."""
+    """Return why an existing PVC remains unbound, or "". Its volume cannot be changed."""
     phase = (claim.get("status") or {}).get("phase")
     if phase == "Lost":
-        return f"its volume was deleted{_ANEW}"
+        return f"its volume was deleted{_RECREATE}"
     if phase != "Pending":
         return ""
     found = place(claim, storage)
     if found.released_by and found.released_by != claim["metadata"]["uid"]:
-        return f"the volume {found.keeps} still belongs to a claim that was deleted{_ANEW}"
-    return f"{found.lost}{_ANEW}" if found.lost else found.pending
+        return f"volume {found.keeps} is still bound to a deleted PVC{_RECREATE}"
+    return f"{found.lost}{_RECREATE}" if found.lost else found.pending
 
 
 def _why_lost(name: str, volume: Mapping[str, Any] | None, claim: Mapping[str, Any]) -> str:
     """Return why a claim does not get a volume, or ""."""
     if volume is None:
-        return f"the volume {name} is gone"
+        return f"volume {name} no longer exists"
     spec = volume["spec"]
     owner = spec.get("claimRef") or {}
     if owner and (owner.get("namespace"), owner.get("name")) != (claim.get("namespace"), claim["name"]):
-        return f"the volume {name} belongs to the claim {owner.get('namespace')}/{owner.get('name')}"
+        return f"volume {name} is bound to PVC {owner.get('namespace')}/{owner.get('name')}"
     # Once the claim is gone, the disk is deleted, now or at the next attempt.
     deletes = owner.get("uid") and spec.get("persistentVolumeReclaimPolicy") != "Retain"
-    return f"the volume {name} is being deleted" if deletes or "deletionTimestamp" in volume["metadata"] else ""
+    return f"volume {name} is being deleted" if deletes or "deletionTimestamp" in volume["metadata"] else ""
 
 
 def _why_pending(spec: Mapping[str, Any], storage: Storage) -> str:
-    """Return why nothing gives a claim a new volume, or ""."""
+    """Return why a PVC cannot get a new volume, or ""."""
     name = spec.get("storageClassName")
     if name is None:
         marks = (stored["metadata"].get("annotations") or {} for stored in storage.classes.values())
@@ -96,7 +96,7 @@ def _why_pending(spec: Mapping[str, Any], storage: Storage) -> str:
         return f"the cluster has no storage class {name}, and no free volume of that class"
     if name and storage.classes[name].get("provisioner") != _BY_HAND:
         return ""
-    return f"nothing creates volumes {f'of the class {name}' if name else 'without a class'}, and none is free"
+    return f"nothing provisions volumes {f'of class {name}' if name else 'without a class'}, and none is free"
 
 
 def needed_classes(manifest: Mapping[str, Any]) -> Iterator[tuple[str, str, str]]:

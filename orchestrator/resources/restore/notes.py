@@ -1,4 +1,4 @@
-"""What people have to know of a restore before it begins."""
+"""The notes that are shown before a restore begins."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from orchestrator.output.text import count
 from orchestrator.resources.restore.records import Records, Result
 from orchestrator.text import names
 
-#: Objects that a note names. `-o json` has all.
+#: The maximum number of objects in a note. `-o json` lists them all.
 _MOST = 20
 
 
 class Notes:
-    """Collects what becomes of objects, other than to be restored as they are."""
+    """Collects the objects that will not be restored exactly as they were."""
 
     def __init__(self, records: Records) -> None:
         self.harmful: dict[str, list[str]] = {}  # the harm that objects would do -> their titles
@@ -21,7 +21,7 @@ class Notes:
         self._records = records
 
     def leave_out(self, title: str, harm: str) -> None:
-        """Count an object that is left out, because it would do harm."""
+        """Count an object that is skipped because it would do harm."""
         self.harmful.setdefault(harm, []).append(title)
         self._records.report(Result("", title, "left out", harm))
 
@@ -29,15 +29,15 @@ class Notes:
         """Count an object that is needed, and that neither the export nor the cluster has."""
         self._records.report(Result("", title, "failed", why))
 
-    def tell(self, what: str, title: str) -> None:
-        """Name an object after the words `what`."""
+    def add(self, what: str, title: str) -> None:
+        """List an object under the heading `what`."""
         self._others.setdefault(what, []).append(title)
 
     def lines(self) -> Iterator[str]:
-        """Yield a line for each harm, and for whatever else was told."""
+        """Yield a line for each harm, and for each other heading."""
         for harm, titles in self.harmful.items():
             kinds = ",".join(dict.fromkeys(title.partition(" ")[0] for title in titles))
-            left_out = f"left out: {count(len(titles), 'object')} {harm}: {names(titles, _MOST)}"
+            left_out = f"skipping {count(len(titles), 'object')} {harm}: {names(titles, _MOST)}"
             yield f"{left_out}; to restore them: --kind {kinds}"
         for what, titles in self._others.items():
             yield f"{what}: {names(titles, _MOST)}"

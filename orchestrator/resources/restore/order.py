@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-#: The waves, in their order. Accounts come before Secrets: a token without its account is deleted. The servers of
+#: The waves, in their order. ServiceAccounts precede Secrets: a token without its account is deleted. The servers of
 #: aggregated APIs are workloads, and their objects are custom resources.
 WAVES = (
     "definitions", "namespaces", "storage-and-priorities", "accounts-and-roles", "settings-and-claims",
@@ -35,7 +35,7 @@ _CORE = {
     "PersistentVolume": _STORAGE,
     "ServiceAccount": _ACCOUNTS,
     **dict.fromkeys(("ConfigMap", "LimitRange", "PersistentVolumeClaim", "ResourceQuota", "Secret"), _SETTINGS),
-    # Endpoints wait for their Service: if it is deleted to be created again, they are deleted with it.
+    # Endpoints wait for their Service: if it is deleted to be recreated, they are deleted with it.
     **dict.fromkeys(("Endpoints", "Pod", "PodTemplate", "ReplicationController"), _WORKLOADS),
 }
 

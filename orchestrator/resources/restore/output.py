@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from orchestrator.resources.restore.records import Result
 from orchestrator.resources.restore.schema import RestoredObject
 
-#: Outcome -> its line. Objects that were there, and the reasons for what is left out, are told before the run.
+#: Outcome -> its line. Existing objects and the reasons for skipping are reported before the run.
 _TEXTS = {
-    "created": "created", "updated": "updated", "recreated": "deleted and created again", "owned": "owners set",
-    "left out": "left out",
+    "created": "created", "updated": "updated", "recreated": "recreated", "owned": "owner references set",
+    "left out": "skipped",
 }  # fmt: skip
 
 

@@ -1,4 +1,4 @@
-"""The plan of `resources restore`: a wave for each group of kinds; and the plan that ends the run."""
+"""The plan of `resources restore`: a wave for each group of kinds; and the plan for `undo`."""
 
 from __future__ import annotations
 
@@ -31,4 +31,4 @@ def undo(run: str, plan: Plan, previous: Past) -> Plan:
     finish = next(plan.steps_of(FinishParams)).params
     begun = any(step.node == NAMESPACES and step.id in previous for step in plan.steps())
     build.add(LAST, DiscardParams(plan=finish.plan, created=finish.created if begun else ()), None)
-    return build.plan("release", f"release {run}")
+    return build.plan("release", f"undo {run}")

@@ -1,4 +1,4 @@
-"""The files of a restore on this machine: copies of the objects until the run ends, and what became of each."""
+"""The files of a restore on this machine: copies of the objects until the run ends, and the result for each."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _RESULTS = "results.jsonl"
 
 
 class Owner(msgspec.Struct, frozen=True):
-    """An object that keeps another one alive."""
+    """The target of an owner reference."""
 
     api_version: str
     kind: str
@@ -41,7 +41,7 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Result(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What became of an object."""
+    """The result for an object."""
 
     wave: str
     title: str
@@ -53,7 +53,7 @@ _ENTRY, _RESULT = decoder(Entry), decoder(Result)
 
 
 class Records:
-    """The directory of one restore. Only this user can read it: the copies have the values of Secrets."""
+    """The directory of one restore. Only this user can read it: the copies contain Secret values."""
 
     def __init__(self, reader: ClusterReader, plan: str) -> None:
         self.directory: Path = reader.local_path(f"resources/{plan}")
@@ -65,7 +65,7 @@ class Records:
     def delete_leftovers(self, plans: Collection[str], before: float) -> None:
         """Delete the directories of other restores that belong to no run, such as those of killed processes.
 
-        `plans` have a run. Directories that are younger than `before` stay: another process may prepare its run.
+        `plans` have a run. Directories newer than `before` are kept: another process may be preparing a run.
         """
         for other in self.directory.parent.iterdir():
             if other.name not in plans and other.stat().st_mtime < before:
@@ -97,16 +97,16 @@ class Records:
         shutil.rmtree(self.directory, ignore_errors=True)
 
     def report(self, result: Result) -> None:
-        """Store what became of an object."""
+        """Store the result for an object."""
         self._append(_RESULTS, result)
 
     def results(self) -> tuple[Result, ...]:
-        """Return what became of each object so far."""
+        """Return the result for each object so far."""
         path = self.directory / _RESULTS
         return tuple(map(_RESULT.decode, path.read_bytes().splitlines())) if path.exists() else ()
 
     def _append(self, name: str, line: Entry | Result) -> None:
-        """Append a line with one call of the system, so that a killed process leaves no half of it."""
+        """Append a line with one system call, so that a killed process leaves no partial line."""
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
         descriptor = os.open(self.directory / name, flags, 0o600)
         try:

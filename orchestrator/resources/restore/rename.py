@@ -12,7 +12,7 @@ _NAME_LABEL = "kubernetes.io/metadata.name"
 def rename(manifest: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, Any]:
     """Return the manifest with the new names of namespaces.
 
-    In a renamed namespace, the volumes of claims, and addresses and node ports of Services, are left out: the original
+    In a renamed namespace, the volumes of PVCs and the IPs and node ports of Services are removed: the original
     may still have them.
     """
     if not names:
@@ -37,7 +37,7 @@ def rename(manifest: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, A
 
 
 def without_address(service: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a Service that gets a new address. One without an address stays so."""
+    """Return a Service that gets a new address. A headless Service stays headless."""
     spec = service.get("spec") or {}
     if spec.get("clusterIP") == "None":
         return dict(service)

@@ -1,4 +1,4 @@
-"""Which objects are only restored if somebody names their kind, and which are never deleted, because of the harm. Pure.
+"""Decide which objects are restored only if --kind selects them, and which are never deleted. Pure.
 
 Source: Velero, `pkg/restore/restore.go` and `pkg/controller/restore_controller.go`, leaves out finished Jobs and Pods,
 volumes whose disk was deleted, and what describes nodes.
@@ -13,13 +13,13 @@ from orchestrator.kube.discovery import ResourceType
 from orchestrator.kube.manifests import is_runtime_state
 from orchestrator.resources.restore.order import is_custom
 
-FINISHED = "which had finished, and would run again"
-STATE = "with the state of pods, nodes and addresses at that time"
+FINISHED = "that had finished and would run again"
+STATE = "with outdated state of pods, nodes or IP addresses"
 DISK = "whose disks may be in use by another cluster"
 NO_DISK = "whose disks were deleted with them"
-SNAPSHOT = "which would take snapshots of today's data"
+SNAPSHOT = "that would take snapshots of today's data"
 OUTSIDE = "whose deletion here would delete what another cluster uses"
-REMADE = "which their owner makes again, because their volume is gone"
+REMADE = "whose volume is gone, and that their owner recreates"
 #: Kinds that hold others, or data.
 _HOLDERS = {"customresourcedefinitions.apiextensions.k8s.io", "namespaces", "persistentvolumes"}
 CLAIMS = "persistentvolumeclaims"
@@ -29,7 +29,7 @@ def why_left_out(known: ResourceType, manifest: Mapping[str, Any], facts: Mappin
     """Return which harm an object would do, or "".
 
     `facts` has those of `orchestrator.kube.manifests`, and `origin`: `same` or `other` for an object that was read from
-    this cluster or another one. Without it, a person wrote the object.
+    this cluster or another one. Without it, the manifest is handwritten.
     """
     spec, origin = manifest.get("spec") or {}, facts.get("origin")
     if facts.get("finished"):
@@ -39,7 +39,7 @@ def why_left_out(known: ResourceType, manifest: Mapping[str, Any], facts: Mappin
     if not (origin and is_custom(known.group) and isinstance(spec, dict)):
         return ""
     source, policies = spec.get("source") or {}, spec.get("managementPolicies") or ()
-    # A VolumeSnapshot, or a group of them, that is not made of claims refers to a snapshot that exists.
+    # A VolumeSnapshot, or a group of them, whose source is not a PVC refers to an existing snapshot.
     if known.group.endswith("snapshot.storage.k8s.io") and (
         "persistentVolumeClaimName" in source or "selector" in source
     ):
@@ -51,16 +51,16 @@ def why_left_out(known: ResourceType, manifest: Mapping[str, Any], facts: Mappin
 
 
 def why_kept(known: ResourceType, stored: Mapping[str, Any], dependents: Callable[[], Mapping[str, str]]) -> str:
-    """Return what would be lost if an object was deleted to be created again, or "".
+    """Return what would be lost if an object were deleted and recreated, or "".
 
     `stored` is its metadata in the cluster. `dependents` returns UID -> an object that the garbage collector deletes
-    with the object of that UID, and nobody makes again.
+    with the object of that UID, and that nothing recreates.
     """
     if known.full_name in (*_HOLDERS, CLAIMS):
         return "its contents would be deleted with it"
     if is_custom(known.group):
         return "its operator may delete what belongs to it"
     if finalizers := stored.get("finalizers"):
-        return f"what {finalizers[0]} stands for would be deleted with it"
+        return f"its finalizer {finalizers[0]} may delete other resources"
     dependent = dependents().get(stored["uid"])
     return f"{dependent} belongs to it, and would be deleted with it" if dependent else ""

@@ -6,10 +6,10 @@ from orchestrator.output.schema import Shape
 
 
 class RestoredObject(Shape):
-    """What became of an object in `resources restore`."""
+    """The result for an object in `resources restore`."""
 
     name: str  # Resource, namespace and name, such as `deployments.apps shop/web`.
-    #: `created`, `updated`, `recreated`, `existing` (it was there and stays as it is), `owned` (it has its owner
+    #: `created`, `updated`, `recreated`, `existing` (it existed and was left unchanged), `owned` (it has its owner
     #: again), `left out` or `failed`.
     outcome: str
     why: str  # Why it failed or was left out, else empty.

@@ -10,7 +10,7 @@ from orchestrator.errors import BadUsage
 from orchestrator.kube.discovery import ResourceType
 
 _SYSTEM = "kube-system"
-#: API group and resource -> what people are told if it is left out.
+#: API group and resource -> its description in the note about skipping it.
 _SENSITIVE = {
     ("rbac.authorization.k8s.io", "clusterroles"): "cluster-wide roles",
     ("rbac.authorization.k8s.io", "clusterrolebindings"): "cluster-wide roles",
@@ -21,12 +21,12 @@ _ADMISSION = "admissionregistration.k8s.io"
 
 @dataclass(frozen=True, slots=True)
 class RestoreSelection:
-    """What to restore. Empty fields select everything but what has to be named."""
+    """What to restore. Empty fields select everything except what must be selected explicitly."""
 
     namespaces: tuple[str, ...] = ()
-    kinds: tuple[str, ...] = ()  # as kubectl takes them, or API groups
+    kinds: tuple[str, ...] = ()  # as kubectl accepts them, or API groups
     excluded: tuple[str, ...] = ()  # likewise
-    everything: bool = False  # also what has to be named
+    everything: bool = False  # also what must otherwise be selected explicitly
 
 
 def is_named(known: ResourceType, names: tuple[str, ...]) -> bool:
@@ -80,12 +80,12 @@ def check_names(
     for flag, name, known in unknown[:1]:
         close = difflib.get_close_matches(name, known, 1)
         raise BadUsage(
-            f"{flag}={name}: the export has nothing of that name",
-            remedy=f"did you mean {close[0]}?" if close else f"it has {', '.join(sorted(known)[:10])}",
+            f"{flag}={name}: not found in the export",
+            remedy=f"did you mean {close[0]}?" if close else f"the export contains {', '.join(sorted(known)[:10])}",
         )
     for name in renamed if selection.namespaces else ():
         if name not in selection.namespaces:
-            raise BadUsage(f"--rename={name}: this namespace is not restored", remedy=f"add --namespace {name}")
+            raise BadUsage(f"--rename={name}: this namespace is not selected", remedy=f"add --namespace {name}")
 
 
 def _has(kinds: Iterable[ResourceType], name: str) -> bool:

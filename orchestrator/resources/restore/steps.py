@@ -19,27 +19,27 @@ from orchestrator.resources.restore.records import Entry, Records, Result
 MANAGER = "orchestrator-restore"
 #: Objects that are applied at once.
 AT_ONCE = 4
-#: Objects between two checks whether the run may go on.
+#: Objects between two checks for an interruption.
 _BATCH = 32
-#: Refused objects are tried again until for so long none of them was accepted. Pods may take 30 s to be deleted.
+#: Rejected objects are retried until none has been accepted for this long. Pods may take 30s to be deleted.
 RETRY_S = 60.0
 _PAUSE_S = 1.0
 #: The API server's controllers bind a claim to a volume that is there within seconds.
 _BIND_S = 30.0
-#: What the API server says of an object whose name stands before the message already.
+#: The part of the API server's error that repeats the object's name.
 _ABOUT = re.compile(r'failed to [\w ]+ \([^)]*\)( to proper version)?: |[\w.]+ "[^"]*" is invalid: ')
 _VALUE = re.compile(r", got .*", re.DOTALL)
 
 
 class ApplyParams(Params, frozen=True):
-    """The objects of one wave. Their copies are on this machine, because they can have the values of Secrets."""
+    """The objects of one wave. Their copies are on this machine, because they may contain Secret values."""
 
     ACTION = "resources.apply"
     CONFIRMED = True
     ON_NODE = False
 
     objects: int
-    existing: str  # what becomes of objects that exist: `skip`, `update` or `recreate`
+    existing: str  # what to do with objects that exist: `skip`, `update` or `recreate`
 
 
 class ApplyObjects:
@@ -57,11 +57,11 @@ class ApplyObjects:
         if left <= 0:
             return Done(f"{count(step.params.objects, 'object')} applied")
         if not facts["copies"]:
-            return Blocked("the copies of the objects are gone from this machine", "start a new restore")
+            return Blocked("the local copies of the objects no longer exist", "start a new restore")
         return Needed(f"{left} of {count(step.params.objects, 'object')}" if facts["done"] else count(left, "object"))
 
-    def apply(self, writer: ClusterWriter, step: Step[ApplyParams], now: Facts, run: StepContext) -> None:
-        """Apply what has no result yet. Refused objects are tried again when the others are done."""
+    def apply(self, writer: ClusterWriter, step: Step[ApplyParams], facts: Facts, run: StepContext) -> None:
+        """Apply what has no result yet. Rejected objects are retried when the others are done."""
         records, api = Records(writer, step.params.plan), writer.objects()
         finished = {result.title for result in records.results() if result.wave == step.node}
         applied = len(finished)
@@ -88,7 +88,7 @@ class ApplyObjects:
         deadline = run.clock.now() + RETRY_S
         while refused and run.clock.now() < deadline:
             (entry, error), before = refused[0], len(refused)
-            why = f"{entry.title} is refused: {describe_refusal(error)}"
+            why = f"{entry.title} was rejected: {describe_refusal(error)}"
             run.emit("gate.waiting", why=f"{count(before, 'object')} left; {why}")
             run.clock.sleep(_PAUSE_S)
             refused = list(attempt([entry for entry, _ in refused]))
@@ -99,7 +99,7 @@ class ApplyObjects:
 
 
 def describe_refusal(err: ApiError) -> str:
-    """Return the API server's message, without a value of a wrong type: it may be that of a Secret."""
+    """Return the API server's message, without a value of the wrong type, which may belong to a Secret."""
     # Source: `sigs.k8s.io/structured-merge-diff`, typed/validate.go: `expected string, got ...`.
     return _VALUE.sub("", _ABOUT.sub("", str(err).partition(": ")[2], count=1))
 
@@ -132,7 +132,7 @@ def restore_object(api: ApiObjects, entry: Entry, existing: str) -> str:
 
 
 def _free_volume(api: ApiObjects, entry: Entry) -> None:
-    """Let a new claim have the volume of a deleted one."""
+    """Make a deleted PVC's volume available to the new PVC."""
     # Source: component-helpers, `storage/volume/pv_helpers.go`, IsVolumeBoundToClaim: without a UID, the name counts.
     volume = api.found(entry.volume)
     if volume and (volume["spec"].get("claimRef") or {}).get("uid") == entry.released_by:
@@ -141,7 +141,7 @@ def _free_volume(api: ApiObjects, entry: Entry) -> None:
 
 
 def _not_yet(entry: Entry, why: str) -> ApiConflict:
-    return ApiConflict(f"{entry.title}: {why}", remedy="look at its status and its finalizers", status=409)
+    return ApiConflict(f"{entry.title}: {why}", remedy="check its status and finalizers", status=409)
 
 
 class _CopiesStep:
@@ -153,8 +153,8 @@ class _CopiesStep:
     def decide(self, facts: Facts, step: Step[Any], previous: Past) -> Decision:
         """Done when there are no copies."""
         if facts["copies"]:
-            return Needed("delete the copies on this machine")
-        return Done("no copies of objects are left on this machine")
+            return Needed("delete the local copies")
+        return Done("no local copies are left")
 
 
 class FinishParams(Params, frozen=True):
@@ -172,7 +172,7 @@ class FinishRestore(_CopiesStep):
     params = FinishParams
 
     def apply(self, writer: ClusterWriter, step: Step[FinishParams], facts: Facts, run: StepContext) -> None:
-        """An object without its owner stays: with a reference to nothing, it would be deleted."""
+        """Skip owners that are missing: a dangling reference would get the object garbage-collected."""
         records, api = Records(writer, step.params.plan), writer.objects()
         results = records.results()
         made = {result.title for result in results if result.outcome in ("created", "recreated")}
@@ -189,8 +189,8 @@ class FinishRestore(_CopiesStep):
                 if entry.volume or entry.pending:
                     claims.append(entry)
         for entry in _unbound(api, claims, run):
-            why = entry.pending or f"it does not get its volume {entry.volume.rpartition('/')[2]}"
-            records.report(Result(step.node, entry.title, "failed", f"the claim is Pending: {why}"))
+            why = entry.pending or f"it was not bound to its volume {entry.volume.rpartition('/')[2]}"
+            records.report(Result(step.node, entry.title, "failed", f"the PVC is Pending: {why}"))
         records.delete_copies()
 
 
@@ -205,7 +205,7 @@ def _unbound(api: ApiObjects, claims: list[Entry], run: StepContext) -> list[Ent
     while claims := [entry for entry in claims if not is_bound(entry)]:
         if run.clock.now() >= deadline or all(entry.pending for entry in claims):
             break
-        run.emit("gate.waiting", why=f"{count(len(claims), 'claim')} without a volume, such as {claims[0].title}")
+        run.emit("gate.waiting", why=f"{count(len(claims), 'PVC')} without a volume, such as {claims[0].title}")
         run.clock.sleep(_PAUSE_S)
     return claims
 
@@ -216,7 +216,7 @@ def _set_owners(api: ApiObjects, entry: Entry) -> str:
     for owner in entry.owners:
         stored = api.found(owner.path) if owner.path else None
         if stored is None:
-            return f"its owner {owner.kind} {owner.name} does not exist: it belongs to nobody"
+            return f"its owner {owner.kind} {owner.name} does not exist, so it has no owner reference"
         reference = {"apiVersion": owner.api_version, "kind": owner.kind, "name": owner.name}
         references.append({**reference, "uid": stored["metadata"]["uid"], "controller": owner.controller})
     try:
@@ -229,7 +229,7 @@ def _set_owners(api: ApiObjects, entry: Entry) -> str:
 
 
 class DiscardParams(FinishParams, frozen=True):
-    """As `FinishParams`, of the restore that is released."""
+    """Like `FinishParams`, for the restore that is being undone."""
 
     ACTION = "resources.discard"
 

@@ -1,4 +1,4 @@
-"""What the kinds of backup destinations share."""
+"""Code shared by all kinds of backup destinations."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from pathlib import Path
 
+from orchestrator import suggest
 from orchestrator.cluster.stores import StoreEntry
 from orchestrator.errors import StoreError
 from orchestrator.paths import fsync_directory, fsync_file, refuse_special_file
@@ -21,7 +22,7 @@ _PART = re.compile(r"\.(?P<name>[^/]+)\.part-[0-9a-f]{16}")
 
 
 class StoreBase(ABC):
-    """What all destinations share. A file counts as stored once it has been read back."""
+    """The base class of all destinations. A file counts as stored once it has been read back."""
 
     def __init__(self, url: str) -> None:
         self.url = url
@@ -41,7 +42,7 @@ class StoreBase(ABC):
         self._remove([self._checked(name)])
 
     def free_bytes(self) -> int | None:
-        """Return None: SFTP and object stores do not tell the free space."""
+        """Return None: SFTP and object stores do not report free space."""
         return None
 
     def tidy(self, older_than_s: float, now: float) -> tuple[str, ...]:
@@ -52,7 +53,7 @@ class StoreBase(ABC):
 
     @abstractmethod
     def _files(self) -> Iterable[StoreEntry]:
-        """List all regular files, unfinished ones too. Links are left out."""
+        """List all regular files, including partial ones, but not links."""
 
     @abstractmethod
     def _put(self, source: Path | bytes, size_bytes: int, name: str, sha256: str) -> None: ...
@@ -63,30 +64,30 @@ class StoreBase(ABC):
     def _checked(self, name: str) -> str:
         if not is_plain(name):
             remedy = "use letters, digits, dots and dashes only"
-            raise StoreError(f"{self.url}: {name!r} is no plain name of a file", remedy=remedy)
+            raise StoreError(f"{self.url}: invalid file name {name!r}", remedy=remedy)
         return name
 
     def _compare(self, name: str, found: str, wanted: str) -> None:
         """Compare the SHA-256 of an uploaded file."""
         if found != wanted:
             raise StoreError(
-                f"{self.url}: {name} was read back and is not what was to be stored: sha256 {found[:16]}… instead of "
-                f"{wanted[:16]}…; it was removed",
-                remedy="check memory, disk and network of both ends, then repeat; if it persists, use another "
+                f"{self.url}: {name} was corrupted during the upload and has been removed "
+                f"(SHA-256 {found[:16]}…, expected {wanted[:16]}…)",
+                remedy="try again; if it persists, check memory, disks and network on both sides, or use another "
                 "destination",
             )
 
     def _missing(self, name: str) -> StoreError:
-        return StoreError(f"{self.url}: there is no {name}", remedy="list what is there: orchestrator etcd list")
+        return StoreError(f"{self.url}: {name} not found", remedy=suggest.orchestrator("etcd list --from", self.url))
 
     def _check_size(self, name: str, size_bytes: int, limit_bytes: int | None) -> None:
         if limit_bytes is not None and size_bytes > limit_bytes:
-            problem = f"{name} is larger than {limit_bytes} bytes, the expected size"
+            problem = f"{name} is larger than the expected {limit_bytes} bytes"
             raise StoreError(f"{self.url}: {problem}", remedy="find out what wrote that file")
 
 
 def is_plain(name: str) -> bool:
-    """Check that a name is a visible file of the directory itself."""
+    """Check that a name is a non-hidden file directly in the directory."""
     return bool(name) and not name.startswith(".") and "/" not in name and name.isprintable()
 
 
@@ -96,7 +97,7 @@ def part_name(name: str) -> str:
 
 
 def is_leftover(file: StoreEntry, older_than_s: float, now: float) -> bool:
-    """Check whether a file is an unfinished one that nobody writes any more."""
+    """Check whether a file is a partial file that is no longer being written."""
     return bool(_PART.fullmatch(file.name)) and file.modified <= now - older_than_s
 
 
@@ -116,12 +117,12 @@ def readable(source: Path) -> Iterator[None]:
     try:
         yield
     except OSError as err:
-        raise StoreError(f"{source} cannot be read: {err.strerror}", remedy=f"ls -ld {source}") from err
+        raise StoreError(f"cannot read {source}: {err.strerror}", remedy=f"ls -ld {source}") from err
 
 
 @contextlib.contextmanager
 def atomic_path(target: Path) -> Iterator[Path]:
-    """Give a temporary path, whose file replaces `target` at the end of the block. After an error nothing is left."""
+    """Yield a temporary path that replaces `target` at the end of the block. An error leaves nothing behind."""
     part = target.with_name(part_name(target.name))
     try:
         refuse_special_file(target)
@@ -133,8 +134,8 @@ def atomic_path(target: Path) -> Iterator[Path]:
     except OSError as err:
         where = shlex.quote(str(target.parent))
         raise StoreError(
-            f"{target} cannot be written: {err.strerror}",
-            remedy=f"check rights and space: ls -ld {where}; df -h {where}",
+            f"cannot write {target}: {err.strerror}",
+            remedy=f"check permissions and free space: ls -ld {where}; df -h {where}",
         ) from err
     finally:
         part.unlink(missing_ok=True)
@@ -142,7 +143,7 @@ def atomic_path(target: Path) -> Iterator[Path]:
 
 @contextlib.contextmanager
 def atomic_writer(target: Path) -> Iterator[Callable[[bytes], object]]:
-    """Like `atomic_path`, but give a function that writes. Only this user can read the file."""
+    """Like `atomic_path`, but yield a write function. Only this user can read the file."""
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
     with atomic_path(target) as part, open(os.open(part, flags, 0o600), "wb") as file:  # noqa: PTH123  a descriptor
         yield file.write

@@ -1,4 +1,4 @@
-"""Backups in a directory of this machine."""
+"""Backups in a directory on this machine."""
 
 from __future__ import annotations
 
@@ -13,13 +13,14 @@ import sys
 from collections.abc import Generator, Iterable, Sequence
 from pathlib import Path
 
+from orchestrator import suggest
 from orchestrator.cluster.stores import RECORD_BYTES, StoreEntry
 from orchestrator.errors import StoreError
 from orchestrator.etcd.backup.destinations.base import PIECE_BYTES, StoreBase, part_name, read_pieces, save
 from orchestrator.etcd.backup.destinations.mounts import FSTAB, missing_mount
 from orchestrator.paths import fsync_directory, fsync_file
 
-#: The disk is full, a quota is used up, or files may not be so large.
+#: The disk is full, a quota is used up, or the file is too large.
 _FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
@@ -54,7 +55,7 @@ class DirectoryStore(StoreBase):
             except NotADirectoryError:
                 return
             except OSError as err:
-                raise self._failed(f"{name} cannot be removed", err) from err
+                raise self._failed(f"cannot remove {name}", err) from err
 
     def _files(self) -> list[StoreEntry]:
         files = []
@@ -68,14 +69,14 @@ class DirectoryStore(StoreBase):
         except FileNotFoundError:
             return []
         except OSError as err:
-            raise self._failed("it cannot be listed", err) from err
+            raise self._failed("cannot list files", err) from err
         return files
 
     def _put(self, source: Path | bytes, size_bytes: int, name: str, sha256: str) -> None:
         if share := missing_mount(self._path, self._fstab):
             raise StoreError(
-                f"{self.url}: {share} is in /etc/fstab, and nothing is mounted there",
-                remedy=f"mount {shlex.quote(share)}, then repeat; if it is no mount point any more, correct /etc/fstab",
+                f"{self.url}: {share} is in /etc/fstab, but is not mounted",
+                remedy=f"mount {shlex.quote(share)} and try again, or remove it from /etc/fstab",
             )
         part = self._path / part_name(name)
         try:
@@ -90,10 +91,11 @@ class DirectoryStore(StoreBase):
                 part.unlink(missing_ok=True)
         except OSError as err:
             if err.errno not in _FULL:
-                raise self._failed(f"{name} cannot be written", err) from err
+                raise self._failed(f"cannot write {name}", err) from err
             raise StoreError(
-                f"{self.url}: {name} needs {size_bytes} bytes, and {self.free_bytes()} are free: {err.strerror}",
-                remedy=f"remove old backups (orchestrator etcd prune), or give another destination; df -h {self.url}",
+                f"{self.url}: {name} needs {size_bytes} bytes, but only {self.free_bytes()} are free: {err.strerror}",
+                remedy="choose another destination, or free up space\n"
+                f"to see what could be deleted: {suggest.orchestrator('etcd prune --keep last=7 --dry-run')}",
             ) from err
 
     def _pieces(self, name: str, limit_bytes: int | None) -> Generator[bytes, None, None]:
@@ -109,14 +111,14 @@ class DirectoryStore(StoreBase):
         except FileNotFoundError as err:
             raise self._missing(name) from err
         except OSError as err:
-            raise self._failed(f"{name} cannot be read", err) from err
+            raise self._failed(f"cannot read {name}", err) from err
 
     def _failed(self, problem: str, err: OSError) -> StoreError:
         return StoreError(f"{self.url}: {problem}: {err.strerror}", remedy=f"ls -ld {err.filename or self.url}")
 
 
 def _write_and_hash(path: Path, pieces: Iterable[bytes]) -> str:
-    """Write a new file. Return its SHA-256, read from the disk as far as the kernel drops its cache."""
+    """Write a new file. Return its SHA-256, read back from the disk if the kernel drops its cache."""
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
     with os.fdopen(fd, "wb") as file:
         _bypass_cache(fd)

@@ -1,4 +1,4 @@
-"""Backups in a directory of another machine, read and written by shell commands."""
+"""Backups in a directory on another machine, read and written by shell commands."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ _NO_LIMIT = 1 << 62
 
 
 class HostStore(StoreBase):
-    """A directory of another machine, `./DIR` in the user's home directory. It is created for its user only."""
+    """A directory on another machine; `./DIR` is relative to the home directory. It is created with mode 0700."""
 
     def __init__(self, host: Host, directory: str, url: str, *, sudo: bool = False) -> None:
         super().__init__(url)
@@ -68,10 +68,10 @@ class HostStore(StoreBase):
         return int(words[3]) * 1024 if len(words) > 5 and words[3].isdigit() else None
 
     def _remove(self, names: Sequence[str]) -> None:
-        self._check(self._run(_REMOVE, *names), f"{', '.join(names)} cannot be removed")
+        self._check(self._run(_REMOVE, *names), f"cannot remove {', '.join(names)}")
 
     def _files(self) -> list[StoreEntry]:
-        output = self._check(self._run(_LIST), "it cannot be listed").stdout.decode(errors="replace")
+        output = self._check(self._run(_LIST), "cannot list files").stdout.decode(errors="replace")
         files = re.findall(r"^(\d+) (-?\d+) \./(.+)$", output, re.MULTILINE)
         return [StoreEntry(name, int(size), float(modified)) for size, modified, name in files]
 
@@ -79,14 +79,14 @@ class HostStore(StoreBase):
         part = part_name(name)
         try:
             result = self._run(_WRITE, part, stdin=source, size_bytes=size_bytes)
-            self._check(result, f"{name} ({size_bytes} bytes) cannot be written")
+            self._check(result, f"cannot write {name} ({size_bytes} bytes)")
             self._compare(name, self._hash(part, size_bytes), sha256)
             renamed = self._run(_RENAME, part, name)
             if renamed.rc == _IN_THE_WAY:
-                raise StoreError(f"{self.url}: {name} is a directory there", remedy="move it away, then repeat")
-            self._check(renamed, f"{name} cannot be given its name")
+                raise StoreError(f"{self.url}: {name} is a directory", remedy="move it away, and try again")
+            self._check(renamed, f"cannot rename the upload to {name}")
         except BaseException:
-            with contextlib.suppress(Exception):  # the first error counts; `tidy` deletes the file later
+            with contextlib.suppress(Exception):  # report the first error; `tidy` deletes the file later
                 self._run(_REMOVE, part)
             raise
 
@@ -99,7 +99,7 @@ class HostStore(StoreBase):
                 self._fetch(name, copy, None)
                 with copy.open("rb") as file:
                     return hashlib.file_digest(file, "sha256").hexdigest()
-        return self._check(result, f"{name} cannot be read back").text.partition(" ")[0]
+        return self._check(result, f"cannot read back {name}").text.partition(" ")[0]
 
     def _fetch(self, name: str, target: Path, limit_bytes: int | None) -> None:
         most = str(_NO_LIMIT if limit_bytes is None else limit_bytes + 1)
@@ -109,7 +109,7 @@ class HostStore(StoreBase):
     def _check_read(self, result: Completed, name: str) -> Completed:
         if result.rc == _MISSING:
             raise self._missing(name)
-        return self._check(result, f"{name} cannot be read")
+        return self._check(result, f"cannot read {name}")
 
     def _check(self, result: Completed, problem: str) -> Completed:
         if result.rc == 0:
@@ -117,7 +117,7 @@ class HostStore(StoreBase):
         last_line = result.stderr.decode(errors="replace").strip().rpartition("\n")[2][-200:]
         raise StoreError(
             f"{self.url}: {problem}: {last_line or f'exit code {result.rc}'}",
-            remedy=f"look at it on {self._host.name}: ls -ld {(q := shlex.quote(self._directory))}; df -h {q}",
+            remedy=f"on {self._host.name}, run: ls -ld {(q := shlex.quote(self._directory))}; df -h {q}",
         )
 
     def _run(self, script: str, *args: str, size_bytes: int = 0, timeout_s: float = 0.0, **options: Any) -> Completed:

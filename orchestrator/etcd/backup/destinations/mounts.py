@@ -1,4 +1,4 @@
-"""Find a share that should hold a directory, and is not mounted. Files would land on the disk below it."""
+"""Detect a directory on a share that is not mounted. Files would end up on the underlying disk."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ def missing_mount(directory: Path, fstab: Path = FSTAB, mounts: Path = _MOUNTED)
     try:
         # Source: fstab(5) and proc_pid_mountinfo(5): the mount point is the second field, or the fifth.
         mounted = _mount_points(mounts, 4)
-        # What is mounted is not looked at: a share whose server is away would block this process for ever.
+        # Do not touch mounted paths: a share whose server is down would block this process forever.
         wanted = [str(Path(point).resolve()) for point in _mount_points(fstab, 1) if point not in mounted]
         real = directory.resolve()
-    except (OSError, RuntimeError):  # no Linux, or a link that leads to itself, which the backup itself reports
+    except (OSError, RuntimeError):  # not Linux, or a symlink loop, which the backup itself reports
         return ""
     above = {str(path) for path in (real, *real.parents)}
     return next((point for point in wanted if point in above and point not in mounted), "")

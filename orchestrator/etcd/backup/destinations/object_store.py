@@ -31,13 +31,13 @@ if TYPE_CHECKING:
     from obstore.store import ClientConfig
     from obstore.store import ObjectStore as Bucket
 
-#: For uploads and downloads. S3 takes 10,000 parts at most; each but the last has 5 MiB at least.
+#: For uploads and downloads. S3 accepts up to 10,000 parts, each at least 5 MiB except the last.
 #: Source: Amazon S3 User Guide, "Amazon S3 multipart upload limits".
 PART_BYTES = 8 << 20
 UPLOADS = 4
-#: Questions have a short timeout, so that a dead server is noticed before a file is sent; parts of files a long one.
+#: Metadata requests have a short timeout, so that a dead server is noticed before an upload. Transfers have a long one.
 CONNECT_S = 5
-QUESTION_S = 12
+METADATA_S = 12
 TRANSFER_S = 120
 RETRIES = 2
 #: No retry starts later than this.
@@ -58,8 +58,8 @@ _ENDPOINTS: Mapping[str, tuple[str, tuple[str, ...]]] = {
 _OVERRIDING_VARIABLE = "AWS_ENDPOINT_URL_S3"
 _environment = threading.Lock()
 CREDENTIALS = {
-    "s3": "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment, and AWS_REGION if it has one",
-    "gs": "set GOOGLE_APPLICATION_CREDENTIALS in the environment to the file with the key of a service account",
+    "s3": "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment, and AWS_REGION if needed",
+    "gs": "set GOOGLE_APPLICATION_CREDENTIALS to the path of a service account key file",
     "az": "set AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY in the environment",
 }
 #: Without credentials in the environment, obstore asks the metadata service of the cloud. Its errors then have one of
@@ -73,15 +73,15 @@ _METADATA = (
     "MissingAccount",
     "Account must be specified",
 )
-_REPEAT = "correct what the store complains of, then repeat"
+_REPEAT = "fix the problem that the object store reports, and try again"
 #: Text in the error of a broken connection -> what it means. The first match counts.
 _NO_ANSWER = {
-    "dns error": "its name is not known",
-    "Connection refused": "nothing listens there",
-    "TimedOut": "it does not answer in time",
-    "timed out": "it does not answer in time",
-    "unreachable": "there is no route to it",
-    "error sending request": "the connection broke",
+    "dns error": "unknown host name",
+    "Connection refused": "connection refused",
+    "TimedOut": "timed out",
+    "timed out": "timed out",
+    "unreachable": "no route to host",
+    "error sending request": "connection lost",
 }
 
 
@@ -90,7 +90,7 @@ class ObjectStore(StoreBase):
 
     The URL is `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or
     `abfs://CONTAINER@ACCOUNT.dfs.core.windows.net/PREFIX`, with any of `?endpoint=URL`, `&region=NAME`, `&ca=FILE`
-    (PEM, trusted too) and `&allow_http=true`.
+    (an additional trusted CA, in PEM) and `&allow_http=true`.
     """
 
     def __init__(self, url: str) -> None:
@@ -98,7 +98,7 @@ class ObjectStore(StoreBase):
         parts = urlsplit(url)
         self._cloud = "az" if parts.scheme == "abfs" else parts.scheme
         if not parts.netloc or parts.fragment:
-            raise BadUsage(f"{url} names no bucket", remedy=f"write {parts.scheme}://BUCKET/PREFIX")
+            raise BadUsage(f"{url} has no bucket name", remedy=f"use {parts.scheme}://BUCKET/PREFIX")
         self._prefix = f"{parts.scheme}://{parts.netloc}{parts.path.rstrip('/')}"
         self._settings = _settings(url, self._cloud, parts.query)
         variables = (os.environ.get(name) for name in _ENDPOINTS[self._cloud][1])
@@ -123,8 +123,8 @@ class ObjectStore(StoreBase):
         return ()
 
     def _files(self) -> Iterable[StoreEntry]:
-        with self._explained("it cannot be listed"):
-            objects = obstore.list_with_delimiter(self._bucket(QUESTION_S))["objects"]
+        with self._explained("cannot list files"):
+            objects = obstore.list_with_delimiter(self._bucket(METADATA_S))["objects"]
         return [StoreEntry(o["path"], o["size"], o["last_modified"].timestamp()) for o in objects]
 
     def _put(self, source: Path | bytes, size_bytes: int, name: str, sha256: str) -> None:
@@ -132,13 +132,13 @@ class ObjectStore(StoreBase):
         # Source: Amazon S3 User Guide, "Uploading and copying objects using multipart upload": the object appears when
         # the upload is completed. obstore aborts the upload when the iterator of its parts fails.
         if isinstance(source, bytes):
-            with self._explained(f"{name} cannot be written"):
-                obstore.put(self._bucket(QUESTION_S), name, source, use_multipart=False)
+            with self._explained(f"cannot write {name}"):
+                obstore.put(self._bucket(METADATA_S), name, source, use_multipart=False)
         else:
             self._head(name)  # fails now if the server is down
             # An iterator, not a path: this thread reads each part, and can be interrupted there.
             parts = read_pieces(source, PART_BYTES)
-            with self._explained(f"{name} cannot be written"), contextlib.closing(parts):
+            with self._explained(f"cannot write {name}"), contextlib.closing(parts):
                 obstore.put(self._bucket(TRANSFER_S), name, parts, chunk_size=PART_BYTES, max_concurrency=UPLOADS)
         digest = hashlib.sha256()
         for piece in self._pieces(name, None):
@@ -149,34 +149,34 @@ class ObjectStore(StoreBase):
 
     def _remove(self, names: Sequence[str]) -> None:
         for name in names:
-            with self._explained(f"{name} cannot be removed"), contextlib.suppress(FileNotFoundError):
-                obstore.delete(self._bucket(QUESTION_S), name)
+            with self._explained(f"cannot remove {name}"), contextlib.suppress(FileNotFoundError):
+                obstore.delete(self._bucket(METADATA_S), name)
 
     def _head(self, name: str) -> ObjectMeta | None:
-        with self._explained(f"{name} cannot be looked for"), contextlib.suppress(FileNotFoundError):
-            return obstore.head(self._bucket(QUESTION_S), name)
+        with self._explained(f"cannot look up {name}"), contextlib.suppress(FileNotFoundError):
+            return obstore.head(self._bucket(METADATA_S), name)
         return None
 
     def _pieces(self, name: str, limit_bytes: int | None) -> Generator[bytes, None, None]:
-        """Download an object in parts. Each is a request of its own, so that none takes as long as a large file."""
+        """Download an object in parts, one request each, so that the timeout does not depend on the file size."""
         meta = self._head(self._checked(name))
         if meta is None:
             raise self._missing(name)
         self._check_size(name, meta["size"], limit_bytes)
         for start in range(0, meta["size"], PART_BYTES):
             end = min(start + PART_BYTES, meta["size"])
-            with self._explained(f"{name} cannot be read"):
+            with self._explained(f"cannot read {name}"):
                 options: GetOptions = {"range": (start, end)}
                 if meta["e_tag"]:
-                    options["if_match"] = meta["e_tag"]  # fails if the object was replaced meanwhile
+                    options["if_match"] = meta["e_tag"]  # fails if the object was replaced in the meantime
                 piece = bytes(obstore.get(self._bucket(TRANSFER_S), name, options=options).bytes())
             if len(piece) != end - start:
-                raise StoreError(f"{self.url}: {name} ended at byte {start + len(piece)}", remedy="repeat")
+                raise StoreError(f"{self.url}: {name} was truncated at byte {start + len(piece)}", remedy="try again")
             yield piece
 
     def _bucket(self, timeout_s: int) -> Bucket:
         if timeout_s not in self._buckets:
-            with self._explained("it cannot be used"):
+            with self._explained("cannot open the store"):
                 self._buckets[timeout_s] = self._open(timeout_s)
         return self._buckets[timeout_s]
 
@@ -201,7 +201,7 @@ class ObjectStore(StoreBase):
 
     @contextlib.contextmanager
     def _explained(self, problem: str) -> Iterator[None]:
-        """Turn errors of obstore, which are pages long, into StoreErrors of one line."""
+        """Turn obstore's multi-page errors into one-line StoreErrors."""
         try:
             yield
         except (BaseError, FileNotFoundError, ValueError) as err:
@@ -221,26 +221,29 @@ def _unset(variable: str) -> Iterator[None]:
 
 
 def explain(text: str, cloud: str) -> tuple[str, str]:
-    """Return why a request failed, in one line without secrets, and the remedy."""
+    """Return why a request failed, in one line without secrets, and a hint."""
     first, _, inner = text.partition("\n\nDebug source:")
     server = match[0] if (match := re.search(r"https?://[^/\s?\")]+", first)) else "the store"
     code, message = _tag(first, "Code"), _tag(first, "Message")
     if code in ("NoSuchBucket", "ContainerNotFound") or "bucket does not exist" in first:
         kind = "container" if cloud == "az" else "bucket"
-        return f"there is no such {kind} at {server}", f"create the {kind}, or correct its name"
+        return f"{kind} not found at {server}", f"create the {kind}, or correct its name"
     if any(mark in text for mark in _METADATA):
-        return "no credentials were found, in the environment or of this machine", CREDENTIALS[cloud]
+        return "no credentials found in the environment or the instance metadata", CREDENTIALS[cloud]
     if code:
         remedy = CREDENTIALS[cloud] if re.search(r"AccessKey|Signature|Token|Denied|Auth|User", code) else _REPEAT
-        return f"{server} refuses: {code}: {' '.join(message.split())[:200]}", remedy
+        return f"{server} rejected the request: {code}: {' '.join(message.split())[:200]}", remedy
     if status := re.search(r"\b(401 Unauthorized|403 Forbidden)\b", first):
-        return f"{server} refuses: {status[1]}", f"check the rights of the credentials: {CREDENTIALS[cloud]}"
+        return (
+            f"{server} rejected the request: {status[1]}",
+            f"check the credentials and their permissions: {CREDENTIALS[cloud]}",
+        )
     if match := re.search(r"InvalidCertificate\(\s*(\w+)", inner):
-        why = f"its certificate is not trusted ({match[1]}); give the authority's by ca=FILE"
+        why = f"its certificate is not trusted ({match[1]}); add ca=FILE to the URL to trust its CA"
     else:
         why = next((why for mark, why in _NO_ANSWER.items() if mark in inner or mark in first), "")
     if why:
-        return f"no connection to {server}: {why}", f"check the endpoint, and the network to it: curl -v {server}"
+        return f"cannot connect to {server}: {why}", f"check the endpoint and the network: curl -v {server}"
     return re.sub(r"\?\S*", "", " ".join(first.split()))[:256], _REPEAT
 
 
@@ -252,11 +255,11 @@ def _settings(url: str, cloud: str, query: str) -> dict[str, str]:
     settings = dict(parse_qsl(query, keep_blank_values=True))
     if unknown := sorted(set(settings) - set(_SETTINGS[cloud])):
         raise BadUsage(
-            f"{url.partition('?')[0]} has settings that are not known: {', '.join(unknown)}",
-            remedy=f"use only {', '.join(_SETTINGS[cloud])}; credentials belong into the environment",
+            f"{url.partition('?')[0]} has unknown settings: {', '.join(unknown)}",
+            remedy=f"use only {', '.join(_SETTINGS[cloud])}; credentials belong in the environment",
         )
     if settings.get("allow_http", "true") not in ("true", "false"):
-        raise BadUsage(f"{url}: allow_http is neither true nor false", remedy="write allow_http=true")
+        raise BadUsage(f"{url}: allow_http must be true or false", remedy="use allow_http=true")
     return settings
 
 
@@ -265,17 +268,17 @@ def _is_unencrypted(url: str, endpoint: str, settings: Mapping[str, str]) -> boo
     if not endpoint:
         return False
     parts = urlsplit(endpoint)
-    remedy = "write endpoint=https://HOST:PORT"
+    remedy = "use endpoint=https://HOST:PORT"
     if parts.scheme not in ("http", "https") or not parts.hostname:
-        raise BadUsage("the endpoint of the object store is no URL", remedy=remedy)
+        raise BadUsage("the object store's endpoint is not a URL", remedy=remedy)
     if parts.username or parts.password or parts.query:
-        raise BadUsage("the endpoint of the object store must not hold credentials", remedy=remedy)
+        raise BadUsage("the object store's endpoint must not contain credentials", remedy=remedy)
     if parts.scheme == "https":
         return False
     if settings.get("allow_http") != "true" and not is_loopback(parts.hostname):
         raise BadUsage(
-            f"{url}: backups would cross the network to {parts.hostname} in the clear",
-            remedy="use an https:// endpoint, or add allow_http=true to the destination to send them without TLS",
+            f"{url}: backups would be sent to {parts.hostname} without TLS",
+            remedy="use an https:// endpoint, or add allow_http=true to the destination",
         )
     return True
 
@@ -287,5 +290,5 @@ def _certificates(settings: Mapping[str, str]) -> bytes:
         return Path(settings["ca"]).read_bytes()
     except OSError as err:
         raise BadUsage(
-            f"the certificates of {settings['ca']} cannot be read: {err.strerror}", remedy="give a PEM file: ca=FILE"
+            f"cannot read the CA file {settings['ca']}: {err.strerror}", remedy="set ca= to a PEM file"
         ) from err

@@ -20,7 +20,7 @@ from orchestrator.etcd.backup.destinations.host import HostStore
 
 T = TypeVar("T")
 
-#: Give up on a server that sends nothing for so long.
+#: Give up on a server that sends nothing for this long.
 SILENT_S = 60.0
 _SHELL_CHECK_S = 20.0
 _WORD = "shell"
@@ -29,7 +29,7 @@ _WORD = "shell"
 def has_shell(host: Host) -> bool:
     """Check whether the account runs commands."""
     # Source: sshd_config(5), ForceCommand: the forced command runs in place of any other, and prints something else.
-    # Servers for SFTP only refuse commands; accounts without a shell print a message, and fail.
+    # SFTP-only servers refuse commands; accounts without a shell print a message, and fail.
     try:
         result = host.run(["sh", "-c", f"echo {_WORD}"], timeout_s=_SHELL_CHECK_S, sudo=False, repeatable=True)
     except HostLacks:
@@ -56,9 +56,9 @@ class AccountStore:
 
 
 class SftpStore(StoreBase):
-    """A directory of another machine over SFTP alone. An uploaded file is downloaded again, and hashed here."""
+    """A directory on another machine, using only SFTP. An uploaded file is downloaded again and hashed locally."""
 
-    # SFTP can neither sync a file to the disk nor tell the free space, and paramiko has none of OpenSSH's extensions
+    # SFTP can neither sync a file to the disk nor report free space, and paramiko lacks OpenSSH's extensions
     # for both.
 
     def __init__(self, host: Host, directory: str, url: str, *, silence_s: float = SILENT_S) -> None:
@@ -69,18 +69,18 @@ class SftpStore(StoreBase):
 
     def get(self, name: str, target: Path, *, limit_bytes: int | None = None) -> None:
         self._checked(name)
-        self._talk(lambda files: save(self._pieces(files, name, limit_bytes), target), f"{name} cannot be read")
+        self._with_sftp(lambda files: save(self._pieces(files, name, limit_bytes), target), f"cannot read {name}")
 
     def get_bytes(self, name: str, limit_bytes: int = RECORD_BYTES) -> bytes:
         self._checked(name)
-        return self._talk(lambda files: b"".join(self._pieces(files, name, limit_bytes)), f"{name} cannot be read")
+        return self._with_sftp(lambda files: b"".join(self._pieces(files, name, limit_bytes)), f"cannot read {name}")
 
     def _remove(self, names: Sequence[str]) -> None:
         def work(files: Files) -> None:
             for name in names:
                 files.remove(self._at(name))
 
-        self._talk(work, f"{', '.join(names)} cannot be removed")
+        self._with_sftp(work, f"cannot remove {', '.join(names)}")
 
     def _files(self) -> list[StoreEntry]:
         def work(files: Files) -> list[StoreEntry]:
@@ -96,13 +96,13 @@ class SftpStore(StoreBase):
                 if stat.S_ISREG(self._known(f.mode, f.name))
             ]
 
-        return self._talk(work, "it cannot be listed")
+        return self._with_sftp(work, "cannot list files")
 
     def _exists(self, files: Files) -> bool:
-        """Check whether the directory exists. OpenSSH reports "no such file" also if something else is listed."""
+        """Check whether the directory exists. OpenSSH also reports "no such file" when listing a regular file."""
         status = files.stat(self._directory, follow=True)
         if status and status.mode is not None and not stat.S_ISDIR(status.mode):
-            raise StoreError(f"{self.url} is no directory", remedy="move it away, or name another destination")
+            raise StoreError(f"{self.url} is not a directory", remedy="move it away, or choose another destination")
         return status is not None
 
     def _put(self, source: Path | bytes, size_bytes: int, name: str, sha256: str) -> None:
@@ -113,8 +113,8 @@ class SftpStore(StoreBase):
                 _make_directories(files, self._directory)
             status = files.stat(self._at(name))
             if status and stat.S_ISDIR(self._known(status.mode, name)):
-                raise StoreError(f"{self.url}: {name} is a directory there", remedy="move it away, then repeat")
-            files.remove(part)  # left by an earlier try, if the connection was lost
+                raise StoreError(f"{self.url}: {name} is a directory", remedy="move it away, and try again")
+            files.remove(part)  # left by an earlier attempt, if the connection was lost
             files.write(part, read_pieces(source))
             digest, written = hashlib.sha256(), files.stat(part)
             for piece in files.read(part, self._known(written.size_bytes if written else None, part)):
@@ -123,10 +123,10 @@ class SftpStore(StoreBase):
             files.rename(part, self._at(name))
 
         try:
-            self._talk(work, f"{name}, of {size_bytes} bytes, cannot be written")
+            self._with_sftp(work, f"cannot write {name} ({size_bytes} bytes)")
         except BaseException:
-            with contextlib.suppress(Exception):  # the first error counts; `tidy` deletes the file later
-                self._talk(lambda files: files.remove(part), "")
+            with contextlib.suppress(Exception):  # report the first error; `tidy` deletes the file later
+                self._with_sftp(lambda files: files.remove(part), "")
             raise
 
     def _pieces(self, files: Files, name: str, limit_bytes: int | None) -> Generator[bytes, None, None]:
@@ -141,15 +141,15 @@ class SftpStore(StoreBase):
         """Return an attribute of a file. The protocol makes attributes optional, but all servers send them."""
         if value is None:
             raise StoreError(
-                f"{self.url}: its SFTP server does not tell kind, size and time of {name}",
-                remedy="use another destination, or an account with a shell there",
+                f"{self.url}: its SFTP server does not report the type, size and time of {name}",
+                remedy="use another destination, or an account with a shell",
             )
         return value
 
     def _at(self, name: str) -> str:
         return posixpath.join(self._directory, name)
 
-    def _talk(self, work: Callable[[Files], T], problem: str) -> T:
+    def _with_sftp(self, work: Callable[[Files], T], problem: str) -> T:
         """Call `work` with an SFTP client. If the connection is lost, `work` is called again from the beginning."""
         by_hand = f"sftp sftp://{urlsplit(self.url).netloc}"
 
@@ -159,17 +159,19 @@ class SftpStore(StoreBase):
             except FileRefused as err:
                 raise StoreError(
                     f"{self.url}: {problem}: {err}",
-                    remedy=f"check rights and free space: `{by_hand}`, then `ls -la {self._directory}` and `df -h`",
+                    remedy=f"check permissions and space: `{by_hand}`, then `ls -la {self._directory}` and `df -h`",
                 ) from err
             except ProtocolError as err:
-                raise StoreError(f"{self.url}: {problem}: {err}", remedy=f"try `{by_hand}`, then repeat") from err
+                raise StoreError(
+                    f"{self.url}: {problem}: {err}", remedy=f"test the connection with `{by_hand}`, and try again"
+                ) from err
 
         try:
             return self._host.with_sftp(talk, silence_s=self._silence_s)
         except ProtocolError as err:
             raise StoreError(
-                f"{self.url}: {self._host.name} does not speak SFTP to this account: {err}",
-                remedy=f"try `{by_hand}`; see ForceCommand and Subsystem in the sshd_config there",
+                f"{self.url}: {self._host.name} does not offer SFTP to this account: {err}",
+                remedy=f"try `{by_hand}`; check ForceCommand and Subsystem in the server's sshd_config",
             ) from err
 
 

@@ -24,7 +24,7 @@ _SCHEME = re.compile(r"([a-z][a-z0-9+.-]*)://", re.IGNORECASE)
 _ON_A_NODE = re.compile(r"(?P<node>[A-Za-z0-9](?:[A-Za-z0-9.-]*[A-Za-z0-9])?):(?P<path>.*)", re.DOTALL)
 _SFTP_FORM = "sftp://[USER@]HOST[:PORT]/DIR"
 _FORMS = (
-    f"give a directory, file:///DIR, {_SFTP_FORM}, NODE:/DIR,"
+    f"use a directory, file:///DIR, {_SFTP_FORM}, NODE:/DIR,"
     " s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or abfs://CONTAINER@ACCOUNT.dfs.core.windows.net/PREFIX"
 )
 
@@ -32,11 +32,11 @@ _FORMS = (
 @dataclass(frozen=True, slots=True)
 class Destination:
     url: str  # the directory, for `open_store`
-    file: str  # the name of the one plain file that is wanted there; "" for a directory of backups
+    file: str  # the name of a single plain file; "" for a directory of backups
 
 
 def parse_destination(text: str) -> Destination:
-    """Parse a destination. One that ends in `.db` is one plain file, as etcdutl restores it."""
+    """Parse a destination. One that ends in `.db` is a single plain file that etcdutl can restore."""
     return Destination(*split_file(text)) if text.endswith(DATA) else Destination(text, "")
 
 
@@ -47,7 +47,7 @@ def open_store(url: str, *, host: Callable[[str], Host] | None) -> Store:
     `sftp://HOST/~/DIR` is in the user's home directory.
     """
     if not url.strip() or "\0" in url or "\n" in url:
-        raise BadUsage("a destination without a name is not valid", remedy=_FORMS)
+        raise BadUsage("the destination is empty or contains control characters", remedy=_FORMS)
     if match := _SCHEME.match(url):
         scheme = match[1].lower()
         _check_no_credentials(url, scheme)
@@ -57,13 +57,13 @@ def open_store(url: str, *, host: Callable[[str], Host] | None) -> Store:
             return DirectoryStore(_file_url_path(url))
         if scheme == "sftp":
             return _sftp_store(url, host)
-        raise BadUsage(f"destinations of the kind {scheme}:// are not known", remedy=_FORMS)
+        raise BadUsage(f"unknown destination type {scheme}://", remedy=_FORMS)
     if match := match_node_path(url):
         node, path = match["node"], match["path"]
         if not path.startswith("/") or path.startswith("//") or not path.strip("/"):
             raise BadUsage(
-                f"{url} is neither a directory of a node nor a URL",
-                remedy=f"write {node}:/DIR for a directory of node {node}, or ./{url} for a local one",
+                f"{url} is not a valid NODE:/DIR or URL",
+                remedy=f"use {node}:/DIR for a directory on node {node}, or ./{url} for a local one",
             )
         return HostStore(_find_host(host, node, url), path, url, sudo=True)
     return DirectoryStore(Path(url).expanduser())
@@ -75,13 +75,13 @@ def match_node_path(text: str) -> re.Match[str] | None:
 
 
 def is_remote_file(text: str) -> bool:
-    """Check whether a text names a file at a destination other than a local directory: `cp-1:/opt/backup/etcd.db`."""
+    """Check whether a text refers to a remote file, such as `cp-1:/opt/backup/etcd.db`."""
     match = match_node_path(text)
     return bool(_SCHEME.match(text) or (match and match["path"].startswith("/")))
 
 
 def missing_directory(text: str) -> Path | None:
-    """Return the directory of this machine that a destination names, if it does not exist."""
+    """Return a destination's local directory, if it does not exist."""
     if parse_destination(text).file:
         return None
     if text.lower().startswith("file://"):
@@ -98,7 +98,7 @@ def split_file(text: str) -> tuple[str, str]:
     path, mark, query = text.partition("?") if _SCHEME.match(text) else (text, "", "")
     directory, slash, name = path.rpartition("/")
     if not is_plain(name) or directory.endswith(":/"):
-        raise BadUsage(f"{text} names no file", remedy="give the file's name too: DESTINATION/NAME.db")
+        raise BadUsage(f"{text} has no file name", remedy="use DESTINATION/NAME.db")
     if not slash:
         return ".", name
     return (directory + "/" if not directory or directory.endswith(":") else directory) + mark + query, name
@@ -116,15 +116,15 @@ def _check_no_credentials(url: str, scheme: str) -> None:
     if at and (":" in user or scheme not in ("sftp", "az", "abfs")):
         remedies = CREDENTIALS | {"sftp": "use an SSH key, or an agent", "abfs": CREDENTIALS["az"]}
         raise BadUsage(
-            f"a destination must not hold credentials: this {scheme}:// URL has some before its @",
-            remedy=f"take them out: {remedies.get(scheme, CREDENTIALS['s3'])}",
+            f"a destination must not contain credentials, but this {scheme}:// URL has some before the @",
+            remedy=f"remove them, and {remedies.get(scheme, CREDENTIALS['s3'])}",
         )
 
 
 def _file_url_path(url: str) -> Path:
     parts = urlsplit(url)
     if parts.netloc not in ("", "localhost") or not parts.path.strip("/") or parts.query or parts.fragment:
-        raise BadUsage(f"{url} names no directory of this machine", remedy="write file:///DIR, or just the directory")
+        raise BadUsage(f"{url} is not a local directory", remedy="use file:///DIR, or just the directory")
     return Path(unquote(parts.path))
 
 
@@ -133,11 +133,11 @@ def _sftp_store(url: str, host: Callable[[str], Host] | None) -> Store:
     path = unquote(parts.path)
     directory = f"./{path[3:]}" if path.startswith("/~/") else path
     if not parts.hostname or not directory.strip("/.") or parts.query or parts.fragment:
-        raise BadUsage(f"{url} names no directory of a host", remedy=f"write {_SFTP_FORM}")
+        raise BadUsage(f"{url} needs a host and a directory", remedy=f"use {_SFTP_FORM}")
     with contextlib.suppress(ValueError):
         if parts.port != 0:
             return AccountStore(_find_host(host, f"sftp://{parts.netloc}", url), directory, url)
-    raise BadUsage(f"{url} has no port that is valid", remedy=f"write {_SFTP_FORM}")
+    raise BadUsage(f"{url} has an invalid port", remedy=f"use {_SFTP_FORM}")
 
 
 def _find_host(host: Callable[[str], Host] | None, name: str, url: str) -> Host:

@@ -1,1 +1,1 @@
-"""Snapshots of etcd as files: their format, and what is in them."""
+"""The file format of etcd snapshots, and their contents."""

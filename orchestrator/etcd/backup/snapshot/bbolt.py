@@ -4,7 +4,7 @@ A file may be damaged or malicious. Each page is read at most once, the pairs of
 larger than etcd's are refused. So the time is limited by the size of the file, and the memory by that of a page.
 
 Source: bbolt 1.4 and 1.5, `internal/common` (meta, page, bucket) and `tx_check.go`. Numbers are in the byte order of
-the machine that wrote the file; big-endian ones (s390x) are refused by name.
+the machine that wrote the file; big-endian ones (s390x) get a specific error.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _Pair = tuple[int, bytes, int, int]
 PAGE_SIZES = (4096, 8192, 16384, 32768, 65536)
 #: etcd suggests 8 GiB at most.
 MAX_FILE_BYTES = 128 << 30
-#: A leaf page has a few values. Source: etcd warns of `--max-request-bytes` above 10 MiB.
+#: A leaf page has a few values. Source: etcd warns about `--max-request-bytes` above 10 MiB.
 MAX_LEAF_BYTES = 64 << 20
 #: For 65535 entries, the most that a page can count, with keys as long as etcd's.
 MAX_BRANCH_BYTES = 4 << 20
@@ -49,7 +49,7 @@ _META = struct.Struct("<IIIIQQQQQQ")
 _LEAF_ELEMENT = struct.Struct("<IIII")  # flags, position, key size, value size
 _BRANCH_ELEMENT = struct.Struct("<IIQ")  # position, key size, page
 _ELEMENT_BYTES = 16
-_MET, _FREE = 1, 2
+_VISITED, _FREE = 1, 2
 _CHUNK_BYTES = 1 << 16
 
 
@@ -71,9 +71,9 @@ class Source:
             try:
                 part = self._pread(missing, at + length - missing)
             except OSError as err:
-                raise self.invalid(f"cannot be read at byte {at}: {err.strerror or err}") from err
+                raise self.invalid(f"is unreadable at byte {at}: {err.strerror or err}") from err
             if not part:
-                raise self.invalid(f"ends at byte {at + length - missing}, before byte {at + length} that it must have")
+                raise self.invalid(f"is truncated at byte {at + length - missing}; expected at least {at + length}")
             parts.append(part)
             missing -= len(part)
         return parts[0] if len(parts) == 1 else b"".join(parts)
@@ -92,11 +92,11 @@ def open_source(file: Path | BinaryIO) -> Iterator[Source]:
         # Without O_NONBLOCK, opening a FIFO would wait for a writer.
         handle = os.open(file, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
     except OSError as err:
-        raise SnapshotInvalid(f"{file} cannot be read: {err.strerror}", remedy=f"ls -l {file}") from err
+        raise SnapshotInvalid(f"cannot read {file}: {err.strerror}", remedy=f"ls -l {file}") from err
     try:
         status = os.fstat(handle)
         if not stat.S_ISREG(status.st_mode):
-            raise SnapshotInvalid(f"{file} is no regular file", remedy=f"ls -l {file}")
+            raise SnapshotInvalid(f"{file} is not a regular file", remedy=f"ls -l {file}")
         yield _check_size(Source(str(file), status.st_size, partial(os.pread, handle)))
     finally:
         os.close(handle)
@@ -104,7 +104,7 @@ def open_source(file: Path | BinaryIO) -> Iterator[Source]:
 
 def _check_size(source: Source) -> Source:
     if source.size_bytes > MAX_FILE_BYTES:
-        raise source.invalid(f"has {source.size_bytes} bytes, more than any database of etcd ({MAX_FILE_BYTES})")
+        raise source.invalid(f"has {source.size_bytes} bytes, more than any etcd database ({MAX_FILE_BYTES})")
     return source
 
 
@@ -123,7 +123,7 @@ def _seeking(file: BinaryIO) -> Callable[[int, int], bytes]:
 class MetaPage:
     page_size_bytes: int
     root: int  # the page of the root bucket, which contains the others
-    freelist: int | None  # the page with the list of free pages; None without one, as of etcd since 3.3
+    freelist: int | None  # the page with the list of free pages; None without one, as in etcd 3.3 and later
     high_water: int  # the highest page in use, plus one
     txid: int  # the id of the transaction that wrote it
 
@@ -132,7 +132,7 @@ def newest_meta(source: Source, size_bytes: int) -> MetaPage:
     """Return the valid meta page with the higher transaction id. The database in the file has `size_bytes`."""
     # Source: bbolt `db.go`: if the first is damaged, the second is looked for after one page of each usual size.
     if size_bytes < 3 * PAGE_SIZES[0]:
-        raise source.invalid(f"has {size_bytes} bytes of a database, less than two meta pages and one of buckets")
+        raise source.invalid(f"has {size_bytes} bytes of data, too few for two meta pages and a bucket page")
     first = _parse_meta(source.read(0, _HEADER.size + _META.size))
     sizes = (first.page_size_bytes,) if isinstance(first, MetaPage) else PAGE_SIZES
     metas = [first] if isinstance(first, MetaPage) else []
@@ -147,8 +147,8 @@ def newest_meta(source: Source, size_bytes: int) -> MetaPage:
     best = max(metas, key=lambda meta: meta.txid)
     if best.high_water * best.page_size_bytes > size_bytes:
         raise source.invalid(
-            f"is cut: its meta page speaks of {best.high_water} pages of {best.page_size_bytes} bytes,"
-            f" and {size_bytes} bytes are there"
+            f"is truncated: its meta page lists {best.high_water} pages of {best.page_size_bytes} bytes,"
+            f" but it has only {size_bytes} bytes"
         )
     return best
 
@@ -158,13 +158,13 @@ def _parse_meta(page: bytes) -> MetaPage | str:
     if magic == int.from_bytes(_MAGIC.to_bytes(4, "little"), "big"):
         return "was written on a big-endian machine, which is not supported"
     if magic != _MAGIC:
-        return f"has magic {magic:08x} instead of {_MAGIC:08x}: this is no bbolt file"
+        return f"has magic {magic:08x} instead of {_MAGIC:08x}: this is not a bbolt file"
     if version != _VERSION:
         return f"has version {version} instead of {_VERSION}"
     if checksum != fnv1a(page[_HEADER.size : _HEADER.size + _META.size - 8]):
         return f"does not match its checksum {checksum:016x}"
     if size not in PAGE_SIZES:
-        return f"tells a page size of {size} bytes, which no machine has"
+        return f"has an invalid page size of {size} bytes"
     return MetaPage(size, root, None if freelist == _NO_FREELIST else freelist, high_water, txid)
 
 
@@ -200,7 +200,7 @@ class Walk:
         self.meta = newest_meta(source, size_bytes)
         self._source = source
         self._seen = bytearray(self.meta.high_water)  # 512 KiB for 2 GiB
-        self._seen[:2] = bytes((_MET, _MET))[: len(self._seen)]
+        self._seen[:2] = bytes((_VISITED, _VISITED))[: len(self._seen)]
         if self.meta.freelist is not None:
             self._mark_free(self.meta.freelist)
 
@@ -212,7 +212,7 @@ class Walk:
         for leaf in self._tree(self.meta.root):
             for flags, name, start, stop in leaf.pairs:
                 if flags != _BUCKET:
-                    raise self.invalid(leaf.number, f"has flags {flags:#x} for {name[:32]!r}, which has to be a bucket")
+                    raise self.invalid(leaf.number, f"has flags {flags:#x} for {name[:32]!r}, which must be a bucket")
                 if not 16 <= stop - start <= self.meta.page_size_bytes:  # inline ones are a quarter of a page at most
                     raise self.invalid(leaf.number, f"has {stop - start} bytes for bucket {name[:32]!r}")
                 if len(buckets) >= MAX_BUCKETS:
@@ -240,7 +240,7 @@ class Walk:
         yield Leaf(bucket.page, body, self._pairs(bucket.page, body, count))
 
     def _tree(self, root: int) -> Iterator[Leaf]:
-        """Return the leaf pages below `root`. Their keys must be in the range that the parent gives: all are sorted."""
+        """Return the leaf pages below `root`. Their keys must be in the range set by the parent, so all are sorted."""
         stack: list[tuple[int, bytes, bytes | None, int]] = [(root, b"", None, 1)]
         while stack:
             number, low, high, depth = stack.pop()
@@ -268,29 +268,29 @@ class Walk:
     def _page(self, number: int) -> tuple[int, int, bytes]:
         """Return flags, count and bytes of a branch or leaf page, with its overflow pages."""
         size = self.meta.page_size_bytes
-        self._check_unmet(number, 1)
+        self._check_unvisited(number, 1)
         body = self._source.read(number * size, size)
         own_number, flags, count, overflow = _HEADER.unpack_from(body)
         if own_number != number:
-            raise self.invalid(number, f"says that it is page {own_number}")
+            raise self.invalid(number, f"claims to be page {own_number}")
         if flags not in (_BRANCH, _LEAF):
-            raise self.invalid(number, f"has flags {flags:#x}, neither those of a branch nor of a leaf")
+            raise self.invalid(number, f"has flags {flags:#x}, so it is neither a branch nor a leaf")
         if overflow:
             whole = (overflow + 1) * size
             if whole > (MAX_LEAF_BYTES if flags == _LEAF else MAX_BRANCH_BYTES):
-                raise self.invalid(number, f"has {whole} bytes, more than a page of etcd can have")
-            self._check_unmet(number, overflow + 1)
+                raise self.invalid(number, f"has {whole} bytes, more than an etcd page can have")
+            self._check_unvisited(number, overflow + 1)
             body = self._source.read(number * size, whole)
         self._seen[number : number + overflow + 1] = b"\x01" * (overflow + 1)
         return flags, count, body
 
-    def _check_unmet(self, number: int, pages: int) -> None:
+    def _check_unvisited(self, number: int, pages: int) -> None:
         top = self.meta.high_water
         if number < 2 or number + pages > top:
-            raise self.invalid(number, f"with {pages} in all is not among the pages 2 to {top - 1} of this file")
+            raise self.invalid(number, f"(length {pages}) is outside pages 2 to {top - 1} of this file")
         if self._seen.count(0, number, number + pages) != pages:
-            state = "free" if _FREE in self._seen[number : number + pages] else "met twice"
-            raise self.invalid(number, f"with {pages} in all is in use and {state}")
+            state = "free" if _FREE in self._seen[number : number + pages] else "referenced twice"
+            raise self.invalid(number, f"(length {pages}) is in use and {state}")
 
     def _pairs(self, number: int, body: bytes, count: int, *, branch: bool = False) -> list[_Pair]:
         """Return the pairs of a leaf page: flags, key, start and end of the value; or page and first key of children.
@@ -324,24 +324,25 @@ class Walk:
         return pairs
 
     def _mark_free(self, number: int) -> None:
-        """Mark the free pages, which may not be in use. Source: bbolt: after the count 65535 the first entry has it."""
+        """Mark the free pages, which must not be in use."""
+        # Source: bbolt: if the count is 65535, the first entry holds the real count.
         size = self.meta.page_size_bytes
-        self._check_unmet(number, 1)
+        self._check_unvisited(number, 1)
         own_number, flags, count, overflow = _HEADER.unpack(self._source.read(number * size, _HEADER.size))
         if own_number != number or flags != _FREELIST:
-            problem = f"has flags {flags:#x} and says it is page {own_number}; it has to be the free list"
+            problem = f"has flags {flags:#x} and claims to be page {own_number}, but must be the free list"
             raise self.invalid(number, problem)
-        self._check_unmet(number, overflow + 1)
+        self._check_unvisited(number, overflow + 1)
         at, stop = number * size + _HEADER.size, (number + overflow + 1) * size
         if count == 0xFFFF:
             (count,) = struct.unpack("<Q", self._source.read(at, 8))
             at += 8
         if count * 8 > stop - at:
             raise self.invalid(number, f"lists {count} free pages, too many for its {overflow + 1} pages")
-        self._seen[number : number + overflow + 1] = bytes([_MET]) * (overflow + 1)
+        self._seen[number : number + overflow + 1] = bytes([_VISITED]) * (overflow + 1)
         stop = at + count * 8
         for begin in range(at, stop, _CHUNK_BYTES):
             for (page,) in struct.iter_unpack("<Q", self._source.read(begin, min(_CHUNK_BYTES, stop - begin))):
                 if page >= len(self._seen) or self._seen[page]:
-                    raise self.invalid(number, f"lists page {page} as free, which it cannot be")
+                    raise self.invalid(number, f"lists page {page} as free, but it is in use or out of range")
                 self._seen[page] = _FREE

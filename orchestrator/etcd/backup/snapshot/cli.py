@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from orchestrator import suggest
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import PATIENCE_S, Common, From, Identity
@@ -23,34 +24,46 @@ from orchestrator.etcd.hosts import Etcd
 from orchestrator.etcd.offline import read_status
 from orchestrator.operations import App
 
-Before = Annotated[
-    str, typer.Argument(metavar="BEFORE", help="A snapshot: its name or the beginning of it, `last`, or a file.")
+Before = Annotated[str, typer.Argument(metavar="BEFORE", help="A snapshot name, a prefix of one, `last`, or a file.")]
+After = Annotated[
+    str, typer.Argument(metavar="AFTER", help="The later snapshot. Omit it with --live.", show_default=False)
 ]
-After = Annotated[str, typer.Argument(metavar="AFTER", help="Another one; none with --live.", show_default=False)]
 
 
-@command("orchestrator etcd diff last --live --kind Deployment", ssh=True)
+@command(
+    "orchestrator etcd diff last --live",
+    "orchestrator etcd diff last --live -n shop --kind Deployment",
+    "orchestrator etcd diff monday.db tuesday.db",
+    ssh=True,
+    exits={0: "Success, with or without differences", 20: "No etcd member is healthy", 40: "A snapshot is damaged"},
+)
 def diff(
     before: Before,
     after: After = "",
-    live: Annotated[bool, typer.Option("--live", help="Compare with what etcd has now.")] = False,
+    live: Annotated[bool, typer.Option("--live", help="Compare with the running etcd.")] = False,
     everything: Annotated[
-        bool, typer.Option("--all", help="Every row, and what changes by itself too: leases, events.")
+        bool, typer.Option("--all", help="List every change, including routine ones to Leases and Events.")
     ] = False,
-    namespace: Annotated[str, typer.Option("--namespace", "-n", help="Only objects of this namespace.")] = "",
-    kind: Annotated[str, typer.Option("--kind", help="Only of this kind: Pod, pods, widgets.example.com.")] = "",
+    namespace: Annotated[
+        str, typer.Option("--namespace", "-n", metavar="NAMESPACE", help="Only objects in this namespace.")
+    ] = "",
+    kind: Annotated[
+        str, typer.Option("--kind", metavar="KIND", help="Only this kind, such as Pod, pods or widgets.example.com.")
+    ] = "",
     source: From = None,
     identity: Identity = None,
     *,
     common: Common,
 ) -> None:
-    """Show which objects were created, deleted and changed between two snapshots, or since one.
+    """List the objects that were created, deleted or changed between two snapshots, or since a snapshot.
 
-    Both snapshots are verified first. Contents are compared, not shown. With --live, every object that was written
-    since counts as changed: a running etcd is only asked for keys and revisions.
+    Snapshots are verified first. Values are compared but never shown. With --live, only revisions are compared, so an
+    object that was rewritten with the same content counts as changed.
     """
     if live == bool(after):
-        raise BadUsage("give either AFTER or --live", remedy=f"orchestrator etcd diff {before} --live")
+        raise BadUsage(
+            "pass either a second snapshot or --live", remedy=suggest.orchestrator("etcd diff", before, "--live")
+        )
     app = application(common, patience_s=PATIENCE_S)
     repository = Repository(app, source or (), identities=identity or ())
     most = None if everything or not common.output.for_people else report.MOST
@@ -66,16 +79,14 @@ def diff(
             changes = differ.compare(one.path, two.path)
         first = report.Side(where=one.where, revision=one.snapshot.revision)
         document = report.diff_document(first, second, changes, wanted, notes)
-    show(common.output, document, report.format_diff(document))
+    show(common.output, document, report.format_diff(document, wide=common.wide), verbatim=True)
 
 
 def _cluster_notes(first: VerifiedSnapshot, second: VerifiedSnapshot) -> tuple[str, ...]:
     one, two = first.record, second.record
     if one is None or two is None or one.authority == two.authority:
         return ()
-    return (
-        f"{one.name} is of cluster {one.cluster}, {two.name} of cluster {two.cluster}: they have no common history",
-    )
+    return (f"{one.name} is from cluster {one.cluster}, but {two.name} is from a different cluster, {two.cluster}",)
 
 
 def _read_live(
@@ -89,13 +100,13 @@ def _read_live(
     notes = []
     record, authority = snapshot.record, etcd.hosts[node].authority
     if record and authority and record.authority != authority:
-        notes.append(f"{record.name} is of cluster {record.cluster}, not of this one")
+        notes.append(f"{record.name} is from a different cluster, {record.cluster}")
     if live.revision < snapshot.snapshot.revision:
         notes.append(
-            f"etcd is at revision {live.revision}, the snapshot at {snapshot.snapshot.revision}: it was restored from "
-            "an older one, or is another; what is called unchanged may differ"
+            f"etcd is at revision {live.revision}, behind the snapshot's {snapshot.snapshot.revision}: it was restored "
+            "from an older snapshot or is a different etcd, so some changes may not be listed"
         )
-    where = f"{node}, now, cluster {etcd.cluster}"
+    where = f"live etcd on {node}, cluster {etcd.cluster}"
     return live, report.Side(where=where, live=True, revision=live.revision), tuple(notes)
 
 
@@ -103,8 +114,9 @@ def healthy(etcd: Etcd) -> str:
     """Return the node of a healthy member, a follower if possible."""
     if nodes := readable_nodes(etcd, lambda problem: not problem):
         return nodes[0]
-    away = f"etcd is on other machines ({etcd.external})" if etcd.external else "no member of etcd is well"
+    why = f"etcd is external ({etcd.external})" if etcd.external else "no etcd member is healthy"
     raise Refused(
-        f"{away}: its keys cannot be asked for",
-        remedy="orchestrator etcd status; two snapshots can be compared: orchestrator etcd diff BEFORE AFTER",
+        f"cannot read the live keys: {why}",
+        remedy=f"check the members: {suggest.orchestrator('etcd status')}\n"
+        f"or compare two snapshots: {suggest.orchestrator('etcd diff BEFORE AFTER')}",
     )

@@ -1,6 +1,6 @@
-"""List what is in a snapshot: Kubernetes objects, by the keys of the API server.
+"""List what is in a snapshot: Kubernetes objects, identified by the API server's keys.
 
-Values are only checked for their format, and never shown. The exception are ConfigMaps that the caller names.
+Values are only checked for their format, and never shown. ConfigMaps that the caller asks for are the exception.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from orchestrator.output.schema import Shape
 OTHER = "(other)"
 #: Where the API server keeps its objects. Source: its flag `--etcd-prefix`, which kubeadm does not set.
 ROOT = "/registry/"
-#: Further kinds, namespaces and ciphers are counted as other. A cluster has some hundred kinds.
+#: Further kinds, namespaces and ciphers are counted as other. A cluster has a few hundred kinds.
 MAX_KINDS = 8192
 MAX_PLACES = 1 << 17
 MAX_CIPHERS = 1024
@@ -99,7 +99,7 @@ class Key(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def custom(self) -> bool:
-        """The object is stored like a custom resource, as those of aggregated API servers are, too."""
+        """The object is stored like a custom resource, which includes objects of aggregated API servers."""
         return bool(self.group) and self.kind == f"{self.resource}.{self.group}"
 
 
@@ -167,7 +167,7 @@ class Kind(Shape):
 
 
 @dataclass(frozen=True, slots=True)
-class Census:
+class ObjectCounts:
     """The live keys of a snapshot."""
 
     objects: int
@@ -179,10 +179,10 @@ class Census:
     groups: Mapping[str, int]  # group of custom resources -> number of objects
 
 
-def count_objects(path: Path, *, trailer: bool = True, max_places: int = MAX_PLACES) -> Census:
+def count_objects(path: Path, *, trailer: bool = True, max_places: int = MAX_PLACES) -> ObjectCounts:
     """Count the live keys of a snapshot. Checksums are not compared: see `snapshot.examine`, also for `trailer`.
 
-    The memory is limited, whatever the file contains.
+    Memory use is bounded, whatever the file contains.
     """
     kinds: dict[tuple[str, str, str], Kind] = {}
     namespaces = 0
@@ -214,7 +214,7 @@ def count_objects(path: Path, *, trailer: bool = True, max_places: int = MAX_PLA
     for kind in ordered:
         kind.namespaces = dict(sorted(kind.namespaces.items()))
         groups.update({kind.group: kind.objects} if Key(kind.kind, kind.group, kind.resource, "", "").custom else {})
-    return Census(
+    return ObjectCounts(
         objects=sum(kind.objects for kind in ordered),
         size_bytes=sum(kind.size_bytes for kind in ordered),
         kinds=tuple(ordered),

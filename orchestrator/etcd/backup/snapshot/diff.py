@@ -9,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.decoding import decoder
 from orchestrator.errors import BackupError, FactUnreadable
 from orchestrator.etcd.backup.snapshot.contents import OTHER, Key, parse_key
@@ -40,7 +41,7 @@ class Change(msgspec.Struct, frozen=True, gc=False):
     def routine(self) -> bool:
         """The change happens in any cluster all the time: renewed Leases, new and expired Events.
 
-        A Lease that was created or deleted is no routine, for it tells of a node or a leader; except this tool's lock.
+        A Lease that was created or deleted is not routine, because it points to a node or a leader (except our lock).
         Source: the API server keeps Events for an hour (`--event-ttl`), and notes its compactions in `compact_rev_key`.
         """
         if self.key.kind == "Lease":
@@ -75,7 +76,7 @@ def compare_live(before: Path, live: Iterable[LiveKey]) -> Iterator[Change]:
 
 
 def _changes(old: _Rows, new: _Rows, differs: str) -> Iterator[Change]:
-    """Compare the keys in a database on disk, for there may be any number. `differs` is a condition in SQL."""
+    """Compare the keys in a database on disk, because their number is unbounded. `differs` is a condition in SQL."""
     # Source: SQLite: a database without a name becomes a file in `$TMPDIR` or `/var/tmp` once it outgrows its cache.
     # Nobody else can open it.
     add = "INSERT INTO object (key, {0}, mark) VALUES (?, max(1, ?), ?)"
@@ -95,7 +96,7 @@ def _changes(old: _Rows, new: _Rows, differs: str) -> Iterator[Change]:
                 yield Change(parse_key(key), before, after)
     except sqlite3.Error as err:
         raise BackupError(
-            f"the keys could not be compared on disk: {err}", remedy="make room in /var/tmp, or set TMPDIR elsewhere"
+            f"cannot compare the keys on disk: {err}", remedy="free up space in /var/tmp, or set TMPDIR to another disk"
         ) from err
 
 
@@ -130,19 +131,20 @@ class _RangeResponse(msgspec.Struct):
 
 
 def parse_live(lines: Iterable[str]) -> Live:
-    """Parse the answer to `etcdctl get / --prefix --keys-only -w json`."""
+    """Parse the output of `etcdctl get / --prefix --keys-only -w json`."""
     # Source: etcd 3.6 and 3.7 (`RangeResponse`): one line; keys in base64; the server leaves the values out.
     try:
         answer = decoder(_RangeResponse).decode("".join(lines))
     except (msgspec.MsgspecError, UnicodeError) as err:
         raise FactUnreadable(
-            f"etcd's answer about its keys cannot be read: {err}",
-            remedy="see whether it is well: orchestrator etcd status",
+            f"cannot parse etcd's list of keys: {err}",
+            remedy=f"check its health: {suggest.orchestrator('etcd status')}",
         ) from err
     if answer.more:
         raise FactUnreadable(
-            f"etcd told {len(answer.kvs)} of its keys, and has more",
-            remedy="compare with a snapshot of now: orchestrator etcd backup; orchestrator etcd diff BEFORE last",
+            f"etcd returned only the first {len(answer.kvs)} keys",
+            remedy=f"take a new snapshot: {suggest.orchestrator('etcd backup')}\n"
+            f"then compare the two: {suggest.orchestrator('etcd diff BEFORE last')}",
         )
     return Live(answer.header.revision, answer.kvs)
 
@@ -154,10 +156,10 @@ LOST, BACK, DIFFERENT = "lost", "back", "different"
 _FATES = {"deleted": LOST, "created": BACK, "changed": DIFFERENT}
 #: The number of names that are kept for each kind in each namespace.
 FIRST = 5
-#: The number of names that are kept of nodes and volumes, which are checked one by one.
+#: The number of names that are kept for nodes and volumes, which are checked one by one.
 MOST = 200
-#: Changes of these are routine, for kubelets and controllers write them all the time. That one is lost or back is not.
-_RESTLESS = frozenset({"Node", "Pod", "Endpoints", "EndpointSlice"})
+#: Changes to these are routine, because kubelets and controllers keep writing them. Losing or regaining one is not.
+_ALWAYS_CHANGING = frozenset({"Node", "Pod", "Endpoints", "EndpointSlice"})
 
 
 class ChangeGroup(msgspec.Struct, frozen=True, kw_only=True):
@@ -194,7 +196,7 @@ def summarize(changes: Iterable[Change], before: str, revision: int) -> RestoreD
     routine = 0
     for change in changes:
         kind, fate = change.key.kind, _FATES[change.action]
-        if change.routine or kind == "Lease" or (fate == DIFFERENT and kind in _RESTLESS):
+        if change.routine or kind == "Lease" or (fate == DIFFERENT and kind in _ALWAYS_CHANGING):
             routine += 1
             continue
         group = (fate, kind, change.key.namespace)
@@ -225,4 +227,7 @@ def decode(text: bytes, path: str) -> RestoreDiff:
     try:
         return decoder(RestoreDiff).decode(text)
     except msgspec.MsgspecError as err:
-        raise FactUnreadable(f"{path} cannot be read: {err}", remedy=f"rm {path}; orchestrator etcd diff") from err
+        raise FactUnreadable(
+            f"cannot read {path}: {err}",
+            remedy=f"delete it, and compare the snapshots: {suggest.orchestrator('etcd diff BEFORE AFTER')}",
+        ) from err

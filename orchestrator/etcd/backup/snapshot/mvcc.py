@@ -1,8 +1,8 @@
 """Read etcd's keys: the database has one record for each change of a key, and the last one is the live one.
 
 In the bucket `key`, a record is stored under its revision, and has the key that a client knows inside. To find the last
-record of each key, keys are replaced by 64-bit hashes, which takes some ten bytes of memory a record. Two live keys are
-taken for one in about one of ten million databases of two million keys.
+record of each key, keys are replaced by 64-bit hashes, which takes about ten bytes of memory per record. Two live keys
+collide in about one of ten million databases of two million keys.
 
 Source: etcd 3.5 to 3.7, `server/storage/mvcc`: `revision.go`, `kvstore.go` (`restore`); `api/mvccpb/kv.proto`.
 """
@@ -22,7 +22,7 @@ OTHER = "(other)"
 #: Further prefixes are counted as other. Kubernetes has one for each kind.
 MAX_PREFIXES = 8192
 MAX_PREFIX_BYTES = 512
-#: Of a message. etcd's have six at most; more could fill the memory.
+#: Per message. etcd's messages have at most six; unlimited fields could exhaust memory.
 MAX_FIELDS = 64
 
 _REVISION_BYTES = 17
@@ -44,7 +44,7 @@ class KeyValue(msgspec.Struct, frozen=True, gc=False):
 def main_revision(key: bytes) -> int:
     """Return the main part of a revision, which etcd writes as 8 bytes, `_` and 8 bytes of the sub part."""
     if len(key) not in {_REVISION_BYTES, _TOMBSTONE_BYTES} or key[8] != 0x5F or key[0] > 0x7F or key[9] > 0x7F:
-        raise ValueError(f"{key[:32].hex()} is no revision")
+        raise ValueError(f"{key[:32].hex()} is not a revision")
     if len(key) == _TOMBSTONE_BYTES and key[17] != 0x74:
         raise ValueError(f"{key.hex()} is a revision with an unknown mark")
     return int.from_bytes(key[:8], "big")
@@ -193,7 +193,9 @@ def live(walk: Walk, bucket: Bucket, last: bytearray) -> Iterator[KeyValue]:
     index = 0
     for leaf in walk.leaves(bucket):
         if index + len(leaf.pairs) > len(last):
-            raise walk.invalid(leaf.number, "has records that were not there before: the file was changed meanwhile")
+            raise walk.invalid(
+                leaf.number, "has records that were not there before: the file changed while it was being read"
+            )
         for _, revision, start, stop in leaf.pairs:
             if last[index] and len(revision) == _REVISION_BYTES:
                 try:
@@ -210,5 +212,5 @@ def _entry(body: bytes, at: int, stop: int) -> KeyValue:
 
 
 def signed(number: int) -> int:
-    """Convert a uint64 of protobuf to the int64 that it stands for."""
+    """Convert a uint64 of protobuf to the int64 that it represents."""
     return number - (1 << 64) if number >> 63 else number

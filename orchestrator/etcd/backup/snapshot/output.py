@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from orchestrator.etcd.backup.snapshot.contents import Census, Key, Kind
+from orchestrator.etcd.backup.snapshot.contents import Key, Kind, ObjectCounts
 from orchestrator.etcd.backup.snapshot.diff import Change
 from orchestrator.etcd.backup.snapshot.snapshot import Snapshot
 from orchestrator.output import API_VERSION
@@ -14,7 +14,7 @@ from orchestrator.output.schema import Document, Shape
 from orchestrator.output.text import bullets, columns, count, wrapped
 from orchestrator.text import names
 
-#: The most rows of a table.
+#: The maximum number of rows in a table.
 MOST = 100
 
 
@@ -56,23 +56,28 @@ class SnapshotContents(Document):
     largest: list[LargeShape]  # The ten largest objects.
 
 
-def contents_document(where: str, snapshot: Snapshot, census: Census) -> SnapshotContents:
+def contents_document(where: str, snapshot: Snapshot, counted: ObjectCounts) -> SnapshotContents:
     return build(
         SnapshotContents,
         snapshot,
-        census,
+        counted,
         where=where,
-        objects_size_bytes=census.size_bytes,
-        encryption=[EncryptionShape(c.provider, c.version, c.key, number) for c, number in census.ciphers.items()],
-        custom_resources=census.groups,
-        largest=[LargeShape(k.kind, k.namespace or None, k.name, size) for k, size in census.largest],
+        objects_size_bytes=counted.size_bytes,
+        encryption=[EncryptionShape(c.provider, c.version, c.key, number) for c, number in counted.ciphers.items()],
+        custom_resources=counted.groups,
+        largest=[LargeShape(k.kind, k.namespace or None, k.name, size) for k, size in counted.largest],
     )
 
 
-def format_contents(result: SnapshotContents) -> str:
+def compaction(revision: int) -> str:
+    """Describe the revision at which a snapshot was last compacted."""
+    return f"compacted at {revision}" if revision else "never compacted"
+
+
+def format_contents(result: SnapshotContents, *, wide: bool = False) -> str:
     lines = [
-        f"{result.where}: whole",
-        f"  revision      {result.revision}, compacted at {result.compact_revision or 'none'}",
+        f"{result.where}: intact",
+        f"  revision      {result.revision}, {compaction(result.compact_revision)}",
         f"  objects       {result.objects} of {count(len(result.kinds), 'kind')}, {_size(result.objects_size_bytes)}",
         *_encryption(result),
     ]
@@ -83,9 +88,12 @@ def format_contents(result: SnapshotContents) -> str:
         (kind.kind, str(kind.objects), _size(kind.size_bytes), _encrypted(kind), _namespaces(kind.namespaces))
         for kind in sorted(result.kinds, key=lambda kind: (-kind.objects, kind.kind))
     ]
-    lines += ["", *columns(("KIND", "OBJECTS", "SIZE", "ENCRYPTED", "NAMESPACES"), rows)]
+    lines += [
+        "",
+        *columns(("KIND", "OBJECTS", "SIZE", "ENCRYPTED", "NAMESPACES"), rows, optional=("NAMESPACES",), wide=wide),
+    ]
     large = [(o.kind, o.namespace or "-", o.name, _size(o.size_bytes)) for o in result.largest]
-    return "\n".join([*lines, "", *columns(("LARGEST", "NAMESPACE", "NAME", "SIZE"), large)])
+    return "\n".join([*lines, "", *columns(("LARGEST", "NAMESPACE", "NAME", "SIZE"), large, wide=wide)])
 
 
 def _size(size_bytes: int) -> str:
@@ -107,7 +115,7 @@ def _namespaces(namespaces: Mapping[str, int]) -> str:
 def _encryption(result: SnapshotContents) -> list[str]:
     """Format the encryption at rest, with a warning if only some Secrets are encrypted."""
     if not result.encryption:
-        return ["  encrypted     nothing: whoever has this file can read all of it"]
+        return ["  encrypted     nothing: anyone with this file can read every Secret"]
     return [
         *(
             f"  encrypted     {count(e.objects, 'value')} by {e.provider} {e.version}, key {e.key}"
@@ -164,7 +172,7 @@ class SnapshotDiff(Document):
     changed: int  # The number of objects that differ.
     #: The number of differences that always occur, such as renewed leases and events. They are listed with `--all`.
     routine: int
-    notes: list[str]  # What makes the comparison doubtful.
+    notes: list[str]  # Reasons why the comparison may be unreliable.
     kinds: list[KindChangesShape]  # The differences by kind.
     changes: list[ChangeShape]  # The objects that differ, by kind, namespace and name.
 
@@ -204,7 +212,7 @@ def diff_document(
     return diff
 
 
-def format_diff(diff: SnapshotDiff) -> str:
+def format_diff(diff: SnapshotDiff, *, wide: bool = False) -> str:
     lines = [
         f"{name:6}  {s.where}, revision {s.revision}" for name, s in (("before", diff.before), ("after", diff.after))
     ]
@@ -217,12 +225,15 @@ def format_diff(diff: SnapshotDiff) -> str:
             (c.change, c.kind, c.namespace or "-", c.name, f"{c.before_revision or '-'} -> {c.after_revision or '-'}")
             for c in diff.changes
         ]
-        lines += ["", *columns(("CHANGE", "KIND", "NAMESPACE", "NAME", "REVISION"), rows)]
+        lines += [
+            "",
+            *columns(("CHANGE", "KIND", "NAMESPACE", "NAME", "REVISION"), rows, optional=("REVISION",), wide=wide),
+        ]
         if more := diff.created + diff.deleted + diff.changed - len(diff.changes):
             lines.append(f"... and {more} more (--all shows them)")
     else:
-        lines += ["", "nothing differs"]
+        lines += ["", "No differences."]
     if diff.routine:
-        why = "leases renewed, events that came or went"
-        lines += ["", *wrapped(f"not shown: {count(diff.routine, 'difference')} of routine, {why} (--all)", 2)]
+        routine = count(diff.routine, "routine change")
+        lines += ["", *wrapped(f"Not shown: {routine} to Leases and Events (use --all).", 2)]
     return "\n".join(lines)

@@ -1,4 +1,4 @@
-"""Read and verify snapshots of etcd, without etcd and its tools.
+"""Read and verify etcd snapshots without etcd or its tools.
 
 A snapshot is a bbolt database, followed by its SHA-256. Source: etcd `client/v3/snapshot` (`snapshot save`): the size
 of the database is a multiple of 512 bytes. `etcdutl snapshot restore` checks the SHA-256, `snapshot status` does not.
@@ -52,7 +52,7 @@ class Snapshot:
     term: int  # of the last raft entry that was applied; 0 before etcd 3.5
     consistent_index: int  # of that entry
     members: tuple[Peer, ...]  # sorted by id
-    alarms: tuple[str, ...]  # in words, such as `NOSPACE on member 8e9e05c52164694d`
+    alarms: tuple[str, ...]  # as text, such as `NOSPACE on member 8e9e05c52164694d`
     leases: int
 
 
@@ -69,8 +69,8 @@ def examine(file: Path | BinaryIO, *, trailer: bool = True) -> Snapshot:
 
     Args:
         file: A path, or a file object that can seek.
-        trailer: False for a copy of `member/snap/db`, as kubeadm makes. It has no checksum, so it may be damaged
-            unnoticed, and lacks what is only in the write-ahead log.
+        trailer: False for a copy of `member/snap/db`, such as kubeadm makes. It has no checksum, so damage may go
+            unnoticed, and it lacks whatever is only in the write-ahead log.
     """
     with bbolt.open_source(file) as source:
         size_bytes = _database_bytes(source, trailer=trailer)
@@ -147,16 +147,16 @@ def _database_bytes(source: Source, *, trailer: bool) -> int:
     size = f"has {source.size_bytes} bytes"
     if rest == 0:
         raise SnapshotInvalid(
-            f"{source.name} {size} and no SHA-256 at its end: it is a copy of member/snap/db, or it was cut",
-            remedy="if it is such a copy, add --no-trailer",
-            with_flags=("--no-trailer",),
+            f"{source.name} {size} and no trailing SHA-256: it is a copy of member/snap/db, or truncated",
+            remedy="if it is such a copy, add --skip-hash-check",
+            with_flags=("--skip-hash-check",),
         )
     if rest == TRAILER_BYTES:
         raise SnapshotInvalid(
-            f"{source.name} {size} and a SHA-256 at its end: it is a snapshot, not a copy of a database",
-            remedy="leave --no-trailer out",
+            f"{source.name} {size} and a trailing SHA-256: it is a snapshot, not a copy of a database",
+            remedy="omit --skip-hash-check",
         )
-    raise source.invalid(f"{size}, which no snapshot has: it was cut, or something was written behind it")
+    raise source.invalid(f"{size}, an invalid size for a snapshot: it is truncated, or has extra data at the end")
 
 
 def _check_sum(source: Source, size_bytes: int) -> str:
@@ -166,7 +166,7 @@ def _check_sum(source: Source, size_bytes: int) -> str:
         digest.update(source.read(at, min(_CHUNK_BYTES, size_bytes - at)))
     trailer = source.read(size_bytes, source.size_bytes - size_bytes)
     if trailer and trailer != digest.digest():
-        raise source.invalid(f"was changed: SHA-256 {digest.hexdigest()}, and it says {trailer.hex()} at its end")
+        raise source.invalid(f"fails its checksum: SHA-256 {digest.hexdigest()}, expected {trailer.hex()}")
     digest.update(trailer)
     return digest.hexdigest()
 
@@ -174,7 +174,7 @@ def _check_sum(source: Source, size_bytes: int) -> str:
 def _buckets(walk: Walk, source: Source) -> dict[bytes, Bucket]:
     buckets = walk.buckets()
     if missing := [name for name in ("key", "meta") if name.encode() not in buckets]:
-        raise source.invalid(f"is a database without bucket {' and '.join(missing)}: not etcd's")
+        raise source.invalid(f"is not an etcd database: it has no bucket {' or '.join(missing)}")
     return buckets
 
 
@@ -191,7 +191,9 @@ def _rows(walk: Walk, bucket: Bucket | None) -> Iterator[tuple[int, bytes, bytes
             rows += 1
             if rows > MAX_ROWS or stop - start > MAX_ROW_BYTES:
                 name = bucket.name.decode(errors="backslashreplace")
-                raise walk.invalid(leaf.number, f"has row {rows} of bucket {name} with {stop - start} bytes: too much")
+                raise walk.invalid(
+                    leaf.number, f"has row {rows} of bucket {name} with {stop - start} bytes, over the limit"
+                )
             yield leaf.number, key, leaf.body[start:stop]
 
 
@@ -213,7 +215,7 @@ def _member_id(walk: Walk, page: int, key: bytes) -> int:
 
 
 def _alarms(walk: Walk, bucket: Bucket | None) -> tuple[str, ...]:
-    """Return the alarms in words. Source: etcd `schema/alarm.go`: each is a key, with an empty value."""
+    """Return the alarms as text. Source: etcd `schema/alarm.go`: each is a key, with an empty value."""
     alarms = []
     for page, key, _ in _rows(walk, bucket):
         try:
