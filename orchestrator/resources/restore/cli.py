@@ -85,10 +85,13 @@ def restore(
         prepared = restores.prepare(app, options)
     for note in prepared.notes:
         warn(note)
-    outcome = perform.run_plan_or_clean_up(app, prepared.plan, clear=prepared.records.clear, failed=lambda _: None)
+    summary = texts.summary(prepared.plan, app.cluster_label)
+    outcome = perform.run_plan_or_clean_up(
+        app, prepared.plan, clear=prepared.records.clear, failed=lambda _: None, summary=summary
+    )
     more, text, code = result(app, outcome) if outcome.run else _result(prepared.results)
     done = "restored in part" if code else "restored"
-    perform.finish(app, outcome, common.output, done, more=more, text=text)
+    perform.finish(app, outcome, common.output, done, more=more, text=text, shown="partly restored" if code else "")
     if code:
         raise typer.Exit(code)
 
