@@ -108,7 +108,7 @@ lab: $(READY) ## start the real cluster: 1 control plane, 2 workers
 lab-down: $(RUNS) ## stop every cluster, control plane and daemon that the lab started
 	$(BIN)/python -m lab down --all
 
-bench: $(READY) ## drains beside kubectl's, as ratios (docs/dev/benchmarks.md)
+bench: $(READY) ## drains beside kubectl's, as ratios (docs/reference/measurements.md)
 	$(BIN)/python -m lab bench
 
 screens: $(READY) ## regenerate the snapshots of all screens; then review the diff

@@ -109,7 +109,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
         "backup", help="a backup of a large etcd: others' latencies, and its copy beside scp's"
     )
     backup.add_argument("--megabytes", type=int, default=1000, metavar="N", help="of values in it (default: 1000)")
-    backup.add_argument("--write", action="store_true", help="put the table into docs/dev/benchmarks.md")
+    backup.add_argument("--write", action="store_true", help="put the table into docs/reference/measurements.md")
     backup.set_defaults(run=_bench)
 
 

@@ -31,7 +31,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     parser = commands.add_parser("defaults", help="the time of drains with default flags, next to kubectl's")
     parser.add_argument("--sizes", nargs="+", type=int, choices=GOALS, default=[*GOALS], help="pods on the node")
     parser.add_argument("--repeat", type=int, default=3, help="drains of orchestrator (default: 3)")
-    parser.add_argument("--write", action="store_true", help="put the table into docs/dev/benchmarks.md")
+    parser.add_argument("--write", action="store_true", help="put the table into docs/reference/measurements.md")
     parser.set_defaults(run=_bench)
 
 

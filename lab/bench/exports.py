@@ -40,7 +40,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add `export` to the command line of the benchmarks."""
     parser = commands.add_parser("export", help="an export of all objects beside a loop of kubectl get")
     parser.add_argument("--times", type=int, default=1, metavar="N", help="as many objects (default: 1)")
-    parser.add_argument("--write", action="store_true", help="put the table into docs/dev/benchmarks.md")
+    parser.add_argument("--write", action="store_true", help="put the table into docs/reference/measurements.md")
     parser.set_defaults(run=_bench)
 
 

@@ -112,7 +112,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     parser.add_argument("--repeat", type=int, default=3, help="drains of each tool (default: 3)")
     parser.add_argument("--name", default="bench-moves", help="of the cluster; one that runs is used, and stays up")
     parser.add_argument("--json", type=Path, metavar="FILE", help="keep the drains there, beside those of other cases")
-    parser.add_argument("--write", action="store_true", help="put the table into docs/dev/benchmarks.md")
+    parser.add_argument("--write", action="store_true", help="put the table into docs/reference/measurements.md")
     parser.set_defaults(run=_bench)
 
 

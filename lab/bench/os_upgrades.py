@@ -50,7 +50,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     bench = commands.add_parser("os-upgrade", help="updates of the nodes' systems beside a careful shell script")
     bench.add_argument("--shape", default="1+2", help="control planes + workers (default: 1+2)")
     bench.add_argument("--name", default="bench-os", help="of the cluster, which is new (default: bench-os)")
-    bench.add_argument("--write", action="store_true", help="put the table into docs/dev/benchmarks.md")
+    bench.add_argument("--write", action="store_true", help="put the table into docs/reference/measurements.md")
     bench.set_defaults(run=_bench)
 
 

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from lab.bench.measure import Run
 
-PAGE = Path(__file__).parents[2] / "docs" / "dev/benchmarks.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "measurements.md"
 #: Wall time as a part of kubectl's, to be reached: scenario -> pods -> at most.
 WALL: Mapping[str, Mapping[int, float]] = {
     "free": {50: 0.12, 250: 0.12, 500: 0.12},

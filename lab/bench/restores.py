@@ -62,7 +62,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     restore.add_argument("--shapes", nargs="+", default=SHAPES, metavar="SHAPE", help="default: 1+2 3+1")
     restore.add_argument("--name", default=NAME, help=f"of the clusters, which are new each time (default: {NAME})")
     restore.add_argument("--json", type=Path, metavar="FILE", help="keep the runs there, beside those of other shapes")
-    restore.add_argument("--write", action="store_true", help="put the table into docs/dev/benchmarks.md")
+    restore.add_argument("--write", action="store_true", help="put the table into docs/reference/measurements.md")
     restore.set_defaults(run=_bench)
 
 
@@ -139,7 +139,9 @@ def text(runs: Sequence[Restored]) -> str:
             continue
         ratio = ours.away_s / theirs.away_s
         verdict = f"<= {TARGET:g}: {'reached' if ratio <= TARGET else '**missed**'}"
-        rows.append([shape, "API away, s", f"{theirs.away_s:.1f}", f"{ours.away_s:.1f}", f"**{ratio:.2f}**", verdict])
+        rows.append(
+            [shape, "API downtime, s", f"{theirs.away_s:.1f}", f"{ours.away_s:.1f}", f"**{ratio:.2f}**", verdict]
+        )
         whole = f"**{ours.took_s / theirs.took_s:.2f}**"
         rows.append([shape, "whole time, s", f"{theirs.took_s:.1f}", f"{ours.took_s:.1f}", whole, ""])
         rows.append([shape, "requests that failed", str(theirs.failed), str(ours.failed), "", ""])

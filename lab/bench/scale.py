@@ -50,7 +50,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     parser.add_argument("--part", choices=("reading", "planning"), help="only this one (default: both)")
     parser.add_argument("--nodes", type=int, default=NODES, help=f"of the cluster that is read (default: {NODES})")
     parser.add_argument("--rounds", type=int, default=ROUNDS, help=f"runs of each command (default: {ROUNDS})")
-    parser.add_argument("--write", action="store_true", help="put the tables into docs/dev/benchmarks.md")
+    parser.add_argument("--write", action="store_true", help="put the tables into docs/reference/measurements.md")
     parser.set_defaults(run=_bench)
 
 

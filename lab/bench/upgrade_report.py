@@ -84,7 +84,7 @@ _CELLS: Mapping[str, Callable[[Upgraded], str]] = {
     "failed requests to the application": lambda run: f"{run.failed} of {run.asked}",
     "longest time without a right answer, s": lambda run: f"{run.gap_s:.1f}",
     "times with fewer pods than a budget wants": lambda run: str(run.short),
-    "API away, longest, s": lambda run: f"{run.api_s:.1f}",
+    "API downtime, longest, s": lambda run: f"{run.api_s:.1f}",
     "fewest members of etcd": lambda run: str(run.members),
 }
 

@@ -103,7 +103,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     upgrade.add_argument("--ssh", action="store_true", help="have orchestrator reach the nodes by SSH")
     upgrade.add_argument("--name", default=NAME, help=f"of the clusters, which are new each time (default: {NAME})")
     upgrade.add_argument("--json", type=Path, metavar="FILE", help="keep the runs there, beside those of other shapes")
-    upgrade.add_argument("--write", action="store_true", help="put the tables into docs/dev/benchmarks.md")
+    upgrade.add_argument("--write", action="store_true", help="put the tables into docs/reference/measurements.md")
     upgrade.set_defaults(run=_bench)
 
 

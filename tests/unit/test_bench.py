@@ -260,7 +260,7 @@ def restored(tool, away_s, **changed):
 def test_a_restore_is_judged_by_how_long_the_api_was_away_beside_the_textbook_s(ours_s, verdict):
     told = restores.text([restored("textbook", 70.0), restored("orchestrator", ours_s, took_s=45.0)])
 
-    assert f"| 3+1 | API away, s | 70.0 | {ours_s} | **{ours_s / 70:.2f}** | {verdict} |" in told
+    assert f"| 3+1 | API downtime, s | 70.0 | {ours_s} | **{ours_s / 70:.2f}** | {verdict} |" in told
     assert "| 3+1 | whole time, s | 90.0 | 45.0 | **0.50** |  |" in told
 
 
