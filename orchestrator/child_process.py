@@ -1,8 +1,8 @@
-"""Start programs on this machine that end with this process, also if `kill -9` or the kernel ends it.
+"""Start programs on this machine that terminate with this process, even after `kill -9` or an OOM kill.
 
-No process can react to its own SIGKILL. So a shell waits beside each program (`watch_child.sh`). It reads from a pipe
-that only this process can write to. The kernel closes the pipe when this process ends, and the shell ends the program.
-The program starts once its shell knows it, so no moment is too early.
+No process can react to its own SIGKILL. So a watcher shell runs next to each program (`watch_child.sh`). It reads from
+a pipe that only this process can write to. The kernel closes the pipe when this process exits, and the watcher then
+terminates the program. The program starts only once its watcher knows its ID, so there is no race.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from typing import Any, AnyStr
 
 from orchestrator.shell import script
 
-#: The longest time in which the programs of a killed process end: twice the wait in `watch_child.sh`, and some load.
+#: How long the programs of a killed process may take to exit: twice the wait in `watch_child.sh`, plus a margin.
 ENDING_S = 15.0
 SHELL = "/bin/sh"
-#: Before lines that an operator wrote: the first command that fails ends them, as in CI systems.
+#: Runs shell lines that the user wrote. The first command that fails stops them, as in CI systems.
 SHELL_LINES = (SHELL, "-ec")
-#: Starts a program after a line from a pipe. If this process has ended, there is none. Source: fd(4), `/dev/fd`.
+#: Starts a program after a line from a pipe. If this process has exited, no line comes. Source: fd(4), `/dev/fd`.
 _START = 'read -r _ < "$0" && exec "$@"'
 _locks: set[int] = set()
 
@@ -34,10 +34,10 @@ def own_command(*words: str) -> list[str]:
 
 
 class ChildProcess(subprocess.Popen[AnyStr]):
-    """A `subprocess.Popen` that ends with this process.
+    """A `subprocess.Popen` that terminates with this process.
 
-    Commands of this program are killed, because they can be resumed from any point, and end their own programs in the
-    same way. All others get SIGTERM, with what they have started, and 5 seconds to clean up.
+    orchestrator's own commands are killed, because they can be resumed from any point, and terminate their children in
+    the same way. Other programs and their descendants get SIGTERM, and 5 seconds to clean up.
     """
 
     def __init__(self, argv: Sequence[str], **how: Any) -> None:
@@ -71,18 +71,18 @@ class ChildProcess(subprocess.Popen[AnyStr]):
 
     def _tell_watcher(self, line: bytes) -> None:
         assert self._watcher.stdin is not None  # noqa: S101  it is a pipe
-        with contextlib.suppress(BrokenPipeError):  # somebody killed the shell
+        with contextlib.suppress(BrokenPipeError):  # someone killed the shell
             if not self._watcher.stdin.closed:
                 self._watcher.stdin.write(line)
 
     def wait(self, timeout: float | None = None) -> int:
-        """Wait for the end of the program, and end its shell."""
+        """Wait for the program to exit, and stop its watcher."""
         code = super().wait(timeout)
         self._end_watcher()
         return code
 
     def poll(self) -> int | None:
-        """Return the exit code if the program has ended, and end its shell."""
+        """Return the exit code if the program has exited, and stop its watcher."""
         code = super().poll()
         if code is not None:
             self._end_watcher()
@@ -93,7 +93,7 @@ class ChildProcess(subprocess.Popen[AnyStr]):
         if self._is_own:
             self.terminate()
         elif self._watcher.stdin:
-            self._watcher.stdin.close()  # as if this process had ended
+            self._watcher.stdin.close()  # as if this process had exited
 
     def _end_watcher(self) -> None:
         if self._watcher.returncode is None:
@@ -125,8 +125,8 @@ def run(
 
 
 def keep_locked(fd: int) -> None:
-    """Let a lock of flock(2) outlive this process until the programs that it starts from now on have ended, too."""
-    # Source: flock(2): the lock belongs to the open file, and ends when all copies of the descriptor are closed.
+    """Let a lock of flock(2) outlive this process until the programs that it starts from now on have exited."""
+    # Source: flock(2): the lock belongs to the open file, and is released when all copies of the descriptor are closed.
     _locks.add(fd)
 
 

@@ -2,7 +2,7 @@
 
 OrchestratorError                1  base class, never raised itself
 ├── BadUsage                     2  an argument or a setting is invalid; nothing was changed
-├── FactUnreadable              10  an answer has an unknown format; unknown never counts as "no"
+├── FactUnreadable              10  a response has an unknown format; unknown never counts as "no"
 ├── HostError                   11  an operation on a host failed
 │   ├── HostUnreachable         11  no connection, or it broke during an operation that can be repeated; retryable
 │   ├── HostConnectionLost      11  the connection broke during a command; the command's result is unknown
@@ -12,25 +12,25 @@ OrchestratorError                1  base class, never raised itself
 │   ├── HostAuthFailed          11  the SSH login or sudo was denied
 │   ├── HostFileMissing         11  the file does not exist on the host
 │   ├── HostLacks               11  the host does not allow commands, or lacks an SSH service such as SFTP
-│   ├── CommandFailed           11  a command ended with an unexpected exit status
+│   ├── CommandFailed           11  a command exited with an unexpected status
 │   ├── CommandTimedOut         11  a command was killed after its timeout
-│   └── CommandVanished         11  a detached command ended without a result, for example by a reboot
+│   └── CommandVanished         11  a detached command stopped without an exit status, such as in a reboot
 ├── ApiError                    12  a request to the Kubernetes API failed
-│   ├── ApiUnreachable          12  no answer, or the API server is not ready; retryable
+│   ├── ApiUnreachable          12  no response, or the API server is not ready; retryable
 │   ├── ApiThrottled            12  429: the API server is busy; retryable
 │   ├── ApiConflict             12  409: the object was changed in the meantime; retryable
 │   ├── ApiForbidden            12  403: a permission is missing
 │   ├── ApiUnauthorized         12  401: the credentials are wrong or have expired
 │   └── ApiNotFound             12  404
-├── Refused                     20  a precondition forbids the step; the step changed nothing
+├── Refused                     20  a precondition blocks the step; the step changed nothing
 ├── Locked                      21  another run holds the cluster's lock
 ├── LeaseLost                   21  this run lost the cluster's lock, or cannot prove that it still has the lock
 ├── GoalNotReached              30  the step was applied, but did not reach its goal in time
 ├── BackupError                 40  a backup is missing, damaged, or could not be stored
 │   ├── SnapshotInvalid         40  the file is not a complete snapshot, not the recorded one, or cannot be decrypted
 │   └── StoreError              40  a backup destination could not be read or written
-└── Interrupted                130  a person or a signal stopped the run
-    └── Paused                   4  the run stopped where it was told to stop; all steps before are finished
+└── Interrupted                130  the user or a signal stopped the run
+    └── Paused                   4  the run stopped where it was told to stop; all earlier steps are finished
 """
 
 from __future__ import annotations
@@ -45,17 +45,17 @@ from orchestrator.text import without_passwords
 class OrchestratorError(Exception):
     """A failure with instructions for the operator.
 
-    Never wrap an error in another class, or its exit code is lost. Add context with `add_note`. The message has no
-    passwords of URLs: apt, for example, quotes its sources.
+    Never wrap an error in another class, or its exit code is lost. Add context with `add_note`. Passwords in URLs
+    are masked in the message, because tools such as apt quote them.
     """
 
     exit_code: ClassVar[int] = 1
     retryable: ClassVar[bool] = False
-    run: str = ""  # the run that this error stopped, which can be resumed or released; "" if there is none
+    run: str = ""  # the run that this error stopped, which can be resumed or undone; "" if there is none
 
     def __init__(self, message: str, *, remedy: str | Suggestion, with_flags: Sequence[str] = ()) -> None:
         super().__init__(without_passwords(message))
-        self.remedy = str(remedy)  # what the operator can do, as an instruction or a command to paste; never empty
+        self.remedy = str(remedy)  # the hint: an instruction or a command to paste; never empty
         #: Flags that would let the command continue, such as `--force`. The typed command is printed with them.
         self.with_flags = tuple(with_flags)
 
@@ -71,7 +71,7 @@ def _unpickle(kind: type[OrchestratorError], message: str, state: dict[str, obje
 
 
 def describe_error(err: BaseException) -> str:
-    """Return the message for logs and journals. Of an unexpected error only the class: its message may have secrets."""
+    """Return the message for logs and journals. For an unexpected error, which may quote secrets, only its class."""
     return str(err) if isinstance(err, OrchestratorError) else type(err).__name__
 
 
@@ -82,7 +82,7 @@ class BadUsage(OrchestratorError):
 
 
 class FactUnreadable(OrchestratorError):
-    """An answer has an unknown format."""
+    """A response has an unknown format."""
 
     exit_code = 10
 
@@ -100,7 +100,7 @@ class HostUnreachable(HostError):
 
 
 class HostConnectionLost(HostError):
-    """The connection broke during a command that must not be repeated without a look at the host."""
+    """The connection broke during a command that must not be repeated without checking the host."""
 
 
 class HostKeyUnknown(HostError):
@@ -108,7 +108,7 @@ class HostKeyUnknown(HostError):
 
 
 class HostKeyChanged(HostError):
-    """The host's key is not the known one."""
+    """The host's key has changed."""
 
 
 class OtherMachine(HostError):
@@ -128,11 +128,11 @@ class HostLacks(HostError):
 
 
 class CommandFailed(HostError):
-    """A command ended with an unexpected exit status."""
+    """A command exited with an unexpected status."""
 
     def __init__(self, message: str, *, remedy: str | Suggestion, rc: int = 1) -> None:
         super().__init__(message, remedy=remedy)
-        self.rc = rc  # 128 plus the signal's number if a signal ended the command
+        self.rc = rc  # 128 plus the signal's number if a signal killed the command
 
 
 class CommandTimedOut(HostError):
@@ -140,7 +140,7 @@ class CommandTimedOut(HostError):
 
 
 class CommandVanished(HostError):
-    """A detached command ended without a result."""
+    """A detached command stopped without an exit status."""
 
 
 class ApiError(OrchestratorError):
@@ -158,13 +158,13 @@ class ApiError(OrchestratorError):
         retry_after_s: float | None = None,
     ) -> None:
         super().__init__(message, remedy=remedy)
-        self.status = status  # the HTTP status; None if there was no answer
+        self.status = status  # the HTTP status; None if there was no response
         self.reason = reason  # the `reason` of the API's Status object; "" if there was none
         self.retry_after_s = retry_after_s  # from the header `Retry-After`
 
 
 class ApiUnreachable(ApiError):
-    """No answer, an answer of a gateway, or the API server is not ready."""
+    """No response, a response from a gateway, or the API server is not ready."""
 
     retryable = True
 
@@ -194,7 +194,7 @@ class ApiNotFound(ApiError):
 
 
 class Refused(OrchestratorError):
-    """A precondition forbids the step."""
+    """A precondition blocks the step."""
 
     exit_code = 20
 
@@ -209,7 +209,7 @@ class LeaseLost(OrchestratorError):
     """This run lost the cluster's lock."""
 
     exit_code = 21
-    unanswered: bool = False  # no API server answered. No other run is known to have the lock
+    unanswered: bool = False  # no API server responded. No other run is known to hold the lock
 
 
 class GoalNotReached(OrchestratorError):
@@ -233,7 +233,7 @@ class StoreError(BackupError):
 
 
 class Interrupted(OrchestratorError):
-    """A person or a signal stopped the run."""
+    """The user or a signal stopped the run."""
 
     exit_code = 130
 

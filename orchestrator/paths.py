@@ -11,7 +11,7 @@ from pathlib import Path
 
 
 def user_directory(variable: str, *default: str) -> Path:
-    """Return `orchestrator` below the directory that an XDG variable names, or below `default` in the user's home."""
+    """Return `orchestrator` below the directory that an XDG variable sets, or below `default` in the user's home."""
     # Source: XDG Base Directory Specification: relative paths in these variables are ignored.
     base = Path(os.environ.get(variable, ""))
     return (base if base.is_absolute() else Path.home().joinpath(*default)) / "orchestrator"

@@ -1,4 +1,4 @@
-"""Load shell scripts that run on hosts. Each is a file beside the module that runs it."""
+"""Load shell scripts that run on hosts. Each is a file next to the module that runs it."""
 
 import re
 from functools import cache
@@ -11,7 +11,7 @@ _NEEDS = re.compile(r"^\. \./.+\n", re.MULTILINE)
 
 @cache
 def script(module: str, *names: str) -> str:
-    """Read a script beside `module`, which is `__file__`, or several as one. Needed files stand where named."""
+    """Read a script next to `module`, which is `__file__`, or several as one. Sourced files are inlined."""
     known = set()
 
     def read(path: Path) -> str:

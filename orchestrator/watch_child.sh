@@ -1,6 +1,6 @@
-# Ends a program when the process that started it has ended. That process writes the program's id, and a second line once
-# the program has ended. If the input ends before that line, the process was killed.
-# $1: KILL ends the program at once. TERM also ends what the program has started, and first lets all of them clean up.
+# Terminates a program when its parent has exited. The parent writes the program's ID, and a second line once the
+# program has exited. If the input ends before that line, the parent was killed.
+# $1: KILL kills the program immediately. TERM also terminates its descendants, and first lets all of them clean up.
 trap '' HUP INT TERM
 read -r ids && ! read -r _ || exit 0
 
@@ -32,7 +32,7 @@ halt() {
   halted=
   while look && [ "$ids" != "$halted" ]; do halted=$ids; kill -STOP $ids; done
 }
-# Wait up to 5 seconds for their end.
+# Wait up to 5 seconds for them to exit.
 await() {
   turns=50
   while look && [ "$turns" -gt 0 ]; do sleep 0.1; turns=$((turns - 1)); done

@@ -1,4 +1,4 @@
-"""Read YAML files that people write, and say in which line a mistake is."""
+"""Read YAML files that people write, and report the line of each mistake."""
 
 from __future__ import annotations
 
@@ -14,25 +14,25 @@ import yaml
 from orchestrator.errors import BadUsage
 from orchestrator.text import decode_text
 
-#: A larger file is something else.
+#: A larger file is surely the wrong file.
 MOST_BYTES = 1 << 20
-#: Look-alike and invisible spaces, which copies from web pages and chats have.
+#: Look-alike and invisible spaces, which come with text copied from web pages and chats.
 _SPACES = {**dict.fromkeys(map(ord, "\u00a0\u2007\u202f\u3000"), " "), 0x200B: None, 0xFEFF: None}
-#: A tab after the dash of a list is allowed by YAML, but not by its reader for Python.
+#: YAML allows a tab after the dash of a list item, but PyYAML does not.
 _DASH_TAB = re.compile(r"(?m)^(\s*-)\t+")
 _DASHES = re.compile(r"\s*(?:-\s+)*")
 #: The end of a line whose text follows in the lines below.
 _BLOCK = re.compile(r":\s+[|>][-+0-9]*\s*(?:#.*)?$")
 _STRAY = {
-    r"^ *\t": "a tab stands before the text, use spaces",
-    "^```": "leave out the lines with ```",
-    "\uff1a": "the colon is a full-width one",
-    r":\s+\{\{": "`{{ }}` is Ansible's syntax; here it is `${NAME}`",
-    r":\s+[^\s'\"|>&#][^'\"]*:(\s|$)": "put the value into quotes, or below a line that ends with `|`",
-    r"(:|-)\s+[@`%]": "put the value into quotes",
+    r"^ *\t": "indent with spaces, not tabs",
+    "^```": "remove the lines with ```",
+    "\uff1a": "replace the full-width colon with `:`",
+    r":\s+\{\{": "`{{ }}` is Ansible's syntax; use `${NAME}`",
+    r":\s+[^\s'\"|>&#][^'\"]*:(\s|$)": "quote the value, or put it below a line that ends with `|`",
+    r"(:|-)\s+[@`%]": "quote the value",
 }
 
-#: What YAML's reader raises. ValueError: a date that does not exist.
+#: What PyYAML raises. ValueError: a date that does not exist.
 _ERRORS = (yaml.YAMLError, ValueError, RecursionError)
 
 #: The line, counted from 0, and what is wrong there.
@@ -49,18 +49,18 @@ def read_text(path: Path, *, kind: str, remedy: str) -> str:
             about = os.fstat(file.fileno())
             content = file.read(MOST_BYTES + 1)
     except OSError as err:
-        raise BadUsage(f"{path} cannot be read: {err.strerror or err}", remedy=remedy) from err
+        raise BadUsage(f"cannot read {path}: {err.strerror or err}", remedy=remedy) from err
     if about.st_mode & stat.S_IWOTH:
-        # Whoever writes there decides what is done to a cluster, and where its secrets are sent.
-        raise BadUsage(f"{path}: anybody may write to it", remedy=f"look what is in it; then chmod o-w {path}")
+        # Anyone who can write to it decides what is done to a cluster, and where its secrets are sent.
+        raise BadUsage(f"{path} is world-writable", remedy=f"check its contents, then run: chmod o-w {path}")
     if len(content) > MOST_BYTES:
-        raise BadUsage(f"{path} is larger than {MOST_BYTES} bytes", remedy=f"name a {kind}")
+        raise BadUsage(f"{path} is larger than {MOST_BYTES} bytes", remedy=f"pass a {kind}")
     try:
         return "".join(_clean_lines(decode_text(content)))
     except UnicodeDecodeError as err:
         line = content.count(b"\n", 0, err.start) + 1
         encoding = err.encoding.upper()
-        raise BadUsage(f"{path}:{line}: cannot be read: this is no {encoding} text", remedy="save it as UTF-8") from err
+        raise BadUsage(f"{path}:{line}: not valid {encoding} text", remedy="save it as UTF-8") from err
 
 
 def _clean_lines(text: str) -> Iterator[str]:
@@ -78,7 +78,7 @@ def _clean_lines(text: str) -> Iterator[str]:
 
 
 def compose(text: str) -> tuple[yaml.Node | None, list[Mistake]]:
-    """Return the nodes of the text, which have their lines, and the mistakes of form."""
+    """Return the nodes of the text, with their line numbers, and the syntax errors."""
     try:
         root = yaml.SafeLoader(text).get_single_node()
         mistakes = list(_keys_given_twice(root, set()))
@@ -89,7 +89,7 @@ def compose(text: str) -> tuple[yaml.Node | None, list[Mistake]]:
 
 
 def _merge(node: yaml.Node | None, loader: yaml.SafeLoader, seen: set[int]) -> None:
-    """Put the keys of `<<: *anchor` into the mappings that have such a line. Keys of their own stand behind them."""
+    """Put the keys of `<<: *anchor` into the mappings that have such a line. Their own keys come last."""
     if id(node) in seen or not isinstance(node, yaml.CollectionNode):
         return
     seen.add(id(node))
@@ -101,7 +101,7 @@ def _merge(node: yaml.Node | None, loader: yaml.SafeLoader, seen: set[int]) -> N
 
 
 def load(text: str) -> tuple[yaml.Node | None, Any, list[Mistake]]:
-    """Return the nodes of the text, their values as Python's types, and the mistakes of form."""
+    """Return the nodes of the text, their values as Python types, and the syntax errors."""
     root, mistakes = compose(text)
     try:
         return root, yaml.SafeLoader("").construct_document(root) if root else None, mistakes
@@ -110,7 +110,7 @@ def load(text: str) -> tuple[yaml.Node | None, Any, list[Mistake]]:
 
 
 def _mistake(err: Exception, text: str) -> Mistake:
-    """Return an error of YAML's reader with its line."""
+    """Return a PyYAML error with its line."""
     if isinstance(err, yaml.MarkedYAMLError):
         mark = err.problem_mark or err.context_mark
         line = mark.line if mark else 0
@@ -119,13 +119,13 @@ def _mistake(err: Exception, text: str) -> Mistake:
 
 
 def _hint(text: str, line: int) -> str:
-    """Name what an editor or a web page put there, if YAML's own message does not."""
+    """Point out what an editor or a web page inserted, if PyYAML's message does not."""
     near = "\n".join(text.splitlines()[max(0, line - 1) : line + 1])
     return next((f": {why}" for mark, why in _STRAY.items() if re.search(mark, near, re.MULTILINE)), "")
 
 
 def _keys_given_twice(node: yaml.Node | None, seen: set[int]) -> Iterator[Mistake]:
-    """Find keys that are given twice. YAML's reader would silently take the last one."""
+    """Find keys that are given twice. PyYAML would silently use the last one."""
     if id(node) in seen:
         return  # an alias leads to the same node again
     seen.add(id(node))
@@ -138,6 +138,6 @@ def _keys_given_twice(node: yaml.Node | None, seen: set[int]) -> Iterator[Mistak
     for key, value in node.value:
         name, line = str(key.value), key.start_mark.line
         if name in lines:
-            yield line, f"`{name}` stands in line {lines[name] + 1} already"
+            yield line, f"`{name}` is already set in line {lines[name] + 1}"
         lines[name] = line
         yield from _keys_given_twice(value, seen)

@@ -1,31 +1,35 @@
-"""Explain an unreachable API by the cluster's unfinished states, such as a stop."""
+"""Explain an unreachable API with the cluster's unfinished states, such as a stop."""
 
 from __future__ import annotations
 
+from orchestrator import suggest
 from orchestrator.cli.command_line import ParsedCommand
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.topology import saved_hosts
-from orchestrator.cluster.unfinished.check import read_states, way_out
+from orchestrator.cluster.unfinished.check import read_states, remedy_for
 from orchestrator.cluster.unfinished.facts import UnfinishedState
 from orchestrator.cluster.unfinished.table import REFUSED_IN
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiUnreachable
+from orchestrator.kube.failures import outage_remedy
 
 #: The states that take the API down.
 _WITHOUT_API = (UnfinishedState.STOPPED, UnfinishedState.RESTORING)
 
 
 def explain_outage(app: Connection, typed: ParsedCommand, err: ApiUnreachable) -> None:
-    """Add the state that keeps the API down to an error, with the command that ends it.
+    """Add the state that keeps the API down to an error, with the command that resolves it.
 
     Only commands that would have used the hosts anyway connect to them. `status` says how to make it do so.
     """
     command = " ".join(typed.path)
+    if command == "etcd status":  # do not suggest the command that has just failed
+        err.remedy = "\n".join(line for line in err.remedy.splitlines() if line != outage_remedy())
     control_planes = [host for host in saved_hosts(app).values() if host.control_plane]
     if not control_planes:
         return
     if command == "status" and not typed.value_of("--hosts"):
-        err.remedy += "\nto see whether the cluster is stopped or being restored: orchestrator status --hosts"
+        err.remedy += f"\nto see if the cluster is stopped or being restored: {suggest.orchestrator('status --hosts')}"
         return
     if command not in (*REFUSED_IN, "upgrade plan", "status"):
         return
@@ -35,4 +39,4 @@ def explain_outage(app: Connection, typed: ParsedCommand, err: ApiUnreachable) -
     for each in found:
         err.add_note(str(each))
     if causes := [each for each in found if each.state in _WITHOUT_API]:
-        err.remedy = way_out(causes)
+        err.remedy = remedy_for(causes)

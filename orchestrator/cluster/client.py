@@ -34,7 +34,7 @@ from orchestrator.kube.maintenance import KubeMaintenance
 from orchestrator.kube.model import Answer, Node
 from orchestrator.kube.objects import ApiObjects
 
-#: An answer of a host is reused for this long, because a preview asks the same for each step of a node.
+#: A host's answer is reused for this long, because a preview sends the same query for each step of a node.
 FRESH_S = 1.0
 
 
@@ -45,7 +45,7 @@ def this_machine(clock: Clock) -> Machine:
 
 
 def _no_external_host(place: str) -> Host:
-    raise BadUsage(f"{place} cannot be reached from here", remedy="name a directory")
+    raise BadUsage(f"cannot reach {place} from here", remedy="use a local directory")
 
 
 @dataclass(eq=False, repr=False)
@@ -76,7 +76,7 @@ class NodeHosts:
         return known[1]
 
     def _find(self, reader: ApiReader, node: str) -> Node:
-        """Read the node. Of a machine that a run created, and that has not joined yet, only the address is known."""
+        """Read the node. For a machine that a run created and that has not joined yet, only the address is known."""
         try:
             return reader.node(node)
         except ApiNotFound:
@@ -191,6 +191,7 @@ class WriteClient(ReadClient, ApiWriter):
         def record(host: Machine) -> RecordingHost:
             return RecordingHost(host, directory, emit, self._clock, journal.command)
 
+        self._session.answered = True  # a run waits for the API server, even for one that was down at its start
         self._recorded.clear()
         self._record = record
         try:

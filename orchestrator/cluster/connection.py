@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from orchestrator.kube.cluster import ApiDryRun
     from orchestrator.kube.session import Session
 
-#: The time to connect to a host. A step that waits for a reboot connects again.
+#: How long to retry connecting to a host. A step that waits for a reboot connects again.
 HOST_PATIENCE_S = 30.0
 
 
@@ -56,15 +56,15 @@ class ConnectionSettings:
     kubeconfig: str | None = None
     context: str | None = None
     owner: str = ""  # the owner of cordons and leases; "" for `user@host`
-    yes: bool = False  # start a plan of several nodes without a question
+    yes: bool = False  # start a plan for several nodes without asking
     dry_run: DryRun = DryRun.NONE
-    patience_s: float = 60.0  # retry temporary API errors for this long
+    patience_s: float = 60.0  # how long to retry temporary API errors; see also `session.FIRST_CONTACT_S`
     chunk_size: int = 500  # objects in a page of a list; 0 for no pages
-    ssh: bool = False  # connect to all nodes by SSH, also to those of kind and minikube
+    ssh: bool = False  # connect to all nodes over SSH, including those of kind and minikube
     window: str = ""  # the maintenance window in which work on nodes may start; "" for any time
     quiet: bool = False  # print nothing on success
     verbose: bool = False  # show details: each step, notes, and the output of kubeadm
-    service_hosts: tuple[str, ...] = ()  # hosts of components that are no nodes, as `[USER@]HOST[:PORT]`
+    service_hosts: tuple[str, ...] = ()  # hosts of components that are not nodes, as `[USER@]HOST[:PORT]`
     service_units: tuple[str, ...] = ()  # units of components, as `[HOST/]COMPONENT=UNIT`
 
 
@@ -76,14 +76,14 @@ def default_owner() -> str:
 class Connection:
     """The connection of one process to one cluster. Everything is connected when it is first needed."""
 
-    origin: Contents | None = None  # the run that is resumed or released
+    origin: Contents | None = None  # the run that is resumed or undone
 
     def __init__(
         self,
         settings: ConnectionSettings,
         sink: Sink,
         confirm: Callable[[Plan], bool] | None = None,  # shows a plan and asks; None if nobody can answer
-        say: Callable[[str], None] = notice,  # tells a person who stops the run what happens next; see `stopping`
+        say: Callable[[str], None] = notice,  # explains what happens after Ctrl-C; see `stopping`
         ask_secret: Callable[[str], str] | None = None,  # reads a line without echo; None if nobody can answer
         command: Sequence[str] = (),  # the command line, for the records of runs
     ) -> None:
@@ -102,7 +102,7 @@ class Connection:
         """The session with the API server."""
         from orchestrator.kube.session import connect  # noqa: PLC0415  slow to import
 
-        return connect(self.settings.kubeconfig, self.settings.context)
+        return connect(self.settings.kubeconfig, self.settings.context, self.clock)
 
     @property
     def connected(self) -> bool:
@@ -114,7 +114,7 @@ class Connection:
         if not self.connected:
             from orchestrator.kube.session import unconnected  # noqa: PLC0415
 
-            self.session = unconnected(self.settings.kubeconfig, self.settings.context, why)
+            self.session = unconnected(self.settings.kubeconfig, self.settings.context, why, self.clock)
 
     @cached_property
     def read_only(self) -> ClusterReader:
@@ -132,7 +132,7 @@ class Connection:
 
     @property
     def reader(self) -> ClusterReader:
-        """Reads for a command. A dry run gets nothing to write with; other commands reuse the answers for the run."""
+        """Reads for a command. A dry run cannot write; other commands reuse the results for the run."""
         return self.writer if self.settings.dry_run is DryRun.NONE else self.read_only
 
     @cached_property
@@ -183,7 +183,7 @@ class Connection:
         )
 
     def recognize(self, host: Machine, boot_id: str) -> None:
-        """Raise OtherMachine unless the host, which is in another boot than expected, is the node of its name."""
+        """Raise OtherMachine unless the host, whose boot ID is not the expected one, is the node of its name."""
         from orchestrator.cluster import recognition  # noqa: PLC0415
 
         recognition.recognize(self, host, boot_id)
@@ -222,10 +222,14 @@ class Connection:
         return self.settings.owner or default_owner()
 
     def check_not_locked(self) -> None:
-        """Fail fast if another run holds the lock. Does not take the lock. That of the own playbook is no other run."""
-        read, deadline = KubeLeases(self.session, self.clock).read, self.clock.now() + self.settings.patience_s
-        retries = report_retries(self.sink)
-        lease = retry.call(retry.API_READ, read, clock=self.clock, deadline=deadline, scheduled=retries)
+        """Fail fast if another run holds the lock. The enclosing playbook does not count. Does not take the lock."""
+        lease = self.session.with_retries(
+            retry.API_READ,
+            KubeLeases(self.session, self.clock).read,
+            clock=self.clock,
+            patience_s=self.settings.patience_s,
+            scheduled=report_retries(self.sink),
+        )
         held = lease and lease.holder and self.clock.wall() - lease.renewed < lease.duration_s
         playbook, _ = runs.playbook_step()
         ours = lease and playbook and lease.run == playbook
@@ -245,14 +249,14 @@ class Connection:
         except ApiUnreachable as err:  # there is no kubeconfig
             err.remedy, err.with_flags = _kubeconfig_of(run)
             raise
-        self.session.answered = True  # when the run began
+        self.session.answered = True  # it did when the run started, so it is expected to come back
         server, here = run.meta.get("server"), self.session.server
         if not is_of_cluster(run, self.session) and not (server == here and run_kind(run.plan.kind).changes_authority):
-            which = f"the cluster at {server}, this context is {here}"
+            which = f"the cluster at {server}, but this context points to {here}"
             if server == here:
-                which = f"another cluster at {server}: its certificate authority is not that of this context"
+                which = f"a different cluster at {server}: its CA differs from that of this context"
             remedy, flags = _kubeconfig_of(run)
-            raise BadUsage(f"run {run.run} is of {which}", remedy=remedy, with_flags=flags)
+            raise BadUsage(f"run {run.run} belongs to {which}", remedy=remedy, with_flags=flags)
         self.origin = run
         places = {s.node: (s.params.address, s.params.provider) for s in steps if s.params.address}
         if without_api:
@@ -275,7 +279,7 @@ class Connection:
 
 
 def _kubeconfig_of(run: Contents) -> tuple[str, tuple[str, ...]]:
-    """Return the remedy to use the cluster of a run, and its flags. There are no flags for several files."""
+    """Return the hint on how to reach a run's cluster, and the flags for it. There are no flags for several files."""
     files, context = list(run.meta.get("kubeconfig") or []), run.meta.get("context") or ""
     flags = ("--kubeconfig", files[0], "--context", context) if len(files) == 1 else ()
     return reaching(files, context), flags

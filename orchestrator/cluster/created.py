@@ -1,4 +1,4 @@
-"""Machines that a run created. Until they join the cluster, a file on this machine has their addresses."""
+"""Machines that a run created. Until they join the cluster, a local file stores their addresses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What this machine remembers of a cluster's hosts, for when the API server is down. `topology` puts it together.
+"""What this machine remembers about a cluster's hosts, for when the API server is down. See `topology`.
 
 Each command that reads the node list saves it in `clusters/ID.json` of the state directory. Runs record their hosts
 in their journals.
@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.decoding import decoder
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Contents
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 
 SAVED = "the saved node list"
 CONTROL_PLANE, WORKER = "control-plane", "worker"
-#: A run that started longer ago may not know all control planes of today.
+#: An older run may not know all current control plane nodes.
 RECENT_S = 86400.0
 _OTHER_HOSTS = ".hosts"
 BY_HAND = "do it by hand: orchestrator help upgrade"
@@ -49,14 +50,14 @@ class SavedNode(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class SavedCluster(msgspec.Struct, frozen=True):
-    """The contents of the file. `server` tells people which cluster it is."""
+    """The contents of the file. `server` identifies the cluster for a human reader."""
 
     server: str
     nodes: tuple[SavedNode, ...]
 
 
 def path_of(session: Session) -> Path:
-    """Return the file of a cluster. The cluster's ID comes from the server URL and the authority of the kubeconfig."""
+    """Return a cluster's file. The cluster ID is derived from the server URL and the CA in the kubeconfig."""
     identity = hashlib.sha256(f"{session.server}\n{session.authority}".encode()).hexdigest()
     return runs.root().parent / "clusters" / f"{identity[:16]}.json"
 
@@ -91,13 +92,13 @@ def saved_nodes(session: Session, suffix: str = ".json") -> tuple[Node, ...]:
 
 
 def save_other_hosts(session: Session, hosts: Sequence[Node]) -> None:
-    """Save the hosts that run a part of the control plane and are no nodes. Most clusters need no such file."""
+    """Save the hosts that run part of the control plane but are not nodes. Most clusters need no such file."""
     if hosts or saved_other_hosts(session):
         save_nodes(session, hosts, _OTHER_HOSTS)
 
 
 def saved_other_hosts(session: Session) -> tuple[Node, ...]:
-    """Return the saved hosts that are no nodes."""
+    """Return the saved hosts that are not nodes."""
     return saved_nodes(session, _OTHER_HOSTS)
 
 
@@ -107,20 +108,21 @@ def node_at(name: str, host: str, provider_id: str = "", *, control_plane: bool)
 
 
 def is_of_cluster(run: Contents, session: Session) -> bool:
-    """Return whether a run is of this cluster, and not of one that had the same URL. Older runs note only the URL."""
-    authority = run.meta.get(runs.AUTHORITY) or session.authority
-    return bool(run.meta.get("server") == session.server and authority == (session.authority or authority))
+    """Return whether a run belongs to this cluster, not to an earlier one at its URL. Old runs have only the URL."""
+    run_ca, session_ca = run.meta.get(runs.AUTHORITY), session.authority
+    same_ca = not run_ca or not session_ca or run_ca == session_ca
+    return run.meta.get("server") == session.server and same_ca
 
 
 def runs_on(session: Session) -> Iterator[Contents]:
-    """Yield the runs on this cluster that noted its hosts, the newest first."""
+    """Yield the runs on this cluster that recorded its hosts, the newest first."""
     return (
         run for run in runs.journals() if session.server and run.meta.get(runs.HOSTS) and is_of_cluster(run, session)
     )
 
 
 def nodes_of_run(run: Contents) -> tuple[Node, ...]:
-    """Return the nodes that a run noted."""
+    """Return the nodes that a run recorded."""
     planes = run.plan.control_planes
     return tuple(node_at(name, *at, control_plane=name in planes) for name, at in run.meta[runs.HOSTS].items())
 
@@ -141,19 +143,19 @@ def use_ssh_like(app: Connection, run: Contents) -> None:
 
 @dataclass(frozen=True, slots=True)
 class CachedCluster:
-    """A cluster with one control plane, whose API server is down."""
+    """A cluster with one control plane node, whose API server is down."""
 
-    nodes: tuple[Node, ...]  # the control plane, and the nodes whose kubelet version is known
-    unseen: tuple[str, ...]  # nodes whose hosts did not answer
-    source: str  # where the nodes are known from, for people
-    over: bool  # no upgrade is in progress: other control planes may have joined since the nodes were listed
+    nodes: tuple[Node, ...]  # the control plane node, and the nodes whose kubelet version is known
+    unseen: tuple[str, ...]  # nodes whose hosts did not respond
+    source: str  # where the node list comes from, for messages
+    over: bool  # no upgrade is in progress, so control plane nodes may have joined since
 
 
 def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Callable[[str], None]) -> CachedCluster:
-    """Return the cluster whose only control plane is `node`. The hosts tell their kubelet versions.
+    """Return the cluster whose only control plane node is `node`. Kubelet versions are read from the hosts.
 
-    Raise `why`, the error of the API request, if the nodes are not known, if there are other control planes, or if the
-    API server is not down.
+    Raise `why`, the error of the API request, if the nodes are unknown, if there are other control plane nodes, or if
+    the API server is not down.
     """
     from orchestrator.cluster.facts import queries  # noqa: PLC0415  slow to import, and each command saves its nodes
     from orchestrator.cluster.facts.host import parse_api, parse_look  # noqa: PLC0415
@@ -167,16 +169,16 @@ def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Ca
         why.add_note(_why_not_alone(node, {n.name for n in nodes}, planes))
         raise why
     if busy := runs.active_run(app.session.server):
-        raise Locked(f"{busy} is at work on that cluster", remedy="stop it with Ctrl-C, and try again")
+        raise Locked(f"run {busy} is in progress on that cluster", remedy="stop it with Ctrl-C, then try again")
     if run:
         use_ssh_like(app, run)
     app.session.answered = True  # so that an API server that comes back gets its time to start
     app.machines.add_nodes([n for n in nodes if n.addresses])
     if parse_api(app.reader.ask(node, queries.API, "0"))[1]:
-        why.add_note(f"its API server answers on {node} itself: check the way from here to {app.session.server}")
+        why.add_note(f"the API server responds on {node} itself; check the network path to {app.session.server}")
         raise why
-    say(f"no API server answers ({why}); nodes are those of {source}: {', '.join(n.name for n in nodes)}")
-    say("nothing is drained, and cordons stay as they are")
+    say(f"the API is down ({why}); using the nodes from {source}: {', '.join(n.name for n in nodes)}")
+    say("no node will be drained, cordoned or uncordoned")
 
     def kubelet_version(one: Node) -> str:
         host = parse_look(one.name, app.reader.ask(one.name, queries.LOOK))
@@ -190,26 +192,27 @@ def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Ca
 
 
 def _run_that_knows(node: str, among: Iterable[Contents]) -> Contents | None:
-    """Return the first run that noted all nodes of its cluster, and this one among them."""
+    """Return the first run that recorded all nodes of its cluster, including this one."""
     complete = (run for run in among if run_kind(run.plan.kind).knows_all_nodes)
     return next((run for run in complete if node in run.meta.get(runs.HOSTS, {})), None)
 
 
 def _in_progress(app: Connection, run: Contents, node: str) -> bool:
-    """Whether a recent run started to change that control plane, and has not ended."""
+    """Whether a recent run started to change that control plane node, and has not finished."""
     begun = any(s.node == node and s.action.startswith("kubeadm.") and s.id in run.previous for s in run.plan.steps())
     return begun and not run.ended and app.clock.wall() - run.started < RECENT_S
 
 
 def _why_not_alone(node: str, nodes: Collection[str], planes: Collection[str]) -> str:
-    """Say why `node` is not known as the only control plane."""
+    """Explain why `node` is not known to be the only control plane node."""
     if node in planes:
         others = ", ".join(sorted(set(planes) - {node}))
-        return f"there are other control planes: {others}; see what keeps their API servers"
+        return f"there are other control plane nodes: {others}; find out why their API servers are down"
     if node in nodes:
-        return f"{node} is no control plane of the cluster: {', '.join(sorted(planes))}"
+        return f"{node} is not a control plane node; those are: {', '.join(sorted(planes))}"
     other = _run_that_knows(node, runs.journals())
     if other is None:
-        return f"no command on this machine has saved where {node} is; {BY_HAND}"
+        manual = suggest.orchestrator("help rollback")
+        return f"this machine has no saved address for {node}; to roll back manually, see: {manual}"
     way = reaching(other.meta.get("kubeconfig") or (), other.meta.get("context") or "")
-    return f"{other.run} knew {node}, of the cluster at {other.meta.get('server')}; to use that, {way}"
+    return f"run {other.run} used {node} in the cluster at {other.meta.get('server')}; to use that cluster, {way}"

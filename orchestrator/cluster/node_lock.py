@@ -1,6 +1,6 @@
-"""The run lock on a control plane's disk, for runs during which the API server is down or takes no writes.
+"""The run lock on a control plane node's disk, for runs during which the API server is down or rejects writes.
 
-Other runs check the cluster's Lease. These runs cannot get or renew the Lease: etcd is full, or is replaced.
+Other runs check the cluster's Lease. These runs cannot acquire or renew it, because etcd is full or being replaced.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ LOOK_S = 1.0
 #: Exit codes of the script.
 _CONFLICT, _MISSING = 41, 44
 
-#: Source: flock(1): only the process with the lock on a second file compares and writes. The lock ends with the
-#: process.
+#: Source: flock(1): only the process that has locked a second file compares and writes. That lock is released when the
+#: process exits.
 _SCRIPT = script(__file__, "node_lock.sh")
 
 
@@ -49,7 +49,8 @@ class NodeLock:
             return decoder(LeaseRecord).decode(text)
         except msgspec.MsgspecError as err:
             raise ApiUnreachable(
-                f"{self._host.name}: the run lock cannot be read: {err}", remedy="rm /var/lib/orchestrator/run-lock"
+                f"{self._host.name}: cannot parse the run lock: {err}",
+                remedy=f"on {self._host.name}: rm /var/lib/orchestrator/run-lock",
             ) from err
 
     def create(self, record: LeaseRecord) -> LeaseRecord:
@@ -89,17 +90,18 @@ class NodeLock:
         except HostError as err:
             raise ApiUnreachable(f"cannot {action} the run lock: {err}", remedy=err.remedy) from err
         if done.rc == _CONFLICT:
-            raise ApiConflict(f"{self._host.name}: another run has the run lock", remedy="wait for the other run")
+            raise ApiConflict(f"{self._host.name}: another run holds the run lock", remedy="wait for the other run")
         if done.rc == _MISSING:
-            raise ApiNotFound(f"{self._host.name}: there is no run lock", remedy="start again")
+            raise ApiNotFound(f"{self._host.name}: the run lock is gone", remedy="try again")
         if done.rc:
             error = done.stderr.decode(errors="replace").strip()[-200:]
-            raise ApiUnreachable(f"{self._host.name}: cannot {action} the run lock: {error}", remedy="see its disk")
+            remedy = f"on {self._host.name}: df -h /var/lib/orchestrator"
+            raise ApiUnreachable(f"{self._host.name}: cannot {action} the run lock: {error}", remedy=remedy)
         return done.stdout.decode(errors="replace")
 
 
 class FilteredSink:
-    """Passes on only events about other holders, for a Lease that is held beside the lock on a disk."""
+    """Passes on only events about other holders, for a Lease that is held in addition to the lock on a disk."""
 
     def __init__(self, sink: Sink) -> None:
         self._sink = sink
@@ -112,7 +114,7 @@ class FilteredSink:
 
 @contextlib.contextmanager
 def hold_api_lock_too(store: LeaseStore, lease: Lease, run: str, sink: Sink, *, binding: bool = True) -> Iterator[None]:
-    """Hold the cluster's Lease beside the lock on a disk, if the API server answers. Other runs check the Lease.
+    """Hold the cluster's Lease in addition to the lock on a disk, if the API server responds. Other runs check it.
 
     The run continues if it loses the Lease, because the run itself stops the API servers.
 

@@ -30,12 +30,12 @@ class JobId:
 class JobStatus:
     """The status of such a command."""
 
-    state: str  # `absent`, `running`, `ended`, `late` (killed after its timeout), or `vanished` (gone without a result)
-    rc: int = -1  # the exit status of a command that ended
+    state: str  # `absent`, `running`, `ended`, `late` (killed after its timeout), or `vanished` (no exit status)
+    rc: int = -1  # the exit status, in the state `ended`
 
     @property
     def succeeded(self) -> bool:
-        """The command ended with exit status 0."""
+        """The command exited with status 0."""
         return self.state == "ended" and self.rc == 0
 
 
@@ -55,22 +55,22 @@ class ClusterReader(KubeReader, Protocol):
         """Return when the node's kubelet last renewed its lease; None if there is no lease."""
 
     def ask_kubelet(self, node: str) -> Answer:
-        """Have the API server ask once whether the node's kubelet answers."""
+        """Have the API server check once whether the node's kubelet responds."""
 
     def kubelet_failure(self, node: str) -> str:
-        """Return why the API server does not reach the node's kubelet; "" if it does."""
+        """Return why the API server cannot reach the node's kubelet; "" if it can."""
 
     def ask_whether_up(self, node: str) -> Answer:
         """Try once to connect to the node's host."""
 
     def running_pods(self, node: str) -> tuple[str, ...]:
-        """Return the keys of the pods that run on the node, by its kubelet; the API may not know them any more."""
+        """Return the keys of the pods that the node's kubelet runs. The API may no longer know them."""
 
     def leader_lease(self, component: str) -> LeaseRenewal | None:
         """Return when the leader of a component last renewed its lease; None if there is no leader."""
 
     def ping_api(self) -> None:
-        """Send one authorised read to the API server, without retries."""
+        """Send one authorized read to the API server, without retries."""
 
     def kubeadm_configuration(self) -> str:
         """Return kubeadm's ClusterConfiguration as YAML; "" if there is none."""
@@ -94,7 +94,7 @@ class ClusterReader(KubeReader, Protocol):
         """Return the path for a downloaded file on this machine. The file may not exist."""
 
     def read_store(self, url: str, node: str, open_store: OpenStore) -> ReadOnlyStore:
-        """Open a backup destination for reading. `node:` in its URL stands for the host of `node`."""
+        """Open a backup destination for reading. `node:` in its URL means the host of `node`."""
 
 
 class ClusterWriter(ClusterReader, KubeWriter, Protocol):
@@ -117,14 +117,14 @@ class ClusterWriter(ClusterReader, KubeWriter, Protocol):
         on_line: Callable[[str], None] | None = None,
         waiting: Callable[[Exception, float], None] | None = None,
     ) -> Completed:
-        """Run a command on the node's host once and to its end, even if the connection breaks.
+        """Run a command on the node's host once and to completion, even if the connection breaks.
 
         A command that still runs is found again. A command that failed before is started again. With `restart`, a
         command that succeeded is also started again, because its changes were undone.
         """
 
     def objects(self) -> ApiObjects:
-        """Return what reads and writes objects of any kind."""
+        """Return a client that reads and writes objects of any kind."""
 
     def store(self, url: str, node: str, open_store: OpenStore) -> Store:
         """Open a backup destination for writing, like `read_store`."""

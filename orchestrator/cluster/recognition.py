@@ -1,9 +1,10 @@
-"""Recognize the machine of a node at the first contact, so that nothing runs on another machine."""
+"""Identify a node's machine at the first contact, so that nothing runs on the wrong machine."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.inventory import path_of, saved_nodes
 from orchestrator.errors import ApiError, OtherMachine
@@ -21,15 +22,15 @@ ASK_IDENTITY = ("sh", "-c", _ASK, "sh", script(__file__, "facts/authorities.sh")
 def recognize(app: Connection, host: Machine, boot_id: str) -> None:
     """Raise OtherMachine unless the host is the node of its name.
 
-    The host is in another boot than the node was when it was read. The node may have booted since, and its kubelet may
-    not have reported yet. Then the host is recognized by the cluster's certificate authority and by its own name.
+    The host's boot ID differs from the one that the Node had when it was read. The node may have rebooted since, and
+    its kubelet may not have reported yet. In that case, the cluster's CA and the hostname identify the host.
     """
     answer = host.run(ASK_IDENTITY, timeout_s=ASK_S, sudo=False, repeatable=True).text
     name, _, digests = answer.partition("\n")
     # A host may have files of an earlier installation, too.
     authorities, expected = {line.partition(" ")[0] for line in digests.splitlines()} - {""}, app.session.authority
     if name.lower() == host.name and expected in authorities:
-        return  # without a request to an API server that may have stopped with this host
+        return  # without a request to an API server that may have gone down with this host
     try:
         nodes, api_answers = app.read_only.nodes(), True
     except ApiError:
@@ -41,16 +42,15 @@ def recognize(app: Connection, host: Machine, boot_id: str) -> None:
     ours = expected in authorities if authorities and expected else not api_answers and name.lower() == host.name
     actual = find_node(nodes, name.lower(), boot_id, ours=ours)
     if not ours or actual not in ("", host.name):
-        unless = f"if its certificate authority was renewed: rm {path_of(app.session)}"
+        unless = f"if the cluster's CA was replaced: rm {path_of(app.session)}"
         if api_answers:
-            unless = (
-                f"if {host.name} has just booted, wait until its kubelet has reported: kubectl get node {host.name}"
-            )
+            check = suggest.kubectl("get node", host.name)
+            unless = f"if {host.name} has just rebooted, wait until its kubelet reports; to check: {check}"
         raise _other_machine(host, node, actual, unless)
 
 
 def find_node(nodes: Sequence[Node], name: str, boot_id: str, *, ours: bool) -> str:
-    """Return the node that a host of this name and boot is; "" if that is unknown."""
+    """Return the node that has this hostname or boot ID; "" if that is unknown."""
     # Nodes in containers share the boot ID of their kernel, so the name comes first. Another cluster can have the same
     # names.
     if ours and any(node.name == name for node in nodes):
@@ -60,21 +60,18 @@ def find_node(nodes: Sequence[Node], name: str, boot_id: str, *, ours: bool) -> 
 
 def _other_machine(host: Machine, node: Node | None, actual: str, unless: str) -> OtherMachine:
     place = host.transport.place
-    what = f"it is {actual}" if actual else "it is a machine of another cluster, or has just booted"
+    what = f"it is {actual}" if actual else "it belongs to a different cluster, or has just rebooted"
     address = place.removeprefix("ssh ")
     addresses = [a.address for a in node.addresses] if node else []
     if place == "this machine":
         remedy = "check --kubeconfig and --context"
     elif not place.startswith("ssh "):
-        remedy = f"see which machine `{place}` reaches: check DOCKER_HOST and `docker context ls`"
+        remedy = f"check which machine `{place}` reaches: see DOCKER_HOST and `docker context ls`"
     elif address in addresses:
-        remedy = (
-            f"see what answers at {address} from here: another network can have the same addresses (VPN, ProxyJump)"
-        )
+        remedy = f"check which machine has {address} from here: a VPN or ProxyJump can lead to another network"
     else:
-        remedy = (
-            f"see `Host {host.name}` in ~/.ssh/config: the address of {host.name} is {next(iter(addresses), 'unknown')}"
-        )
+        expected = addresses[0] if addresses else "unknown"
+        remedy = f"check `Host {host.name}` in ~/.ssh/config: the address of {host.name} is {expected}"
     if not actual:
         remedy += f"\n{unless}"
     return OtherMachine(f"{address} is not {host.name} of this cluster: {what}", remedy=remedy)

@@ -1,7 +1,7 @@
-"""Find the hosts on which components run as services: nodes, and hosts that are no nodes.
+"""Find the hosts on which components run as services, whether or not those hosts are nodes.
 
-The API servers tell their addresses, and their flags those of etcd. The settings file names what these do not tell.
-Hosts that are no nodes are saved beside the node list, for `resume` and for when the API server is down.
+The API servers advertise their addresses, and their flags list those of etcd. The settings file lists any others. Hosts
+that are not nodes are saved next to the node list, for `resume` and for when the API server is down.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from orchestrator import suggest
 from orchestrator.addresses import is_loopback, split_url
 from orchestrator.cluster.facts.services import (
     API_SERVER,
@@ -33,13 +34,11 @@ if TYPE_CHECKING:
     from orchestrator.cluster.connection import Connection
     from orchestrator.cluster.protocols import ClusterReader
 
-NAME_IT = "if SSH knows the host by another name, list that name under services.hosts: orchestrator help settings"
-
 
 def check_destination(text: str) -> str:
     """Return a host of the settings, or raise BadUsage."""
     if parse_destination(text) is None or len(text.split()) != 1:
-        remedy = "correct services.hosts: orchestrator help settings"
+        remedy = f"fix services.hosts; see: {suggest.orchestrator('help settings')}"
         raise BadUsage(f'invalid host "{text}": must be [USER@]HOST[:PORT]', remedy=remedy)
     return text.removeprefix("ssh://")
 
@@ -54,17 +53,17 @@ def find_services(
 ) -> ClusterServices:
     """Read the services of a cluster. Afterwards, `ask` and steps reach each host by its name in the result.
 
-    `nodes` are all nodes. Without `all_nodes`, only those are asked that may have an API server or etcd. Without `api`,
-    the API server is not asked, and the saved hosts stand for its answer.
+    `nodes` are all nodes. Without `all_nodes`, only those that may run an API server or etcd are asked. Without `api`,
+    the saved hosts are used instead of asking the API server.
     """
     search, listed = _Search(app, nodes), [check_destination(text) for text in app.settings.service_hosts]
-    known_units(app.settings.service_units)  # a mistake is no fault of a host
+    known_units(app.settings.service_units)  # report a bad setting here, not as a host's failure
     addresses: tuple[str, ...] = ()
     with contextlib.suppress(ApiForbidden):
         addresses = app.reader.api_server_addresses() if api else ()
     search.ask_nodes(node for node in nodes if all_nodes or node.control_plane)
     search.ask_others(listed)
-    # An API server that is stopped does not tell its address. A host that is gone for good is no obstacle.
+    # A stopped API server does not advertise its address. A host that is permanently gone must not block anything.
     saved = saved_other_hosts(app.session)
     before = [destination_of(host) for host in saved if host.name not in search.hosts]
     search.ask_others(before, optional=api)
@@ -73,7 +72,7 @@ def find_services(
     etcd_addresses = [split_url(url)[0] for url in servers if not url.startswith("unix")]
     search.ask_addresses(etcd_addresses)
     hosts = {name: without_other_etcds(host, servers) for name, host in search.hosts.items()}
-    # The settings file does not say which cluster it is for, and a saved host may be in another cluster by now.
+    # The settings file does not say which cluster it is for, and a saved host may have moved to another cluster.
     trusted = () if api else [host.name for host in saved]
     ours = _of_cluster(hosts, addresses, app.session.authority, trusted)
     hosts = {name: host for name, host in hosts.items() if name in ours}
@@ -85,7 +84,7 @@ def find_services(
 
 
 def _of_cluster(
-    hosts: dict[str, HostServices], addresses: Sequence[str], authority: str, trusted: Sequence[str]
+    hosts: dict[str, HostServices], addresses: Sequence[str], ca_sha256: str, trusted: Sequence[str]
 ) -> set[str]:
     """Return the hosts that belong to the cluster: nodes, its API servers, their etcd, and the peers of that etcd."""
     ours = {
@@ -94,9 +93,9 @@ def _of_cluster(
         if host.node
         or name in trusted
         or any(_serves(host, a) for a in addresses)
-        or (authority and host.authority == authority)
+        or (ca_sha256 and host.authority == ca_sha256)
     }
-    for _ in ("etcd", "its peers"):
+    for _ in range(2):  # the first round finds etcd, the second its peers
         services = (hosts[name].of(ETCD) for name in ours)
         peers = [url.partition("=")[2] for service in services if service for url in service.urls("initial-cluster")]
         urls = {*peers, *(url for name in ours for url in hosts[name].etcd_servers)}
@@ -105,11 +104,11 @@ def _of_cluster(
 
 
 def _serves(host: HostServices, address: str) -> bool:
-    """Return whether an address is that of the host, or one that its API server or etcd tells to clients."""
+    """Return whether an address belongs to the host, or is advertised by its API server or etcd."""
     etcd, server = host.of(ETCD), host.of(API_SERVER)
-    told = [split_url(url)[0] for url in etcd.urls("advertise-client-urls")] if etcd else []
-    told += server.urls("advertise-address") if server else ()
-    return host.has_address(address) or (address in told and not is_loopback(address))
+    advertised = [split_url(url)[0] for url in etcd.urls("advertise-client-urls")] if etcd else []
+    advertised += server.urls("advertise-address") if server else ()
+    return host.has_address(address) or (address in advertised and not is_loopback(address))
 
 
 class _Search:
@@ -119,7 +118,7 @@ class _Search:
         self.app, self.nodes = app, nodes
         self.hosts: dict[str, HostServices] = {}
         self.unreached: dict[str, tuple[str, str]] = {}
-        self.places: dict[str, Node] = {}  # how the hosts are reached that are no nodes
+        self.places: dict[str, Node] = {}  # how to reach the hosts that are not nodes
 
     def _ask(self, name: str, *other_names: str) -> HostServices:
         units = known_units(self.app.settings.service_units, name, *other_names)
@@ -155,7 +154,11 @@ class _Search:
         for outcome in attempt_all(new, ask):
             destination, host = outcome.item, outcome.value
             if outcome.error and not optional:
-                self.unreached[destination] = (str(outcome.error), f"{outcome.error.remedy}\n{NAME_IT}".strip())
+                other_name = (
+                    "if SSH knows the host by another name, list that name under services.hosts; see: "
+                    f"{suggest.orchestrator('help settings')}"
+                )
+                self.unreached[destination] = (str(outcome.error), f"{outcome.error.remedy}\n{other_name}".strip())
             if host is None or any(known.machine == host.machine for known in self.hosts.values()):
                 continue
             name = host.hostname.lower()

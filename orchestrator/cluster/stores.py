@@ -9,7 +9,7 @@ from typing import Protocol
 
 from orchestrator.engine.host import Host
 
-#: Records of snapshots are smaller.
+#: Snapshot records are smaller than this.
 RECORD_BYTES = 1 << 20
 
 
@@ -23,11 +23,11 @@ class StoreEntry:
 
 
 class ReadOnlyStore(Protocol):
-    """A store that can only be read. All methods raise StoreError; those of a store on a host HostError, too."""
+    """A store that can only be read. All methods raise StoreError, and HostError too if the store is on a host."""
 
     @property
     def url(self) -> str:
-        """The URL, for people and logs. It opens the same store again, and has no credentials in it."""
+        """The URL, for messages and logs. It reopens the same store, and contains no credentials."""
 
     def names(self) -> tuple[StoreEntry, ...]:
         """List the files by name, without unfinished ones. A store that does not exist yet has none."""
@@ -66,7 +66,7 @@ class OpenStore(Protocol):
 
 
 class ReadOnlyView:
-    """The reading half of a store, so that a dry run has nothing to write with."""
+    """The read-only half of a store, so that a dry run cannot write."""
 
     def __init__(self, store: ReadOnlyStore) -> None:
         self.url = store.url

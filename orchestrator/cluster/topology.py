@@ -1,6 +1,6 @@
 """Find the hosts of a cluster, with or without its API. Every command finds its hosts here.
 
-Without the API, the hosts are the ones that the user names, and those of the first source that has a control plane
+Without the API, the hosts are the ones that the user passes, and those from the first source that has a control plane
 node: the saved node list, a snapshot's record, an earlier run on this machine, `services.hosts` in the settings.
 """
 
@@ -18,7 +18,7 @@ from orchestrator.errors import ApiError, BadUsage
 from orchestrator.hosts.locate import node_at_destination, parse_destination
 from orchestrator.kube.model import Node, NodeAddress
 
-API, NAMED, SAVED, SETTINGS = "the API", "--node", inventory.SAVED, "the settings"
+API, NAMED, SAVED, SETTINGS = "the API", "--via", inventory.SAVED, "the settings"
 EARLIER_RUN = "an earlier run"
 
 
@@ -39,7 +39,7 @@ class Topology:
     nodes: tuple[Node, ...]  # without the API, only their names, addresses and roles are known
     source: str = API  # where `nodes` come from, for messages
     api_error: ApiError | None = None  # why the API was not used
-    named: tuple[Node, ...] = ()  # the control plane hosts of `--node`
+    named: tuple[Node, ...] = ()  # the control plane hosts of `--via`
 
     @property
     def api_answers(self) -> bool:
@@ -77,7 +77,7 @@ class Topology:
 
         Without `all_nodes`, only the nodes that may have an API server or etcd are asked.
         """
-        # A node that is missing here would be taken for a host that is not a node.
+        # A node that is missing here would be mistaken for a host that is not a node.
         saved = () if self.api_answers else inventory.saved_nodes(self.app.session)
         nodes = {node.name: node for node in (*saved, *self.named, *self.nodes)}
         return find_services(self.app, tuple(nodes.values()), all_nodes=all_nodes, api=self.api_answers)
@@ -125,7 +125,7 @@ def discover_offline(
 
 
 def only_named(app: Connection, why: ApiError, named: Sequence[str]) -> Topology:
-    """Return the topology of just the hosts that the user names, each by its name or as `[USER@]HOST[:PORT]`."""
+    """Return the topology of just the hosts that the user passed, each by its name or as `[USER@]HOST[:PORT]`."""
     check_named(named)
     app.use_offline_session(why)
     known = known_hosts(app) if named else {}  # it reads every journal
@@ -145,10 +145,10 @@ def identifies_cluster(app: Connection, why: ApiError) -> bool:
 
 
 def check_named(named: Iterable[str]) -> None:
-    """Raise BadUsage unless each value of `--node` is a name or an SSH destination."""
+    """Raise BadUsage unless each value of `--via` is a name or an SSH destination."""
     for text in named:
         if parse_destination(text) is None or len(text.split()) != 1 or text.startswith("-"):
-            raise BadUsage(f'invalid --node "{text}": must be [USER@]HOST[:PORT]', remedy="name a control plane node")
+            raise BadUsage(f'invalid --via "{text}": must be [USER@]HOST[:PORT]', remedy="pass a control plane node")
 
 
 def saved_hosts(app: Connection) -> Mapping[str, Node]:
@@ -174,7 +174,7 @@ def find_host(app: Connection, name: str, record: RecordedHosts | None) -> tuple
 
 
 def _reachable(node: Node) -> Node:
-    """Return a node that can be located: if it has no address, its name has to do."""
+    """Return a node that can be located. If it has no address, its name is used."""
     return node if node.addresses else replace(node, addresses=(NodeAddress("Hostname", node.name),))
 
 

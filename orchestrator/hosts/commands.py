@@ -24,7 +24,7 @@ class Sudo(StrEnum):
 
     NONE = "none"  # the user is root, or root is not needed
     FREE = "without a password"
-    PASSWORD = "with a password"  # noqa: S105  no password
+    PASSWORD = "with a password"  # noqa: S105  not a secret
 
 
 # If sudo asks for no password, the password arrives here as the first line, and must not reach the command. A shell
@@ -38,7 +38,7 @@ _PROXIES = (
 )
 # Variables that change the output of tools, or the timeout of bash's `read`. Source: bash(1), grep(1), tar(1).
 _UNSET = "unset TMOUT ENV BASH_ENV CDPATH GREP_OPTIONS POSIXLY_CORRECT TAR_OPTIONS; "
-# sudo's secure_path and the PATH of users can lack directories with Kubernetes' programs.
+# sudo's secure_path and a user's PATH can lack the directories with the Kubernetes binaries.
 # Source: kubernetes.io, "Installing kubeadm", without a package manager: /usr/local/bin, on Flatcar /opt/bin.
 _PATH = 'PATH="$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin:/opt/bin"; export PATH; '
 # macOS, where hooks can run, has no timeout(1). There, this process kills commands that take too long.
@@ -51,7 +51,7 @@ _MARKED = (
 )
 
 
-# The mark on stdout tells that neither the login shell nor a container runtime failed.
+# The mark on stdout shows that neither the login shell nor a container runtime failed.
 _OTHER_BOOT = r"""echo "$0 boot $b" >&2; printf "\036%s[" "$0"; exit 1"""
 
 
@@ -64,8 +64,8 @@ def with_environment(argv: Sequence[str], variables: Mapping[str, str]) -> Seque
 
 def with_timeout(argv: Sequence[str], *, timeout_s: float) -> tuple[str, ...]:
     """Return a command with its locale and its timeout, which the host enforces even if the connection breaks."""
-    # Source: timeout(1), coreutils: kills the whole process group, and ends with 124, or 137 after SIGKILL. busybox has
-    # only the short option, and ends with 143. uutils (Ubuntu 25.10) ends with 125 (timeout.rs,
+    # Source: timeout(1), coreutils: kills the whole process group, and exits with 124, or 137 after SIGKILL. busybox
+    # has only the short option, and exits with 143. uutils (Ubuntu 25.10) exits with 125 (timeout.rs,
     # `wait_or_kill_process`).
     return (*LOCALE, "timeout", "-k", f"{KILL_AFTER_S:g}", f"{max(0.1, timeout_s):.3f}", *argv)
 
@@ -73,9 +73,9 @@ def with_timeout(argv: Sequence[str], *, timeout_s: float) -> tuple[str, ...]:
 def with_marks(
     argv: Sequence[str], *, timeout_s: float, mark: str, sudo: Sudo = Sudo.NONE, boot_id: str = ""
 ) -> tuple[str, ...]:
-    """Return a command with its timeout and sudo, and with marks around its output, as login shells and sudo print.
+    """Return a command with its timeout and sudo, and with marks that separate its output from shell and sudo noise.
 
-    With `boot_id`, a host in another boot does not start the command. `find_other_boot` tells.
+    With `boot_id`, a host with a different boot ID does not start the command. `find_other_boot` detects that.
     """
     # Source: sudo(8): `-k` with a command ignores cached credentials, so sudo always reads a password, from stdin by
     # `-S`, byte by byte; `-p ''` shows no prompt.
@@ -131,17 +131,17 @@ MISSING, DAMAGED, IS_DIRECTORY = 66, 74, 73
 
 
 def read_file(path: str) -> tuple[str, ...]:
-    """Return the command that prints a file. It ends with MISSING if the file does not exist."""
+    """Return the command that prints a file. It exits with MISSING if the file does not exist."""
     return ("sh", "-c", f'[ -e "$1" ] || exit {MISSING}; exec cat -- "$1"', "sh", path)
 
 
 def hash_file(path: str) -> tuple[str, ...]:
-    """Return the command that prints the SHA-256 of a file. It ends with MISSING if the file does not exist."""
+    """Return the command that prints the SHA-256 of a file. It exits with MISSING if the file does not exist."""
     return ("sh", "-c", f'[ -e "$1" ] || exit {MISSING}; sha256sum < "$1"', "sh", path)
 
 
 def write_file(path: str, *, mode: int, owner: str, sha256: str) -> tuple[str, ...]:
-    """Return the command that writes its standard input to a file. It ends with DAMAGED if the SHA-256 is wrong."""
+    """Return the command that writes its standard input to a file. It exits with DAMAGED if the SHA-256 is wrong."""
     # Source: sync(1), coreutils 8.24 and later: `-d` syncs the named files. Without it, uutils' sync flushes every file
     # system, and waits for a network mount whose server is down. mktemp(1): creates the file with mode 0600.
     return ("sh", "-c", script(__file__, "write_file.sh"), "sh", path, f"{mode:04o}", owner, sha256)

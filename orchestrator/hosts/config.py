@@ -1,4 +1,4 @@
-"""The SSH route to a host, by the user's own SSH settings: jump hosts, addresses, keys and files.
+"""The SSH route to a host, from the user's own SSH settings: jump hosts, addresses, keys and files.
 
 Source: ssh_config(5). `StrictHostKeyChecking` is ignored: host keys are always checked.
 """
@@ -30,7 +30,7 @@ from orchestrator.hosts.settings import (
 )
 
 CONNECT_S = 10.0
-#: Most nested ProxyJump settings.
+#: The maximum depth of nested ProxyJump settings.
 MOST_HOPS = 8
 _USER = re.compile(r"[A-Za-z0-9_.@\\$+-]+")
 
@@ -53,9 +53,9 @@ class Hop:
     revoked_keys: Path | None  # the file of revoked host keys, or None
     hash_names: bool  # hash new names in known_hosts
     proxy_command: str  # the command that makes the connection; "" for a direct one
-    by_hand: str  # the ssh command with which the operator can see more of a problem
+    debug_command: str  # the ssh command that helps to debug a problem
     connect_s: float
-    instead: Hop | None = None  # the same host at its next address, to try if this one does not answer
+    instead: Hop | None = None  # the same host at its next address, to try if this one does not respond
     destination: str = ""  # the argument for `hosts trust`: the alias, with the port unless the settings have it
 
     def __str__(self) -> str:
@@ -85,7 +85,7 @@ class SshConfig:
     ) -> Route:
         """Return the route to a host.
 
-        `address` applies unless the settings have a HostName; `others` are tried if it does not answer. `user` and
+        `address` applies unless the settings have a HostName; `others` are tried if it does not respond. `user` and
         `port` override the settings.
         """
         return self._route(alias.strip("[]"), (address, *others) if address else (), user, port, 0)
@@ -93,15 +93,14 @@ class SshConfig:
     def _route(self, alias: str, addresses: Sequence[str], user: str, port: int, depth: int) -> Route:
         if depth >= MOST_HOPS:
             raise BadUsage(
-                f"{alias}: ProxyJump is nested more than {MOST_HOPS} times, or is a circle",
-                remedy="correct ProxyJump in ~/.ssh/config",
+                f"{alias}: ProxyJump is nested more than {MOST_HOPS} times, or forms a loop",
+                remedy="fix ProxyJump in ~/.ssh/config",
             )
         settings = self._settings(alias, next(iter(addresses), ""), user, port)
         target = _hop(settings, alias, addresses, port)
         if not (jump := settings.one("proxyjump")):
             return (target,)
-        # As in ssh: the first jump host can have a ProxyJump of its own, the others are reached through the ones
-        # before.
+        # As in ssh, the first jump host can have its own ProxyJump. Each later one is reached through the previous one.
         first, *later = (_parse_jump(word) for word in jump.split(","))
         return (
             *self._route(first[0], (), first[1], first[2], depth + 1),
@@ -110,7 +109,7 @@ class SshConfig:
         )
 
     def _settings(self, alias: str, address: str, user: str, port: int) -> SshSettings:
-        """Return the settings of `ssh NAME` if a block names the host, otherwise those of `ssh ADDRESS`."""
+        """Return the settings of `ssh NAME` if a block matches the name, otherwise those of `ssh ADDRESS`."""
         if not address or address == alias:
             return self._read(alias, user, port)
         with contextlib.suppress(BadUsage):  # ssh may refuse the name only; it reports a bad file for the address, too
@@ -133,12 +132,13 @@ def _hop(settings: SshSettings, alias: str, addresses: Sequence[str], port: int)
 def _hop_at(settings: SshSettings, alias: str, address: str) -> Hop:
     user, digits = settings.one("user"), settings.one("port") or str(SSH_PORT)
     if not digits.isdecimal() or not 0 < (port := int(digits)) < 65536:  # the simpler parser does not check this
-        raise BadUsage(f'{alias}: invalid Port "{digits}": must be 1 to 65535', remedy="correct it in ~/.ssh/config")
+        raise BadUsage(f'{alias}: invalid Port "{digits}": must be 1 to 65535', remedy="fix it in ~/.ssh/config")
     if not HOST.fullmatch(address) or not _USER.fullmatch(user) or address.startswith("-") or user.startswith("-"):
         raise BadUsage(f'{alias}: invalid host or user "{user}@{address}"', remedy=f"see {alias} in ~/.ssh/config")
     if settings.yes("proxyusefdpass"):
         raise BadUsage(
-            f"{alias}: ProxyUseFdpass is not supported", remedy=f"give {alias} a ProxyCommand that relays, such as nc"
+            f"{alias}: ProxyUseFdpass is not supported",
+            remedy=f"use a ProxyCommand that relays, such as nc, for {alias}",
         )
     key_alias = settings.one("hostkeyalias").lower()
     tokens = {
@@ -173,14 +173,14 @@ def _hop_at(settings: SshSettings, alias: str, address: str) -> Hop:
         revoked_keys=_path(revoked, tokens) if (revoked := settings.one("revokedhostkeys")) else None,
         hash_names=settings.yes("hashknownhosts"),
         proxy_command=_expand(settings.one("proxycommand"), tokens),
-        by_hand=f"ssh -v {options}{shlex.quote(f'{user}@{settings.name}')}",
+        debug_command=f"ssh -v {options}{shlex.quote(f'{user}@{settings.name}')}",
         connect_s=float(timeout) if timeout.isdigit() and int(timeout) else CONNECT_S,
     )
 
 
 def _parse_jump(word: str) -> tuple[str, str, int]:
     if not (jump := parse_destination(word.strip())):
-        raise BadUsage(f'invalid ProxyJump "{word}": must be [user@]host[:port]', remedy="correct it in ~/.ssh/config")
+        raise BadUsage(f'invalid ProxyJump "{word}": must be [user@]host[:port]', remedy="fix it in ~/.ssh/config")
     return jump.alias, jump.user, jump.port
 
 

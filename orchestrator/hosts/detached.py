@@ -1,16 +1,16 @@
-"""Detached commands: each runs once, and continues when the connection breaks or this process ends.
+"""Detached commands: each runs once, and continues if the connection breaks or this process exits.
 
 On the host each command has a directory, `/var/lib/orchestrator/RUN/STEP`, with these files:
 
     argv            the command line
     run             the script that runs the command (`detached_run.sh`)
     environment     the environment of a login, until `run` has read it: systemd knows no proxies of /etc/environment
-    started         process id, start time and boot id of `run`; only the first process that creates this file goes on
+    started         process ID, start time and boot ID of `run`; only the process that creates this file continues
     stdout, stderr  the output
     timed_out       exists if the command was killed after its timeout
     rc              the exit status, written atomically
 
-After a reboot of the host the boot id in `started` shows that a command without `rc` was interrupted.
+After a reboot of the host the boot ID in `started` shows that a command without `rc` was interrupted.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ from orchestrator.shell import script
 WATCH_S = 10
 #: Timeout of each request, in addition to such waiting.
 ASK_S = 30.0
-#: Most bytes of each stream in one answer.
+#: The maximum bytes of each stream in one response.
 PIECE_BYTES = 1 << 20
 #: Standard output that is kept in memory.
 KEEP_BYTES = 2 << 20
@@ -85,16 +85,16 @@ def run_detached(
     on_line: Callable[[str], None] | None = None,
     waiting: Callable[[OrchestratorError, float], None] | None = None,
 ) -> Completed:
-    """Run a command and wait for its end, over as many connections as necessary.
+    """Run a command and wait until it exits, over as many connections as necessary.
 
     If the same command was already started for `unit`, by any process, wait for that one instead. The host kills the
     command `timeout_s` after its start. `on_line` is as for `Host.run`. `waiting` is called after each failure to reach
     the host, with the error and the pause before the next attempt.
 
     Raises:
-        Refused: The unit has another command.
+        Refused: The unit belongs to a different command.
         CommandTimedOut: The command was killed after its timeout.
-        CommandVanished: The command ended without a result. It is not started again.
+        CommandVanished: The command stopped without an exit status. It is not started again.
         HostUnreachable: The host cannot be reached. The command may still run.
     """
     began = clock.now()
@@ -103,7 +103,7 @@ def run_detached(
         try:
             return retry.call(retry.HOST_AWAY, work, clock=clock, deadline=deadline, scheduled=waiting)
         except HostUnreachable as err:
-            err.add_note(f"{describe_command(argv)} may still run on {host.name}; its files are in {unit.directory}")
+            err.add_note(f"{describe_command(argv)} may still be running on {host.name}; see {unit.directory} there")
             raise
 
     patiently(lambda: _start(host, argv, unit, timeout_s), began + timeout_s)
@@ -124,21 +124,21 @@ def run_detached(
 
 
 def _without_result(host: Host, unit: Unit, state: str) -> HostError:
-    """Return the error for a command that was killed, has vanished, or still runs after its timeout."""
+    """Return the error for a command that was killed, has vanished, or is still running after its timeout."""
     if state == "late":
         return CommandTimedOut(
             f"{host.name}: the command in {unit.directory} was killed after its timeout",
-            remedy=f"see {unit.directory}/stdout and stderr on {host.name}; remove the directory and repeat",
+            remedy=f"read {unit.directory}/stdout and stderr on {host.name}, remove the directory, and try again",
         )
     if state in ("vanished", "absent"):
-        reason = "the host went down, or somebody killed it" if state == "vanished" else "its files are gone"
+        reason = "the host went down, or the command was killed" if state == "vanished" else "its files are gone"
         return CommandVanished(
-            f"{host.name}: the command in {unit.directory} ended without a result: {reason}",
-            remedy=f"see {unit.directory}/stdout and stderr on {host.name} for how far the command came; then "
-            "remove the directory and repeat",
+            f"{host.name}: the command in {unit.directory} stopped without an exit status: {reason}",
+            remedy=f"read {unit.directory}/stdout and stderr on {host.name} to see how far it got, remove the "
+            "directory, and try again",
         )
     return CommandTimedOut(
-        f"{host.name}: the command in {unit.directory} still runs after its timeout",
+        f"{host.name}: the command in {unit.directory} is still running after its timeout",
         remedy=f"on {host.name}: systemctl status {unit.name}",
     )
 
@@ -161,13 +161,13 @@ def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Com
     done = host.run(start, stdin=run, timeout_s=ASK_S, repeatable=True)
     if done.rc == _OTHER_COMMAND:
         raise Refused(
-            f"{host.name}: {unit.directory} belongs to another command than {describe_command(argv)}",
+            f"{host.name}: {unit.directory} belongs to a command other than {describe_command(argv)}",
             remedy=f"see {unit.directory}/argv on {host.name}, and remove the directory if it is not needed",
         )
     if done.rc:
         reason = done.stderr[-256:].decode(errors="replace").strip() or f"exit status {done.rc}"
         raise HostError(
-            f"{host.name}: {describe_command(argv)} could not be started: {reason}",
+            f"{host.name}: cannot start {describe_command(argv)}: {reason}",
             remedy=f"on {host.name}: ls -la {unit.directory}; df -h",
         )
     return done
@@ -199,8 +199,8 @@ def _parse(host: Host, unit: Unit, answer: bytes) -> _JobStatus:
         return _JobStatus(state, int(rc) if state == "ended" else -1, rest[:out], rest[out:])
     except ValueError as why:
         raise FactUnreadable(
-            f"{host.name}: the state of {unit.directory} cannot be read: {why}",
-            remedy=f"see that directory on {host.name}",
+            f"{host.name}: cannot read the state of {unit.directory}: {why}",
+            remedy=f"on {host.name}: ls -la {unit.directory}",
         ) from why
 
 

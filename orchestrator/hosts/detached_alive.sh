@@ -1,7 +1,6 @@
-# `alive DIRECTORY`: whether the process that wrote `started` there still runs. A process id can be reused, so its start
-# time is compared, too. A zombie has ended. Uses builtins only, because it runs several times a second. Source:
-# proc(5),
-# `stat`.
+# `alive DIRECTORY`: whether the process that wrote `started` there is still running. A process ID can be reused, so the
+# start time is compared too. A zombie counts as exited. Uses only builtins, because it runs several times a second.
+# Source: proc(5), `stat`.
 alive() {
   read -r pid began boot < "$1/started" || return 1
   read -r now < /proc/sys/kernel/random/boot_id || return 1

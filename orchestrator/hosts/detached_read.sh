@@ -1,8 +1,8 @@
 . ./hosts/detached_alive.sh
 dir=$1 out=$2 err=$3 most=$4 wait_s=$5
-# Print one line with the state, the exit status, and how many new bytes of stdout and stderr follow. Wait for news for
-# $wait_s seconds, by the clock: one look can take a second on a busy host. Everything goes to one stream, because sudo
-# may print to the other. Source: proc(5), `uptime`.
+# Print one line with the state, the exit status, and how many new bytes of stdout and stderr follow. Wait up to $wait_s
+# seconds for a change, measured by the clock, because one check can take a second on a busy host. Everything goes to
+# one stream, because sudo may print to the other. Source: proc(5), `uptime`.
 seconds() { read -r uptime_s _ < /proc/uptime; uptime_s=${uptime_s%.*}; }
 seconds
 end=$((uptime_s + wait_s))
@@ -14,7 +14,7 @@ sizes() {
 }
 while :; do
   if [ ! -e "$dir/started" ]; then echo absent - 0 0; exit 0; fi
-  # `alive` comes before `rc`, or a command that ends in between would seem to have vanished.
+  # Check `alive` before `rc`, or a command that exits in between would seem to have vanished.
   state="vanished -"; if alive "$dir"; then state="running -"; fi
   if [ -e "$dir/rc" ]; then state="ended $(cat "$dir/rc")"; fi
   if [ -e "$dir/rc" ] && [ -e "$dir/timed_out" ]; then state="late -"; fi

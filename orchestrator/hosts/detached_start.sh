@@ -1,14 +1,14 @@
 dir=$1 unit=$2 argv=$3 digest=$4 systemd=$5 same=$6
 set -eu; umask 077
 mkdir -p -- "$dir"
-# Another command has this directory, if its last words are others.
+# The directory belongs to a different command if the last words differ.
 [ ! -e "$dir/argv" ] || case $(cat "$dir/argv") in *"$same") ;; *) exit 73 ;; esac
 if [ ! -e "$dir/started" ]; then
   new="$dir/run.$$"
   cat > "$new"
   [ "$(sha256sum < "$new")" = "$digest  -" ] || exit 74
   printf '%s' "$argv" > "$dir/argv.$$"; mv -- "$dir/argv.$$" "$dir/argv"
-  # Without variables that end with the login, or belong to the unit or terminal that orchestrator itself runs in.
+  # Drop variables that belong to the login session, or to the unit or terminal that orchestrator itself runs in.
   (unset XDG_SESSION_ID XDG_RUNTIME_DIR DBUS_SESSION_BUS_ADDRESS SSH_AUTH_SOCK SSH_TTY \
     NOTIFY_SOCKET LISTEN_FDS LISTEN_PID INVOCATION_ID JOURNAL_STREAM; export -p) > "$dir/environment.$$"
   mv -- "$dir/environment.$$" "$dir/environment"

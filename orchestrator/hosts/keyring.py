@@ -34,7 +34,7 @@ class Keyring:
         self._mutex = threading.Lock()
 
     def keys_for(self, hop: Hop) -> Generator[tuple[str, Any]]:
-        """Yield the keys for a host in OpenSSH's order, each with its name; an error instead of a key that is unusable.
+        """Yield the keys for a host in OpenSSH's order, each with its name. An unusable key yields an error instead.
 
         The agent's keys come first, and among them those that are also in files. Then come files without a passphrase,
         and last files with one, to ask for few passphrases. Certificates come before their key.
@@ -50,7 +50,7 @@ class Keyring:
                     name = f"{HostKey(key.get_name(), key.blob)} of the agent"
                     yield from _with_certificates(name, key, key.blob, certificates, offered)
         exists = os.path.exists  # raises nothing, unlike Path.exists
-        # Lazy: a key that was offered meanwhile needs no passphrase for another copy.
+        # Lazy, so that no passphrase is requested for a copy of a key that was offered in the meantime.
         files: Iterable[Path] = (path for path in hop.key_files if exists(path) and _public_half(path) not in offered)
         locked: list[Path] = []
         for load in (self._load, self._unlock):
@@ -67,7 +67,7 @@ class Keyring:
             files = locked
 
     def _load(self, path: Path, passphrase: bytes = b"") -> Any | None:
-        """Return the key in a file; None if it needs another passphrase."""
+        """Return the key in a file; None if the passphrase is missing or wrong."""
         # Source: cryptography raises TypeError for a key with a passphrase, ValueError for a wrong passphrase.
         with self._mutex:
             if path in self._loaded:
@@ -81,7 +81,7 @@ class Keyring:
                 return None
             why = str(err).partition(". ")[0][:256] or type(err).__name__
             raise HostAuthFailed(
-                f"{path} holds no private key that can be used: {why}",
+                f"{path} is not a usable private key: {why}",
                 remedy=f"check the key with `ssh-keygen -yf {path}`, or remove it from ~/.ssh/config",
             ) from err
         with self._mutex:
@@ -89,15 +89,15 @@ class Keyring:
 
     def _unlock(self, path: Path) -> Any:
         """Return the key in a file with a passphrase."""
-        prompt = f"passphrase of {path}"
+        prompt = f"passphrase for {path}"
         while (passphrase := self.secrets.secret(prompt)) is not None:
             if (key := self._load(path, passphrase.encode())) is not None:
                 return key
             if not self.secrets.reject(prompt, passphrase):
-                raise HostAuthFailed(f"this is not the passphrase of {path}", remedy="repeat with the right passphrase")
+                raise HostAuthFailed(f"wrong passphrase for {path}", remedy="try again with the correct passphrase")
         raise HostAuthFailed(
-            f"{path} has a passphrase, and there is nobody to ask",
-            remedy=f"ssh-add {path}   # on this machine; or run this command on a terminal",
+            f"{path} needs a passphrase, and there is no terminal to ask for it",
+            remedy=f"run this command in a terminal, or first run: ssh-add {path}",
         )
 
 
@@ -152,7 +152,7 @@ def _read_public(path: Path) -> paramiko.PublicBlob | None:
 @contextlib.contextmanager
 def _agent_keys(path: str) -> Iterator[tuple[Any, ...]]:
     """Yield the keys of the agent at `path`, for use in the block. Without an agent there are none."""
-    # Each user has a connection of its own, because paramiko's connection is not thread-safe.
+    # Each caller gets its own connection, because paramiko's connection is not thread-safe.
     if not path:
         yield ()
         return

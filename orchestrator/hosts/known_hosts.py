@@ -19,12 +19,13 @@ from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
 
-from orchestrator import child_process
+from orchestrator import child_process, suggest
+from orchestrator.accepting import accept_flag
 from orchestrator.errors import BadUsage, HostKeyChanged, HostKeyUnknown, Refused
 from orchestrator.paths import replace_file
 
 SSH_PORT = 22
-_REVOKED = "do not connect: somebody who stole this key could pose as the host. Give the host new keys"
+_REVOKED = "do not connect: anyone who has this key can impersonate the host. Generate new host keys"
 _OWN_FILE = "set UserKnownHostsFile for this host in ~/.ssh/config to a file of your own, such as ~/.ssh/known_hosts"
 
 
@@ -42,7 +43,7 @@ class HostKey:
 
     @property
     def line(self) -> str:
-        """The key as known_hosts files have it."""
+        """The key in the format of known_hosts files."""
         return f"{self.kind} {base64.b64encode(self.blob).decode()}"
 
     def __str__(self) -> str:
@@ -122,10 +123,12 @@ def load(files: Iterable[Path]) -> tuple[KnownHost, ...]:
         try:
             content = path.read_bytes() if path.is_file() else b""  # no devices, directories or pipes
         except OSError as err:
-            raise BadUsage(f"{path} cannot be read: {err.strerror}", remedy=f"chown or chmod {path}") from err
+            raise BadUsage(
+                f"cannot read {path}: {err.strerror}", remedy=f"check its owner and mode: ls -l {path}"
+            ) from err
         if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
             raise BadUsage(
-                f"{path} is in UTF-16, as PowerShell writes files, and ssh cannot read it",
+                f"{path} is encoded in UTF-16 (PowerShell's default), which ssh cannot read",
                 remedy=f"save it as UTF-8: iconv -f utf-16 -t utf-8 {path}",
             )
         entries += parse(content.decode(errors="replace"), str(path))
@@ -136,7 +139,7 @@ def load(files: Iterable[Path]) -> tuple[KnownHost, ...]:
 
 
 class HostKeyVerdict(Enum):
-    """The result of a look into the known_hosts files."""
+    """The result of looking up a key in the known_hosts files."""
 
     KNOWN = "known"
     UNKNOWN = "unknown"
@@ -147,7 +150,7 @@ class HostKeyVerdict(Enum):
 def judge(entries: Sequence[KnownHost], name: str, key: HostKey) -> tuple[HostKeyVerdict, tuple[KnownHost, ...]]:
     """Return the verdict on a key, and the entries that it is based on."""
     # A key of a new type counts as changed if the host has a known key. A connection asks for the known types first, so
-    # the host shows another type only if it has lost the known keys.
+    # the host presents another type only if it has lost the known keys.
     matching = [entry for entry in entries if entry.covers(name)]
     if revoked := tuple(entry for entry in matching if entry.marker == "@revoked" and entry.key == key):
         return HostKeyVerdict.REVOKED, revoked
@@ -173,8 +176,8 @@ def kinds(entries: Iterable[KnownHost], name: str) -> tuple[str, ...]:
 
 def check_not_revoked(file: Path | None, alias: str, key: HostKey) -> None:
     """Check a key against the file of RevokedHostKeys."""
-    # Source: ssh_config(5), RevokedHostKeys: a text file with one public key a line, or a list that ssh-keygen made. If
-    # the file cannot be read, ssh refuses all keys.
+    # Source: ssh_config(5), RevokedHostKeys: a text file with one public key per line, or a KRL from ssh-keygen. If the
+    # file cannot be read, ssh rejects all keys.
     if file is None:
         return
     try:
@@ -187,11 +190,11 @@ def check_not_revoked(file: Path | None, alias: str, key: HostKey) -> None:
             revoked = key.line.split() in [line.split()[:2] for line in lines]
     except OSError as err:
         raise HostKeyChanged(
-            f"{alias}: RevokedHostKeys {file} cannot be read: {err.strerror}; ssh then refuses every host",
-            remedy=f"repair {file}, or remove it from ~/.ssh/config",
+            f"{alias}: cannot read RevokedHostKeys {file}: {err.strerror}; ssh rejects every host in that case",
+            remedy=f"fix {file}, or remove it from ~/.ssh/config",
         ) from err
     if revoked:
-        raise HostKeyChanged(f"{alias} shows a key that is revoked in {file}: {key}", remedy=_REVOKED)
+        raise HostKeyChanged(f"the host key of {alias} is revoked in {file}: {key}", remedy=_REVOKED)
 
 
 def check_known(entries: Sequence[KnownHost], alias: str, name: str, key: HostKey, problem: str = "") -> None:
@@ -206,28 +209,28 @@ def check_known(entries: Sequence[KnownHost], alias: str, name: str, key: HostKe
     places = ", ".join(entry.where for entry in reasons)
     host = alias if alias.lower() == name else f"{alias} ({name})"
     if verdict is HostKeyVerdict.REVOKED:
-        raise HostKeyChanged(f"{host} shows a key that is revoked in {places}: {key}", remedy=_REVOKED)
+        raise HostKeyChanged(f"the host key of {host} is revoked in {places}: {key}", remedy=_REVOKED)
     family = "rsa" if "rsa" in key.kind else "ecdsa" if key.kind.startswith("ecdsa") else key.kind.removeprefix("ssh-")
-    compare = f"compare the key on the host's console: `ssh-keygen -lf /etc/ssh/ssh_host_{family}_key.pub`"
+    compare = f"verify the key on the host's console with `ssh-keygen -lf /etc/ssh/ssh_host_{family}_key.pub`"
     if verdict is HostKeyVerdict.CHANGED:
         known = ", ".join(str(entry.key) for entry in reasons)
+        replace_key = suggest.orchestrator("hosts trust", alias, *accept_flag("HostKeyChanged").split())
         raise HostKeyChanged(
-            f"{host} shows another host key than the known one: {key}, but {places} has {known}",
-            remedy=f"if the host was reinstalled, {compare};\n"
-            f"if it is the host's: orchestrator hosts trust --replace {alias}",
+            f"the host key of {host} has changed: it is now {key}, but {places} has {known}",
+            remedy=f"if the host was reinstalled, {compare}\nif it matches, run: {replace_key}",
         )
-    authority = f" ({places} trusts a certificate authority; host certificates are not supported)" if reasons else ""
-    keep = f"{_OWN_FILE} ({problem}), then " if problem else ""
+    by_ca = f" ({places} trusts a CA, but host certificates are not supported)" if reasons else ""
+    first = f"{_OWN_FILE} ({problem}), then " if problem else ""
     raise HostKeyUnknown(
-        f"the host key of {host} is not known: {key}{authority}",
-        remedy=f"{compare};\nif it is the host's: {keep}orchestrator hosts trust {alias}",
+        f"the host key of {host} is not known: {key}{by_ca}",
+        remedy=f"{compare}\nif it matches, {first}run: {suggest.orchestrator('hosts trust', alias)}",
     )
 
 
 def key_states(
     entries: Sequence[KnownHost], alias: str, name: str, keys: Sequence[HostKey], *, replace: bool
 ) -> dict[HostKey, str]:
-    """Return `known`, `new` or `changed` for each key that a host shows."""
+    """Return `known`, `new` or `changed` for each key that a host presents."""
     host = _without_port(name)
     plain = [e for e in entries if not e.marker and (e.covers(name) or (host and e.key in keys and e.covers(host)))]
     same = {entry.key for entry in plain} & set(keys)
@@ -268,8 +271,8 @@ def _remove_name(line: str, where: str, name: str, keys: Sequence[HostKey]) -> s
         return None
     if covers(",".join(rest), name):
         raise Refused(
-            f"{where} has another key for {name} in a line for several hosts: {entries[0].names}",
-            remedy=f"edit that line in {where}, then repeat",
+            f"{where} has a different key for {name} on a line that covers several hosts: {entries[0].names}",
+            remedy=f"edit that line in {where}, then try again",
         )
     return line.replace(entries[0].names, ",".join(rest), 1)
 
@@ -285,12 +288,12 @@ def write_problem(path: Path | None) -> str:
     if real != directory / path.name and not (real.is_relative_to(directory) or real.is_relative_to(home)):
         why = f"it is a link to {real}"
     elif existing == real and not stat.S_ISREG(real.stat().st_mode):
-        why = "it is no regular file"
+        why = "it is not a regular file"
     elif not os.access(writable, os.W_OK | os.X_OK):
         why = f"{writable} is not writable"
     else:
         return ""
-    return f"keys cannot be kept in {path}: {why}"
+    return f"cannot store keys in {path}: {why}"
 
 
 def check_writable(alias: str, path: Path | None) -> Path:
@@ -301,7 +304,7 @@ def check_writable(alias: str, path: Path | None) -> Path:
 
 
 def trust(path: Path, name: str, keys: Sequence[HostKey], *, replace: bool, hash_names: bool = False) -> None:
-    """Store the keys of a host in a file, atomically, and while no other orchestrator does so."""
+    """Store a host's keys in a file, atomically and under a lock."""
     check_writable(name, path)
     real = Path(os.path.realpath(path))
     real.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -315,6 +318,6 @@ def trust(path: Path, name: str, keys: Sequence[HostKey], *, replace: bool, hash
         if after != before:
             replace_file(real, after.encode(errors="surrogateescape"), mode)
     except OSError as err:  # for example if the file itself is mounted into a container
-        raise BadUsage(f"{name}: keys cannot be kept in {path}: {err.strerror}", remedy=_OWN_FILE) from err
+        raise BadUsage(f"{name}: cannot store keys in {path}: {err.strerror}", remedy=_OWN_FILE) from err
     finally:
         os.close(lock)

@@ -37,24 +37,24 @@ def login_transport() -> LocalTransport:
 
 
 def is_this_machine(node: Node, *, root: Path = Path("/")) -> bool:
-    """Return whether `node` is this machine: the node has one of its addresses, and its boot id or its name."""
-    # The kubelet's directory tells the node from a container on the node that shares its network; from there SSH is
-    # needed. After a boot, the node has the former boot id until its kubelet reports.
+    """Return whether `node` is this machine: the node has one of its addresses, and its boot ID or its name."""
+    # The kubelet's directory distinguishes the node from a container that shares its network, which needs SSH. After a
+    # reboot, the Node keeps the old boot ID until its kubelet reports.
     if not (root / "var/lib/kubelet").is_dir() or not any(_is_local(address.address) for address in node.addresses):
         return False
     return node.name == platform.node().lower() or shares_kernel(node, root=root)
 
 
 def shares_kernel(node: Node, *, root: Path = Path("/")) -> bool:
-    """Return whether `node` and this process run on one kernel, also if one of them is in a container."""
+    """Return whether `node` and this process run on the same kernel, even if one of them is in a container."""
     boot = root / "proc/sys/kernel/random/boot_id"
     return boot.is_file() and boot.read_text().strip() == node.boot_id
 
 
 def may_work_here(*, root: bool, ssh: bool, attended: bool, has_sudo: Callable[[], bool]) -> bool:
     """Return whether commands for this machine's node run without SSH: as root, or with sudo."""
-    # With sudo: if it needs no password, or somebody can type one (`attended`). With `--ssh`, others than root prefer
-    # SSH, for example because their key opens root's account.
+    # sudo works if it needs no password, or if someone can type one (`attended`). With `--ssh`, users other than root
+    # prefer SSH, for example because their key logs in as root.
     return root or (not ssh and (attended or has_sudo()))
 
 

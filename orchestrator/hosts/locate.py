@@ -1,4 +1,4 @@
-"""Where a node is, by the Node object. Pure."""
+"""Locate a node from its Node object. Pure."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class SshLocation:
     address: str
     user: str = ""
     port: int = 0
-    others: tuple[str, ...] = ()  # to try if `address` does not answer: a node with two IP families has two
+    others: tuple[str, ...] = ()  # to try if `address` does not respond; a dual-stack node has two
     boot_id: str = field(default="", compare=False)  # as the node reports it; "" if unknown, or for other hosts
 
     def __str__(self) -> str:
@@ -63,7 +63,7 @@ def parse_sftp_url(text: str) -> SshLocation:
     """Return the location in `sftp://[USER@]HOST[:PORT]`. HOST can be a name of `~/.ssh/config`."""
     parts = urlsplit(text)
     if not parts.hostname:
-        raise BadUsage(f"{text} has no host", remedy="write sftp://[USER@]HOST[:PORT]/DIR")
+        raise BadUsage(f"{text} has no host", remedy="use sftp://[USER@]HOST[:PORT]/DIR")
     host = parts.netloc.rpartition("@")[2]
     host = host.removesuffix(f":{parts.port}") if parts.port else host
     return SshLocation(host, "", parts.username or "", parts.port or 0)
@@ -105,14 +105,14 @@ def minikube_profile(node: Node) -> str:
 
 
 def locate(node: Node, minikube_driver: str = "") -> Location:
-    """Return the location of a node. A minikube whose driver is unknown is taken to use Docker, its default."""
-    # Source: kind's provider ids are `kind://ENGINE/CLUSTER/NODE`, and its nodes are named as their containers.
+    """Return the location of a node. If minikube's driver is unknown, its default is assumed: Docker."""
+    # Source: kind's provider IDs are `kind://ENGINE/CLUSTER/NODE`, and its nodes are named as their containers.
     if node.provider_id.startswith("kind://"):
         parts = node.provider_id.removeprefix("kind://").split("/")
         if len(parts) != 3 or parts[0] not in ("docker", "podman", "nerdctl"):
             raise FactUnreadable(
-                f"{node.name}: unknown provider id {node.provider_id}: must be kind://ENGINE/CLUSTER/NODE",
-                remedy="use SSH: name the host on the command line, and add it to ~/.ssh/config",
+                f'{node.name}: invalid provider ID "{node.provider_id}": must be kind://ENGINE/CLUSTER/NODE',
+                remedy="use SSH: add the host to ~/.ssh/config, and pass it on the command line",
             )
         return ContainerLocation(parts[0], parts[2], node.boot_id)
     if minikube_profile(node) and minikube_driver in ("", "docker", "podman"):
@@ -121,7 +121,7 @@ def locate(node: Node, minikube_driver: str = "") -> Location:
 
 
 def locate_by_ssh(node: Node) -> SshLocation:
-    """Return the location of a node for SSH. A host that is no node yet has its destination as provider id."""
+    """Return the SSH location of a node. A host that is not a node yet has its destination as its provider ID."""
     if named := parse_destination(destination_of(node)):
         return named
     if addresses := _addresses(node):

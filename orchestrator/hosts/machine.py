@@ -1,4 +1,4 @@
-"""A host, whatever transport carries its commands: sudo, timeouts, retries and files."""
+"""A host over any transport: sudo, timeouts, retries and files."""
 
 from __future__ import annotations
 
@@ -37,9 +37,9 @@ CHUNK_BYTES = 1 << 18
 SUDO_S = 20.0
 #: Timeout of the command that shows whether the host is up.
 UP_S = 10.0
-#: In the error if something else than an SSH server answers, or one that hangs.
-NO_GREETING = "no SSH server greets there"
-#: Attempts to copy a file that changes meanwhile.
+#: In the error if something other than an SSH server responds, or one that hangs.
+NO_GREETING = "no SSH banner received"
+#: Attempts to copy a file that keeps changing.
 COPIES = 3
 
 
@@ -70,7 +70,7 @@ class Transport(Protocol):
         """Close the connection."""
 
 
-#: Is called with a host and its boot ID, if that is not the expected one. Raises OtherMachine for a wrong host.
+#: Called with a host and its boot ID if that is not the expected one. Raises OtherMachine for the wrong host.
 Recognize = Callable[["Machine", str], None]
 #: Returns the environment variables that a command needs on a host.
 Environment = Callable[["Machine", Sequence[str]], Mapping[str, str]]
@@ -85,8 +85,8 @@ class Machine:
     secrets: Secrets
     clock: Clock
     patience_s: float  # how long connections are retried
-    boot_id: str = ""  # by which the host is recognized at the first contact; "" for any host
-    recognize: Recognize | None = None  # decides about a host in another boot
+    boot_id: str = ""  # identifies the host at the first contact; "" accepts any host
+    recognize: Recognize | None = None  # decides about a host with a different boot ID
     uses_sudo: bool = True  # otherwise all commands run, and all files are written, as the user who logs in
     environment: Environment | None = None
 
@@ -129,7 +129,7 @@ class Machine:
                     repeatable=repeatable,
                 )
             if (other := commands.find_other_boot(output.noise, mark)) is not None:
-                if self.recognize:  # raises OtherMachine unless the host is the right one, and has booted meanwhile
+                if self.recognize:  # raises OtherMachine unless it is the right host after a reboot
                     self.recognize(replace(self, boot_id=""), other)
                 self._recognized = True
                 return attempt()
@@ -141,20 +141,20 @@ class Machine:
         done = retry.call(self._policy, attempt, clock=self.clock)
         if commands.timed_out(done.rc, done.took_s, timeout_s):
             raise CommandTimedOut(
-                f"{self.name}: {describe_command(argv)} did not end within {timeout_s:g} s, and was killed",
-                remedy=f"find out on {self.name} what the command waits for, then repeat",
+                f"{self.name}: {describe_command(argv)} timed out after {timeout_s:g}s and was killed",
+                remedy=f"check on {self.name} what the command is waiting for, then try again",
             )
         return done
 
     def ask_whether_up(self) -> Answer:
-        """Run an empty command, without retries. Also a refusal comes from a machine that runs."""
+        """Run an empty command, without retries. A refused connection also proves that the machine is up."""
         once = replace(self, patience_s=0.0)
         try:
             once.run(["true"], timeout_s=UP_S, sudo=False, repeatable=True)
         except HostError as err:
             refused = isinstance(err.__cause__, ConnectionError | EOFError) or NO_GREETING in str(err)
             return Answer(alive=refused or not isinstance(err, HostUnreachable), text=str(err))
-        return Answer(alive=True, text=f"{self.name} runs commands")
+        return Answer(alive=True, text=f"{self.name} is up and runs commands")
 
     def _not_started(self, message: str, rc: int, how: Sudo) -> HostError:
         """Return the error for a command that the login shell or sudo did not start."""
@@ -162,7 +162,7 @@ class Machine:
         if how is not Sudo.NONE and "sudo" in last:
             return self._sudo_refuses(message)
         return HostLacks(
-            f"{self.name}: the login of {self._user} runs no commands: {last}",
+            f"{self.name}: {self._user} can log in, but cannot run commands: {last}",
             remedy=f"log in as another user, or check the login shell on {self.name}: `getent passwd {self._user}`",
         )
 
@@ -220,18 +220,18 @@ class Machine:
     def _read(self, argv: Sequence[str], path: str, timeout_s: float, stdout_to: Path | None = None) -> Completed:
         done = self.run(argv, timeout_s=timeout_s, repeatable=True, stdout_to=stdout_to)
         if done.rc == commands.MISSING:
-            raise HostFileMissing(f"{self.name}: there is no file {path}", remedy=f"on {self.name}: ls -l {path}")
+            raise HostFileMissing(f"{self.name}: {path} does not exist", remedy=f"on {self.name}: ls -l {path}")
         return check_result(self, done)
 
     def _write(self, source: bytes | Path, path: str, sha256: str, mode: int, owner: str, timeout_s: float) -> None:
         argv = commands.write_file(path, mode=mode, owner=owner, sha256=sha256)
         done = self.run(argv, stdin=source, timeout_s=timeout_s, repeatable=True)
         if done.rc:
-            reasons = {commands.IS_DIRECTORY: "it is a directory", commands.DAMAGED: "the data were damaged on the way"}
+            reasons = {commands.IS_DIRECTORY: "it is a directory", commands.DAMAGED: "it was corrupted in transit"}
             reason = reasons.get(done.rc) or done.stderr[-256:].decode(errors="replace").strip()
             raise HostError(
-                f"{self.name}: {path} cannot be written: {reason}",
-                remedy=f"check the directory, its permissions and its free space on {self.name}, then repeat",
+                f"{self.name}: cannot write {path}: {reason}",
+                remedy=f"check the directory, its permissions and its free space on {self.name}, then try again",
             )
 
     def sudo(self) -> Sudo:
@@ -262,16 +262,16 @@ class Machine:
                 return Sudo.PASSWORD
             case "tty":
                 raise HostAuthFailed(
-                    f"{self.name}: sudo refuses {self._user} without a terminal (`requiretty`), and commands have none",
+                    f"{self.name}: sudo requires a terminal for {self._user} (`requiretty`), but commands have none",
                     remedy=f"add `Defaults:{self._user} !requiretty` with `visudo` on {self.name}, or log in as root",
                 )
         raise HostAuthFailed(
-            f"{self.name}: {self._user} is not root, and there is no sudo",
+            f"{self.name}: {self._user} is not root, and sudo is not installed",
             remedy="log in as root, or install sudo and allow it for the user",
         )
 
     def _check_password(self) -> None:
-        """Try the password with an empty command: sudo reads up to three lines, which may not be a command's input."""
+        """Test the password with an empty command. sudo reads up to three lines, which could be real input."""
         argv = ("sudo", "-k", "-S", "-p", "", "--", "sh", "-c", ":")
         while True:
             prompt = self._sudo_prompt
@@ -293,7 +293,7 @@ class Machine:
         lines = [line for line in message.splitlines() if line.strip()] or ["no message"]
         why = next((line for line in reversed(lines) if "sudo" in line), lines[-1])
         return HostAuthFailed(
-            f"{self.name}: sudo refuses {self._user}: {why[:256]}",
+            f"{self.name}: sudo failed for {self._user}: {why[:256]}",
             remedy=f"check the password, and `sudo -l` on {self.name}",
         )
 
@@ -303,19 +303,19 @@ class Machine:
 
     @property
     def _own_sudo_prompt(self) -> str:
-        return f"sudo password of {self._user} on {self.name}"
+        return f"sudo password for {self._user} on {self.name}"
 
     @property
     def _sudo_prompt(self) -> str:
-        """The question for the password: one for all hosts, until this host refuses what another one accepted."""
-        return self._own_sudo_prompt if self.secrets.asked(self._own_sudo_prompt) else f"sudo password of {self._user}"
+        """The password prompt: shared by all hosts, until this host rejects a password that another one accepted."""
+        return self._own_sudo_prompt if self.secrets.asked(self._own_sudo_prompt) else f"sudo password for {self._user}"
 
     def _password(self) -> str:
         if password := self.secrets.secret(self._sudo_prompt):
             return password
         raise HostAuthFailed(
-            f"{self.name}: sudo needs the password of {self._user}, and there is nobody to ask",
-            remedy=f"run this command on a terminal, or allow {self._user} sudo without a password",
+            f"{self.name}: sudo needs a password for {self._user}, and there is no terminal to ask for it",
+            remedy=f"run this command in a terminal, or give {self._user} passwordless sudo",
         )
 
 

@@ -22,7 +22,7 @@ class CommandOutput:
     def __init__(
         self,
         stdout_to: Path | None = None,  # a new file for stdout; None keeps stdout in memory
-        on_line: Callable[[str], None] | None = None,  # called with each line; other bytes than UTF-8 become `\xNN`
+        on_line: Callable[[str], None] | None = None,  # called with each line; non-UTF-8 bytes become `\xNN`
         keep_bytes: int | None = None,  # of stdout: half from the beginning, half from the end; None for all
         marks: tuple[bytes, bytes] | None = None,  # around the output; a login shell or sudo prints the rest
     ) -> None:

@@ -25,7 +25,7 @@ class HostPool:
     secrets: Secrets
     clock: Clock
     patience_s: float
-    recognize: Recognize | None = None  # decides about hosts in another boot than their nodes
+    recognize: Recognize | None = None  # decides about hosts whose boot ID differs from their Node's
     environment: Environment | None = None
 
     def __post_init__(self) -> None:

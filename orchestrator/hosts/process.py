@@ -20,7 +20,7 @@ from orchestrator.errors import HostConnectionLost, HostError, HostLacks, HostUn
 from orchestrator.hosts.output import CommandOutput
 
 READ_BYTES = 1 << 16
-#: A background process can keep the output open after its command ended. Stop reading after this time without output.
+#: A background process can keep the output open after its command exits. Stop reading after this long without output.
 QUIET_S = 0.5
 _CHECK_S = 0.2
 #: Errors of container runtimes that a retry does not solve.
@@ -32,11 +32,11 @@ def connection_lost(name: str, why: str, *, repeatable: bool) -> HostError:
     """Return the error for a command whose result is unknown."""
     if repeatable:
         return HostUnreachable(
-            f"{name}: the connection broke: {why}", remedy=f"check that {name} is up, and the network"
+            f"{name}: the connection was lost: {why}", remedy=f"check that {name} is up, and check the network"
         )
     return HostConnectionLost(
-        f"{name}: the connection broke while a command ran: {why}",
-        remedy=f"check on {name} whether the command still runs or took effect, before you repeat it",
+        f"{name}: the connection was lost while a command was running: {why}",
+        remedy=f"before you try again, check on {name} whether the command is still running or took effect",
     )
 
 
@@ -62,23 +62,25 @@ class ProcessTransport:
             )
         except OSError as err:
             raise HostUnreachable(
-                f"{self._name}: {argv[0]} cannot be started: {err.strerror}",
+                f"{self._name}: cannot start {argv[0]}: {err.strerror}",
                 remedy=f"install {argv[0]}, or add its directory to PATH",
             ) from err
         with process:
             try:
                 _Pump(process, stdin, output, time.monotonic() + deadline_s).run()
             except TimeoutError as err:
-                why = f"no end within {deadline_s:.0f} s"
+                why = f"the command did not exit within {deadline_s:.0f}s"
                 raise connection_lost(self._name, why, repeatable=repeatable) from err
             finally:
                 if process.poll() is None:
-                    with contextlib.suppress(ProcessLookupError, PermissionError):  # ended, or root's by sudo
+                    with contextlib.suppress(
+                        ProcessLookupError, PermissionError
+                    ):  # exited, or owned by root through sudo
                         os.killpg(process.pid, signal.SIGKILL)
             return process.returncode if process.returncode >= 0 else 128 - process.returncode
 
     def converse(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
-        raise HostLacks(f"{self._name}: {service} needs SSH, but the host is not reached by SSH", remedy="use SSH")
+        raise HostLacks(f"{self._name}: {service} needs SSH, but this host is not reached over SSH", remedy="use SSH")
 
     @property
     def place(self) -> str:
@@ -105,7 +107,7 @@ class ContainerTransport(ProcessTransport):
         self, argv: Sequence[str], *, stdin: Iterator[bytes], output: CommandOutput, deadline_s: float, repeatable: bool
     ) -> int:
         if shutil.which(self._engine, path=(os.environ if self._env is None else self._env).get("PATH")) is None:
-            raise self._error(f"there is no {self._engine} on this machine", permanent=True)
+            raise self._error(f"{self._engine} is not installed on this machine", permanent=True)
         words = (self._engine, "exec", "-i", "--user=0", self._name, *argv)
         rc = super().execute(words, stdin=stdin, output=output, deadline_s=deadline_s, repeatable=repeatable)
         if not output.began:
@@ -125,7 +127,7 @@ class ContainerTransport(ProcessTransport):
 
 
 class _Pump:
-    """Moves the input and output of a process in one thread, until the process has ended and is quiet."""
+    """Moves a process's input and output in one thread, until the process has exited and its output is quiet."""
 
     def __init__(
         self,

@@ -14,7 +14,7 @@ from orchestrator.engine.clock import Clock
 from orchestrator.engine.host import Completed, Files, Host, RunOptions, T, format_command
 from orchestrator.hosts.output import private_file
 
-#: Longer arguments are cut in events and in the journal. The file has all of them.
+#: Longer arguments are truncated in events and in the journal. The log file has them in full.
 ARGUMENT = 200
 #: The directory of the files, in the run's directory.
 FOLDER = "hosts"
@@ -22,7 +22,7 @@ FOLDER = "hosts"
 
 @dataclass(eq=False, repr=False)
 class RecordingHost:
-    """Passes everything to `host`, and records it, but for contents of files and output of `private` commands."""
+    """Passes everything to `host` and records it, except for file contents and the output of `private` commands."""
 
     host: Host
     directory: Path  # the run's
@@ -73,7 +73,7 @@ class RecordingHost:
                 done = work(write_line if on_line or not private else None)
             except Exception as err:
                 self._record(argv, file, path, None, self.clock.now() - began, f"{type(err).__name__}: {err}")
-                err.add_note(f"all output: {path}")
+                err.add_note(f"full output: {path}")
                 raise
             self._record(argv, file, path, done.rc, done.took_s, f"rc={done.rc}")
             return replace(done, log=str(path))

@@ -14,7 +14,7 @@ TRIES = 3
 class Secrets:
     """Asks the operator for secrets. Threads that need the same secret wait for one prompt.
 
-    `ask` shows a prompt, and reads a line without echo; None if there is nobody to ask.
+    `ask` shows a prompt, and reads a line without echo; None without a terminal.
     """
 
     def __init__(self, ask: Callable[[str], str] | None = None) -> None:
@@ -30,7 +30,7 @@ class Secrets:
 
     @property
     def attended(self) -> bool:
-        """There is somebody to ask."""
+        """Whether someone can answer a prompt."""
         return self._ask is not None
 
     def secret(self, prompt: str) -> str | None:
@@ -43,7 +43,7 @@ class Secrets:
             return self._answers[prompt] or None
 
     def code(self, prompt: str) -> str:
-        """Return a one-time code; "" if there is nobody to ask."""
+        """Return a one-time code; "" without a terminal."""
         with self._mutex:
             return self._ask(prompt) if self._ask else ""
 
@@ -64,14 +64,13 @@ class Secrets:
 
     @contextmanager
     def checking(self, prompt: str) -> Iterator[None]:
-        """Let one host after another check an answer, until one accepts it: else nobody knows who is wrong."""
+        """Let one host at a time check an answer until one accepts it, to tell a typo from another password."""
         with self._first if not self.accepted(prompt) else nullcontext():
             yield
 
     def reject(self, prompt: str, answer: str) -> bool:
         """Note that an answer was wrong, and return whether `secret` will have another one."""
-        # The last wrong answer is kept: many hosts need the same secret, and the operator is not asked for each of
-        # them.
+        # The last wrong answer is kept, so that the user is not asked again for each host that needs the same secret.
         with self._mutex:
             if self._answers.get(prompt) != answer:
                 return True

@@ -83,7 +83,7 @@ class SettingsReader:
     def read(self, name: str, user: str, port: int) -> SshSettings:
         """Return the settings of a host. `user` and `port` override the files, unless they are "" and 0."""
         if not HOST.fullmatch(name) or name.startswith("-"):
-            raise BadUsage(f'invalid host name "{name}"', remedy="correct the name in the command, or in ~/.ssh/config")
+            raise BadUsage(f'invalid host name "{name}"', remedy="fix the name in the command, or in ~/.ssh/config")
         given = [*(("-l", user) if user else ()), *(("-p", str(port)) if port else ())]
         try:
             with self._file_options() as files:
@@ -97,10 +97,10 @@ class SettingsReader:
                     start_new_session=True,  # Ctrl-C is for this process
                 )
         except (FileNotFoundError, PermissionError):
-            return self._read_without_ssh(name, user, port, f"there is no {self.program} program here")
+            return self._read_without_ssh(name, user, port, f"{self.program} is not installed")
         except subprocess.TimeoutExpired as err:
             raise BadUsage(
-                f"`ssh -G {name}` did not end in {SETTINGS_S:.0f} s",
+                f"`ssh -G {name}` timed out after {SETTINGS_S:.0f}s",
                 remedy="check Match exec and CanonicalizeHostname in ~/.ssh/config",
             ) from err
         messages = done.stderr.splitlines()
@@ -110,11 +110,11 @@ class SettingsReader:
                 values.setdefault(key.lower(), []).append(value)
             return SshSettings(name, values, _is_named(messages))
         if any(line.startswith("No user exists for uid") for line in messages):
-            return self._read_without_ssh(name, user, port, f"ssh needs a user with a name ({messages[-1]})")
+            return self._read_without_ssh(name, user, port, f"ssh needs an account with a name ({messages[-1]})")
         why = [line for line in messages if line and not re.match(r"debug\d: |OpenSSH_|.*: terminating, ", line)]
         raise BadUsage(
-            f"ssh cannot use its settings: {'; '.join(why) or f'exit status {done.returncode}'}",
-            remedy=f"correct the setting, and check it with `ssh -G {name}`",
+            f"invalid SSH settings: {'; '.join(why) or f'exit status {done.returncode}'}",
+            remedy=f"fix the setting, then check it with `ssh -G {name}`",
         )
 
     @contextlib.contextmanager
@@ -136,7 +136,7 @@ class SettingsReader:
 
         with self._mutex:
             if not self._logged:
-                self.log(f"{why}: a simpler parser reads ~/.ssh/config, and may miss some settings")
+                self.log(f"{why}: reading ~/.ssh/config with a simpler parser, which may miss some settings")
             self._logged = True
         if not (me := local_user()):
             raise BadUsage(
@@ -154,7 +154,7 @@ class SettingsReader:
             settings = config.lookup(name)
         except Exception as err:  # the library raises whatever its parser does
             raise BadUsage(
-                f"{self.user_file}: {err or type(err).__name__}", remedy="install OpenSSH's client, which can read it"
+                f"{self.user_file}: {err or type(err).__name__}", remedy="install the OpenSSH client, which can read it"
             ) from err
         values = {key: tuple(value) if isinstance(value, list) else (str(value),) for key, value in settings.items()}
         given = {key: (str(value),) for key, value in (("user", user), ("port", port)) if value}

@@ -1,4 +1,4 @@
-"""SFTP, by paramiko's client."""
+"""SFTP, using paramiko's client."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class SftpFiles:
                 raise ProtocolError(f"not SFTP: {text[-200:]}") from err
             if not self._socket.ended:
                 raise
-            raise ProtocolError("the SFTP server ended before it answered") from err
+            raise ProtocolError("the SFTP server exited without responding") from err
 
     def list_directory(self, directory: str) -> list[FileAttributes]:
         with self._errors():
@@ -94,7 +94,7 @@ class SftpFiles:
             with self._open(path, "r") as file, self._errors():
                 pieces = list(file.readv(batch))
             if [len(piece) for piece in pieces] != [length for _, length in batch]:
-                raise ProtocolError(f"{path} ended too early")
+                raise ProtocolError(f"{path} is shorter than expected")
             yield from pieces
 
     @contextlib.contextmanager
@@ -116,8 +116,8 @@ class SftpFiles:
             error = self._socket.error or _translate(err)
             if not (missing_ok and isinstance(error, FileRefused) and error.missing):
                 raise error from err
-        except BaseException:  # Ctrl-C, perhaps in the middle of a packet: expect no more answers
-            self._socket.error = HostUnreachable("the SFTP session was interrupted", remedy="repeat")
+        except BaseException:  # Ctrl-C, possibly in the middle of a packet: expect no more responses
+            self._socket.error = HostUnreachable("the SFTP session was interrupted", remedy="try again")
             raise
 
 
@@ -162,7 +162,7 @@ class _StreamSocket:
         if self.error is None:
             self.ended = True
             self.error = HostUnreachable(
-                f"{self._host}: its SFTP server ended in the middle", remedy=f"see the log of sshd on {self._host}"
+                f"{self._host}: the SFTP server exited unexpectedly", remedy=f"see the sshd log on {self._host}"
             )
         raise OSError(str(self.error))
 
@@ -221,10 +221,10 @@ def _entry(attributes: paramiko.SFTPAttributes, name: str) -> FileAttributes:
 def _translate(err: Exception) -> Exception:
     text = " ".join(str(err).split())[:200]
     if isinstance(err, EOFError):
-        return FileRefused("it ends there")
+        return FileRefused("unexpected end of file")
     if not isinstance(err, OSError):
         return ProtocolError(f"not SFTP: {text}")
     if err.errno in _REASONS:
         return FileRefused(_REASONS[err.errno], missing=err.errno == errno.ENOENT)
     details = f" ({text})" if text.lower() not in ("", "failure") else ""
-    return FileRefused(f"the server only says that it failed{details}")
+    return FileRefused(f"the server reported a generic failure{details}")

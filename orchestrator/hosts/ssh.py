@@ -30,7 +30,7 @@ from orchestrator.hosts.ssh_login import error_text, log_in
 BANNER_S = 15.0
 CHANNEL_S = 15.0
 KEEPALIVE_S = 10
-#: The connection ends if sent data are not acknowledged for so long. Source: tcp(7), TCP_USER_TIMEOUT.
+#: The connection is closed if sent data is not acknowledged for this long. Source: tcp(7), TCP_USER_TIMEOUT.
 UNACKNOWLEDGED_S = 30.0
 #: How long ProxyCommand may run after its connection is closed.
 PROXY_EXIT_S = 1.0
@@ -67,7 +67,7 @@ class ConnectionPool:
 
         Raises:
             HostUnreachable: A host on the route cannot be reached.
-            HostKeyUnknown, HostKeyChanged: A host on the route shows another key than the known one.
+            HostKeyUnknown, HostKeyChanged: A host on the route presents a key that is not the known one.
             HostAuthFailed: A host on the route refuses the login.
         """
         hop = route[-1]
@@ -103,7 +103,7 @@ class ConnectionPool:
             self._jumps.clear()
 
     def _greet(self, route: Route, kinds: Sequence[str], *, only: bool = False) -> paramiko.Transport:
-        """Connect to a host at the first of its addresses that answers. Its key is not checked yet."""
+        """Connect to a host at the first of its addresses that responds. Its key is not checked yet."""
         # Ask for host keys of these `kinds` first, or `only` for them. Source: sshconnect2.c, `order_hostkeyalgs`.
         hop: Hop | None = route[-1]
         errors = []
@@ -129,13 +129,13 @@ class ConnectionPool:
         try:
             transport.start_client(event=done)
             if not done.wait(BANNER_S * 2) or not transport.is_active():
-                raise transport.get_exception() or paramiko.SSHException("no answer to our greeting")
+                raise transport.get_exception() or paramiko.SSHException("the SSH handshake timed out")
         except paramiko.ssh_exception.IncompatiblePeer as err:
             transport.close()
             if only:
                 raise
             raise HostError(
-                f"{hop.alias} ({hop}): no common encryption: {err}", remedy="install a newer SSH server there"
+                f"{hop.alias} ({hop}): no common SSH algorithms: {err}", remedy="upgrade the SSH server on that host"
             ) from err
         except BROKEN as err:
             where = f"{hop.proxy_command}: {sock.message()}: " if isinstance(sock, ProxyCommandSocket) else ""
@@ -144,7 +144,7 @@ class ConnectionPool:
         return transport
 
     def _socket(self, route: Route) -> Any:
-        """Return a TCP connection to the last host of a route, or what stands for one."""
+        """Return a TCP connection to the last host of a route, or an equivalent through a proxy or jump host."""
         *jumps, hop = route
         if jumps:
             return self._forwarded(tuple(jumps), hop)
@@ -177,7 +177,7 @@ class ConnectionPool:
         except BROKEN as err:
             if getattr(err, "code", None) == paramiko.OPEN_FAILED_ADMINISTRATIVELY_PROHIBITED:
                 raise HostError(
-                    f"{jump.alias} ({jump}) forbids connections to {hop.address}:{hop.port}",
+                    f"{jump.alias} ({jump}) does not allow forwarding to {hop.address}:{hop.port}",
                     remedy=f"set AllowTcpForwarding yes in the sshd_config of {jump.alias}, and check PermitOpen there",
                 ) from err
             raise _unreachable(hop, err, f"from {jump.alias}: ") from err
@@ -223,7 +223,7 @@ class SshTransport:
             except ssh_channel.RequestRefused as err:
                 if self._runs_commands:  # the host has run commands before, so it may have too many processes now
                     raise self._lost(err) from err
-                raise self._lacks("ForceCommand", "runs no commands") from err
+                raise self._lacks("ForceCommand", "does not allow commands") from err
             except BROKEN as err:
                 raise self._lost(err, repeatable=repeatable) from err
             self._runs_commands = True
@@ -235,7 +235,7 @@ class SshTransport:
             try:
                 ssh_channel.open_service(channel, service, silence_s)
             except ssh_channel.RequestRefused as err:
-                raise self._lacks(f"`Subsystem {service} internal-{service}`", f"offers no {service}") from err
+                raise self._lacks(f"`Subsystem {service} internal-{service}`", f"does not offer {service}") from err
             except BROKEN as err:
                 raise self._lost(err) from err
             return talk(ChannelStream(channel, self._lost))
@@ -248,7 +248,7 @@ class SshTransport:
 
     def _lost(self, err: BaseException, *, repeatable: bool = True) -> HostError:
         if isinstance(err, TimeoutError):
-            self.close()  # the host would not answer on another channel either
+            self.close()  # the host would not respond on another channel either
         return connection_lost(self._host.alias, error_text(err), repeatable=repeatable)
 
     @contextlib.contextmanager
@@ -264,7 +264,7 @@ class SshTransport:
                     break
                 except paramiko.ChannelException as err:
                     if time.monotonic() >= (deadline if self._open_channels else alone_until):
-                        raise _unreachable(self._host, err, "it allows no further session: ") from err
+                        raise _unreachable(self._host, err, "it allows no more sessions: ") from err
                     self._mutex.wait(_CHECK_S)
             self._open_channels += 1
         try:
@@ -302,8 +302,8 @@ def _host_key(transport: paramiko.Transport) -> HostKey:
 
 def _unreachable(hop: Hop, err: BaseException, where: str = "") -> HostUnreachable:
     return HostUnreachable(
-        f"{hop.alias} ({hop}) cannot be reached: {where}{error_text(err)}",
-        remedy=f"check that the host and its sshd are up, and the address; `{hop.by_hand}` shows more",
+        f"cannot reach {hop.alias} ({hop}): {where}{error_text(err)}",
+        remedy=f"check the address, and that the host and its sshd are up; to debug: {hop.debug_command}",
     )
 
 
@@ -311,7 +311,7 @@ class _ClosingTransport(paramiko.Transport):  # type: ignore[misc]
     """Closes the connection after any error in paramiko's thread.
 
     Source: paramiko 5.1 `Transport.run` expects two arguments in each OSError, but a broken jump raises one with a
-    single argument. The thread then ends with a traceback, and the connection seems to be active for ever.
+    single argument. The thread then ends with a traceback, and the connection seems to be active forever.
     """
 
     address = ""  # of the host
@@ -327,10 +327,10 @@ class _ClosingTransport(paramiko.Transport):  # type: ignore[misc]
 
 
 class ProxyCommandSocket(socket.socket):
-    """A socket that is connected to ProxyCommand. Closing it ends the command.
+    """A socket that is connected to ProxyCommand. Closing it terminates the command.
 
     Source: ssh_config(5), ProxyCommand: a shell runs it with `exec`; its input and output are the connection.
-    paramiko closes a socket in its own thread and in the caller's, at times at once: a lock lets in one of them.
+    paramiko may close a socket from its own thread and the caller's at the same time, hence the lock.
     """
 
     def __init__(self, command: str) -> None:

@@ -76,7 +76,7 @@ def open_service(channel: paramiko.Channel, service: str, silence_s: float) -> N
 
     Raises:
         RequestRefused: The server does not have the subsystem.
-        TimeoutError: The server does not answer.
+        TimeoutError: The server does not respond.
         paramiko.SSHException, EOFError, OSError: The connection broke.
     """
     deadline = time.monotonic() + silence_s
@@ -152,9 +152,9 @@ class Exchange:
             channel.close()
             errors.join(QUIET_S)
         if self._timed_out:
-            raise TimeoutError("no end in time")
+            raise TimeoutError("the command did not exit in time")
         if channel.exit_status < 0:
-            raise EOFError("it was closed before the command ended")
+            raise EOFError("it was closed before the command exited")
         return int(channel.exit_status)
 
     def _read(self, receive: Any, write: Any) -> None:

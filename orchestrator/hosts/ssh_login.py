@@ -22,7 +22,7 @@ PERSON_S = 120.0
 def error_text(err: BaseException) -> str:
     """Return an error of paramiko or of the operating system in plain words."""
     if isinstance(err, TimeoutError):
-        return str(err) or "no answer in time"
+        return str(err) or "timed out"
     if isinstance(err, OSError) and err.strerror:
         return err.strerror
     if "protocol banner" in str(err) or "protocol version" in str(err):  # another service, or closed at once
@@ -46,14 +46,14 @@ def log_in(transport: paramiko.Transport, hop: Hop, keyring: Keyring) -> None:
                 more_methods = transport.auth_publickey(hop.user, key)
             except paramiko.BadAuthenticationType as err:
                 raise HostAuthFailed(
-                    f"{_login(hop)}: the host takes no keys, but {', '.join(err.allowed_types)}",
+                    f"{_login(hop)}: the host does not accept keys, only {', '.join(err.allowed_types)}",
                     remedy=f"allow keys for {hop.user}: see PubkeyAuthentication in the sshd_config of {hop.alias}",
                 ) from err
             except BROKEN as err:
                 why = str(err)
                 refused.append(name)
             if "publickey" in more_methods:
-                refused.append(f"{name}, but it needs a second key, too")
+                refused.append(f"{name}, but a second key is required")
             elif more_methods:
                 _answer_questions(transport, hop, keyring.secrets, more_methods)
             if transport.is_authenticated():
@@ -64,7 +64,7 @@ def log_in(transport: paramiko.Transport, hop: Hop, keyring: Keyring) -> None:
 
 
 def _login(hop: Hop) -> str:
-    return f"{hop.alias}: {hop.user} cannot log in at {hop.address}"
+    return f"{hop.alias}: cannot log in to {hop.address} as {hop.user}"
 
 
 def _login_failed(
@@ -74,7 +74,7 @@ def _login_failed(
     if closed and len(refused) <= 1:
         return HostUnreachable(
             f"{hop.alias} ({hop}) closed the connection during the login: {why}",
-            remedy=f"too many connections at once? See MaxStartups and the log of sshd on {hop.alias}",
+            remedy=f"there may be too many connections at once; check MaxStartups and the sshd log on {hop.alias}",
         )
     if unusable and not refused:
         remedies = "\n".join(dict.fromkeys(err.remedy for err in unusable))
@@ -82,8 +82,8 @@ def _login_failed(
     if refused:
         tried = f"tried {', '.join(refused)}"
     else:
-        files = "".join(f", and there is no file such as {path}" for path in hop.key_files[:1])
-        tried = f"there is none to try: no agent has a key{files}"
+        files = "".join(f", and {path} does not exist" for path in hop.key_files[:1])
+        tried = f"none to try: no agent has a key{files}"
     details = [str(err) for err in unusable]
     if closed:
         details.insert(0, f"it closed the connection after {len(refused)} keys: see MaxAuthTries in its sshd_config")
@@ -91,8 +91,11 @@ def _login_failed(
     else:
         if why and "failed" not in why.lower():
             details.insert(0, why)
-        remedy = f"{hop.by_hand}   # then set User and IdentityFile for {hop.alias} in ~/.ssh/config; see `ssh-add -l`"
-    text = "; ".join([f"{_login(hop)}: the host takes none of our keys ({tried})", *details])
+        remedy = (
+            f"set User and IdentityFile for {hop.alias} in ~/.ssh/config, and check `ssh-add -l`\n"
+            f"to debug: {hop.debug_command}"
+        )
+    text = "; ".join([f"{_login(hop)}: no key was accepted ({tried})", *details])
     return HostAuthFailed(text, remedy=remedy)
 
 
@@ -104,23 +107,24 @@ def _answer_questions(transport: paramiko.Transport, hop: Hop, secrets: Secrets,
         intro = "".join(f"{text}\n" for text in (title, instructions) if text.strip())
         return [secrets.code(f"{intro}{hop.alias}: {question.strip().rstrip(':')}") for question, _ in questions]
 
-    needs = f"{_login(hop)}: it takes the key, and wants {', '.join(methods)}, too"
+    needs = f"{_login(hop)}: the key was accepted, but the host also requires {', '.join(methods)}"
     control_master = (
-        f"for a jump host: let ssh hold the connection, by ControlMaster and `ProxyCommand ssh -W %h:%p {hop.alias}`"
+        f"for a jump host, let ssh keep the connection with ControlMaster and `ProxyCommand ssh -W %h:%p {hop.alias}`"
     )
     if not {"keyboard-interactive", "password"} & set(methods):
         raise HostAuthFailed(f"{needs}, which is not supported", remedy=control_master)
     if not secrets.attended:
         raise HostAuthFailed(
-            f"{needs}, and there is nobody to ask", remedy=f"run this command on a terminal; or {control_master}"
+            f"{needs}, and there is no terminal to ask on",
+            remedy=f"run this command in a terminal; or {control_master}",
         )
     transport.auth_timeout = PERSON_S
     try:
         if "keyboard-interactive" in methods:
             transport.auth_interactive(hop.user, answer)
         else:
-            transport.auth_password(hop.user, secrets.code(f"{hop.alias}: password of {hop.user}"), fallback=False)
+            transport.auth_password(hop.user, secrets.code(f"{hop.alias}: password for {hop.user}"), fallback=False)
     except BROKEN as err:
         raise HostAuthFailed(
-            f"{needs}: the answer was refused ({error_text(err)})", remedy="repeat, with a new code"
+            f"{needs}: the answer was rejected ({error_text(err)})", remedy="try again with a new code"
         ) from err

@@ -5,7 +5,7 @@ set -eu; umask 077
 dir=$(dirname -- "$path")
 new=$(mktemp -- "$dir/.$(basename -- "$path").XXXXXX")
 at_exit 'rm -f -- "$new"'
-exec 3> "$new"  # opened before the mode may forbid to write
+exec 3> "$new"  # opened first, because the mode may not allow writing
 [ -z "$owner" ] || chown -- "$owner" "$new"
 chmod -- "$mode" "$new"
 cat >&3

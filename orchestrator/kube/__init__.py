@@ -1,1 +1,1 @@
-"""The Kubernetes API: the only place that speaks HTTP to it, and that knows the client library."""
+"""The Kubernetes API. No other package sends HTTP requests to it or imports the client library."""

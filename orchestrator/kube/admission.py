@@ -12,7 +12,7 @@ from orchestrator.text import without_preamble
 
 
 class RefusedBy(Enum):
-    """What refuses a pod."""
+    """What rejects a pod."""
 
     RBAC = auto()  # the user lacks a permission, which says nothing about the pod
     QUOTA = auto()  # a ResourceQuota is full, until another pod is gone
@@ -36,7 +36,7 @@ _MESSAGES = (
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """Why a pod is refused."""
+    """Why a pod is rejected."""
 
     by: RefusedBy
     message: str

@@ -1,4 +1,4 @@
-"""Quote what Kubernetes says about pods that are not ready or missing: conditions first, then events."""
+"""Quote what Kubernetes reports about pods that are not ready or missing: conditions first, then events."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from orchestrator.kube.model import Budget, Pod, Workload
 from orchestrator.kube.protocols import KubeReader
 from orchestrator.kube.selectors import Selector
 
-#: How many pods or controllers are looked into. Those of one application mostly have the same cause.
+#: How many pods or controllers are inspected. Pods of one workload usually share the same cause.
 MOST = 3
 
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """What Kubernetes says about an object."""
+    """What Kubernetes reports about an object."""
 
     of: str  # the name of a pod, or the kind and the name of a controller
     says: str  # the whole message
@@ -27,11 +27,11 @@ class Cause:
 
 
 def find_causes(reader: KubeReader, unready: Iterable[Pod], waiting: Iterable[Pod]) -> tuple[Cause, ...]:
-    """Return why pods are not ready, or why their controllers create none. Each message comes once.
+    """Return why pods are not ready, or why their controllers create none. Each message appears once.
 
-    `unready` should be ready. `waiting` wait for others of their applications: their controllers are asked about if no
-    pod is unready, because then pods are missing. Each object without a message in its status costs a request for
-    events. A user who may not read events gets the messages of conditions only.
+    `unready` are pods that should be ready. `waiting` are pods that wait for other pods of their workload. If no pod is
+    unready, those other pods are missing, so their controllers are inspected. Each object without a message in its
+    status costs one request for events. A user who cannot read events gets only the messages of conditions.
     """
     found: dict[str, Cause] = {}
     starting = [pod for pod in unready if pod.deleting_since is None]
@@ -47,7 +47,7 @@ def find_causes(reader: KubeReader, unready: Iterable[Pod], waiting: Iterable[Po
 
 
 def why_short(reader: KubeReader, workload: Workload) -> str:
-    """Return what Kubernetes says about the pods that a ReplicaSet or StatefulSet lacks; "" if it says nothing."""
+    """Return why a ReplicaSet or StatefulSet is short of pods; "" if Kubernetes reports no reason."""
     if workload.failure:
         return workload.failure
     pods = (p for p in pods_in(reader, workload.namespace) if p.controller and p.controller.uid == workload.uid)
@@ -68,20 +68,20 @@ def find_warnings(reader: KubeReader, pods: Iterable[Pod]) -> tuple[Cause, ...]:
 
 
 def remedies(causes: Iterable[Cause]) -> list[str]:
-    """Return what removes these causes."""
-    # Source: core/v1 `topologySpreadConstraints[].nodeTaintsPolicy`: by default Ignore, so that a cordoned node counts
-    # as an empty place that has to be filled first.
+    """Return the hints for these causes."""
+    # Source: core/v1 `topologySpreadConstraints[].nodeTaintsPolicy`: the default is Ignore, so a cordoned node counts
+    # as an empty domain that has to be filled first.
     found = dict.fromkeys("topology spread" in cause.says for cause in causes)
     spread = (
-        "set `nodeTaintsPolicy: Honor` in the topologySpreadConstraints of these pods, or a cordoned node counts as"
-        " empty; then resume"
+        "set `nodeTaintsPolicy: Honor` in the topologySpreadConstraints of these pods, so that a cordoned node does"
+        " not count as empty; then resume"
     )
-    return [spread if each else "remove the cause that Kubernetes names above, then resume" for each in found]
+    return [spread if each else "fix the cause that Kubernetes reports above, then resume" for each in found]
 
 
 def newest_warning(reader: KubeReader, namespace: str, uid: str) -> str:
     """Return the newest event about an object if the event is a warning; "" without permission."""
     try:
         return reader.warning(namespace, uid)
-    except ApiError:  # without permission, or for a moment: the cause is only a help
+    except ApiError:  # forbidden or temporary; the cause is optional
         return ""

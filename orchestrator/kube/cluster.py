@@ -42,7 +42,7 @@ from orchestrator.kube.model import (
 from orchestrator.kube.policy_engines import identity_engine, is_foreign_policy
 from orchestrator.kube.protocols import Denied, EvictionAnswer, TryLater
 from orchestrator.kube.recent import NODES, RecentReads
-from orchestrator.kube.startup import StartupDetector
+from orchestrator.kube.startup import STARTING, StartupDetector
 from orchestrator.kube.wirepods import PodObject
 
 if TYPE_CHECKING:
@@ -52,13 +52,13 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 F = TypeVar("F")
 
-#: The timeout of one request. Evictions were seen to take 11 s where many pods share a budget.
+#: The timeout of one request. An eviction can take 11 s when many pods share a PDB.
 REQUEST_TIMEOUT_S = 30.0
-#: The largest part of the patience that one attempt may take.
+#: The largest share of the retry period that one attempt may take.
 ATTEMPT = 0.8
-#: Results are reused for so long, unless this process has changed something since.
+#: Results are reused for this long, unless this process has changed something since.
 FRESH_S = 1.0
-#: The same for budgets, which this process never changes. Where their numbers matter, they come from a watch.
+#: The same for PDBs, which this process never changes. Where their numbers matter, they come from a watch.
 FRESH_BUDGETS_S = 5.0
 #: kubectl's `--chunk-size`.
 CHUNK_SIZE = 500
@@ -69,7 +69,7 @@ STRATEGIC_MERGE_PATCH = "application/strategic-merge-patch+json"
 INVALID = 422
 #: The statuses with which RBAC and admission refuse a request.
 _REFUSED = (400, 403, INVALID)
-#: The timeout of a dry run. A webhook that does not respond would delay the answer by up to 30 s.
+#: The timeout of a dry run. A webhook that does not respond would delay the response by up to 30 s.
 CHECK_TIMEOUT_S = 3.0
 
 _NODE = decoder(wire.NodeObject)
@@ -147,7 +147,7 @@ class ApiReader:
         return budgets
 
     def _list_budgets(self) -> tuple[list[wire.BudgetObject], str]:
-        return self._list(watch.BUDGETS, wire.BudgetObject, {}, "list disruption budgets")
+        return self._list(watch.BUDGETS, wire.BudgetObject, {}, "list PodDisruptionBudgets")
 
     def workloads(self) -> tuple[Workload, ...]:
         return tuple(
@@ -238,7 +238,7 @@ class ApiReader:
         return read_refusal(found.status.failure) if found and found.status.failure else None
 
     def _controller(self, namespace: str, name: str, kind: str) -> wire.ControllerObject | None:
-        """Read a controller with the verb `list`, which the roles of this program have."""
+        """Read a controller with the verb `list`, because the generated roles do not grant `get`."""
         query, what = {"fieldSelector": f"metadata.name={name}"}, f"read {kind.lower()} {namespace}/{name}"
         try:
             found, _ = self._list(_workloads_path(kind, namespace), wire.ControllerObject, query, what)
@@ -255,7 +255,7 @@ class ApiReader:
         except ApiError:
             return None
         status = wire.read_status(answer.body) if answer.status >= 400 else None
-        if status is None or "metadata.uid" in status.message:  # another pod has its name by now
+        if status is None or "metadata.uid" in status.message:  # another pod has taken its name
             return None
         refusal = read_refusal(status.message)
         return refusal if answer.status in _REFUSED or refusal.by is RefusedBy.OUTAGE else None
@@ -270,7 +270,7 @@ class ApiReader:
         self._recent = RecentReads(self._clock.now)
 
     def document(self, path: str, kind: msgspec.json.Decoder[T], *, accept: str) -> T:
-        """Read a document that is not an object of the API, such as the list of its groups."""
+        """Read a document that is not an API object, such as the list of API groups."""
         what = f"read {path}"
         return self._parse(kind, self._get(path, {}, what, accept=accept), what)
 
@@ -302,7 +302,7 @@ class ApiReader:
             return ()
         path = f"/api/v1/namespaces/{quote(budget.namespace)}/pods"
         query = _selecting(str(budget.selector))
-        return tuple(p.fact() for p in self._list(path, PodObject, query, f"list the pods of budget {budget.key}")[0])
+        return tuple(p.fact() for p in self._list(path, PodObject, query, f"list the pods of PDB {budget.key}")[0])
 
     def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None:
         api, kind, ours = wireevictions.API, wireevictions.EvictionObject, wireevictions.REQUESTER
@@ -324,7 +324,7 @@ class ApiReader:
     def watch_objects(
         self, path: str, kind: type[watch.O], selector: str = ""
     ) -> AbstractContextManager[Iterator[watch.Change[watch.O]]]:
-        """List and watch all objects of a kind. Unlike the other watches, this one tells of its gaps."""
+        """List and watch all objects of a kind. Unlike the other watches, this one reports its gaps."""
         query = _selecting(selector)
         return watch.objects(
             self._session, path, query, kind, lambda: self._list(path, kind, query, f"list {path.rpartition('/')[2]}")
@@ -348,7 +348,7 @@ class ApiReader:
     def _list_as(
         self, convert: Callable[[T], F], path: str, kind: type[T], query: dict[str, str], what: str, **request: Any
     ) -> tuple[list[F], str]:
-        """Do the same, and convert each page before the next is read: facts need less memory."""
+        """Like `_list`, but convert each page before reading the next one, which needs less memory."""
         # Source: API concepts, "Retrieving large results sets in chunks": 410 on a later page means that the list has
         # expired; it then starts again, without pages.
         pages = decoder(wire.ListObject[kind])  # type: ignore[valid-type]
@@ -368,13 +368,14 @@ class ApiReader:
             paging["continue"] = page.metadata.continue_
 
     def _retried(self, policy: retry.Policy, attempt: Callable[[], T]) -> T:
-        deadline = self._clock.now() + self._patience_s
-        return retry.call(policy, attempt, clock=self._clock, deadline=deadline, scheduled=report_retries(self._sink))
+        return self._session.with_retries(
+            policy, attempt, clock=self._clock, patience_s=self._patience_s, scheduled=report_retries(self._sink)
+        )
 
     def _attempt(self, method: str, path: str, what: str, **request: Any) -> Response:
         """Send one request, and raise an error unless it succeeds, or has the status `accepted`."""
         accepted = request.pop("accepted", None)
-        # If one of several API servers hangs, this leaves time to ask another one.
+        # If one of several API servers hangs, this leaves time to try another one.
         timeout_s = min(request.pop("timeout_s", REQUEST_TIMEOUT_S), ATTEMPT * self._patience_s)
         answer = self._session.send(method, path, timeout_s=timeout_s, **request)
         if answer.status < 300 or answer.status == accepted:
@@ -402,7 +403,7 @@ class _ChangeRequests(ApiReader):
             return TryLater(str(err)) if err.retryable else Denied(str(err), err.remedy)
         result = evictions.read(answer.status, answer.headers, answer.body, pod)
         if answer.status == 403 and isinstance(result, Denied) and self._startup.in_progress():
-            return TryLater("the API server has just started and has not loaded its permissions yet")
+            return TryLater(STARTING)
         return result
 
     def would_evict(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
@@ -460,7 +461,7 @@ class ApiWriter(_ChangeRequests):
 
     def _taint(self, node: Node, old: Taint, new: list[Taint]) -> None:
         """Replace the taints with the key and the effect of `old`."""
-        # Source: core/v1 NodeSpec: a patch replaces the whole list, so it names the version of the node that it is for.
+        # Source: core/v1 NodeSpec: a patch replaces the whole list, so it has to carry the node's resource version.
         # The node lifecycle controller changes taints, too: after a conflict, read the node and patch it again.
         path = f"/api/v1/nodes/{quote(node.name)}"
 
@@ -490,10 +491,10 @@ class ApiWriter(_ChangeRequests):
         return self._patch_pod(pod, _relabeled(pod, labels, record))
 
     def note_replacement(self, pod: Pod, old: Pod) -> bool:
-        """Record on `pod` that it serves in the place of `old`. Return False if `pod` is gone.
+        """Record on `pod` that it replaces `old`. Return False if `pod` is gone.
 
-        The budget of both counts its pods anew then. Source: `pkg/controller/disruption/disruption.go`, updatePod and
-        deletePod look for the budget by the labels that a pod has now, so nobody notices that `old` has lost them.
+        This forces the status of their PDB to be recalculated. Source: `pkg/controller/disruption/disruption.go`:
+        updatePod and deletePod find the PDB by a pod's current labels, so they miss that `old` has lost its labels.
         """
         return self._patch_pod(pod, {"uid": pod.uid, "annotations": {REPLACES_ANNOTATION: old.name}}) is not None
 
@@ -521,8 +522,8 @@ class ApiWriter(_ChangeRequests):
     def _schedule(self, node: Node, spec: dict[str, Any], record: str | None) -> Node:
         """Patch the node, with the resource version that was read.
 
-        Kubelets update their node every few minutes. After a conflict, read the node and patch it again, unless
-        somebody else has cordoned or uncordoned it. If the node already is as wanted, an earlier patch succeeded and
+        Kubelets update their node every few minutes. After a conflict, read the node and patch it again, unless someone
+        else has cordoned or uncordoned it. If the node is already in the desired state, an earlier patch succeeded and
         its response was lost.
         """
         latest, aim = node, (node.uid, spec["unschedulable"] is True, wire.read_cordon(record))
@@ -592,9 +593,9 @@ class ApiDryRun(_ChangeRequests):
 def _relabeled(pod: Pod, labels: Mapping[str, str | None], record: MoveRecord | None) -> dict[str, Any]:
     """Return the metadata of a patch that sets or removes labels of `pod`, and records the move.
 
-    A pod that leaves its ReplicaSet keeps it as an owner that is not a controller. Otherwise, others take it for a pod
-    that somebody left behind, and delete it. Source: Argo CD, `gitops-engine/pkg/cache/cluster.go`,
-    GetManagedLiveObjs; Kyverno's policy `cleanup-bare-pods`.
+    A pod that leaves its ReplicaSet keeps it as a non-controlling owner. Otherwise other tools treat it as an orphan
+    and delete it. Source: Argo CD, `gitops-engine/pkg/cache/cluster.go`, GetManagedLiveObjs; Kyverno's policy
+    `cleanup-bare-pods`.
     """
     metadata: dict[str, Any] = {
         "uid": pod.uid,
@@ -608,7 +609,7 @@ def _relabeled(pod: Pod, labels: Mapping[str, str | None], record: MoveRecord | 
 
 
 def _workloads_path(kind: str, namespace: str = "") -> str:
-    """Return where the workloads of a kind are listed: those of a namespace, or all."""
+    """Return the path that lists the workloads of a kind, in one namespace or in all."""
     version = _WORKLOADS[kind]
     root = f"/apis/{version}" if "/" in version else f"/api/{version}"
     scope = f"/namespaces/{quote(namespace)}" if namespace else ""

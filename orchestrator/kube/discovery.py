@@ -25,7 +25,7 @@ _TWICE = {("events.k8s.io", "events"): ""}
 
 @dataclass(frozen=True, slots=True)
 class ResourceType:
-    """A kind of objects, in the version of its group that the server prefers."""
+    """A resource type, in the version of its group that the server prefers."""
 
     group: str  # "" for the core group
     version: str
@@ -34,7 +34,7 @@ class ResourceType:
     namespaced: bool
     verbs: frozenset[str]
     aliases: frozenset[str] = frozenset()  # the singular and short names, such as `deploy`
-    #: All versions that the server has, the preferred one first.
+    #: All versions that the server serves, the preferred one first.
     versions: tuple[str, ...] = field(default=(), compare=False)
 
     @property
@@ -54,13 +54,13 @@ class ResourceType:
         return "/".join([*parts, self.name, *([quote(name, safe="")] if name else [])])
 
     def is_called(self, text: str) -> bool:
-        """Whether a person means this kind: `deploy`, `Deployment`, `deployments.apps`, `deployments.v1.apps`."""
+        """Whether `text` refers to this kind: `deploy`, `Deployment`, `deployments.apps`, `deployments.v1.apps`."""
         name, _, group = text.lower().partition(".")
         known = {self.name, self.kind.lower(), *self.aliases}
         return name in known and group in ("", self.group, f"{self.version}.{self.group}")
 
     def is_selected_by(self, text: str) -> bool:
-        """Whether a person means this kind, or its whole API group."""
+        """Whether `text` refers to this kind, or to its whole API group."""
         return bool(text) and (self.is_called(text) or self.group == text)
 
 
@@ -106,15 +106,15 @@ class _Groups(Wire):
 
 
 def discover(reader: ApiReader, roots: Iterable[str] = ("/api", "/apis")) -> Discovery:
-    """List the kinds whose objects can be listed, each once. `/api` has the core group, `/apis` all others."""
+    """List the kinds whose objects can be listed, each once. `/api` serves the core group, `/apis` all others."""
     types: dict[tuple[str, str], ResourceType] = {}
     failed: dict[str, str] = {}
     for path in roots:
         answer = reader.document(path, decoder(_Groups), accept=AGGREGATED)
         if answer.kind != "APIGroupDiscoveryList":
             raise FactUnreadable(
-                "the API server does not list its kinds in one document",
-                remedy="this needs Kubernetes 1.30 or later, without a proxy that changes the header Accept",
+                "the API server does not support aggregated discovery",
+                remedy="use Kubernetes 1.30 or later, and no proxy that changes the Accept header",
             )
         for group in answer.items or ():
             for version in group.versions or ():  # the preferred one first
@@ -123,14 +123,14 @@ def discover(reader: ApiReader, roots: Iterable[str] = ("/api", "/apis")) -> Dis
                     versions = (*preferred.versions, known.version)
                     types[known.group, known.name] = replace(preferred, versions=versions)
                 if version.freshness == "Stale":
-                    failed[f"{group.metadata.name}/{version.version}"] = "its API server does not answer"
+                    failed[f"{group.metadata.name}/{version.version}"] = "its API server is not responding"
     return Discovery(
         tuple(known for key, known in sorted(types.items()) if (_TWICE.get(key), key[1]) not in types), failed
     )
 
 
 def _types(group: str, version: _Version) -> Iterator[ResourceType]:
-    """Yield the kinds of a version that can be listed. Those of a server that does not answer may be out of date."""
+    """Yield the listable kinds of a version. Skip a stale version, whose kinds may be out of date."""
     for resource in version.resources or ():
         if version.freshness != "Stale" and "list" in (resource.verbs or ()):
             yield ResourceType(

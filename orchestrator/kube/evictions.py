@@ -1,4 +1,4 @@
-"""Build evictions and deletions of pods, and interpret the answers."""
+"""Build pod eviction and deletion requests, and interpret the responses."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from collections.abc import Mapping
 from typing import Any
 from urllib.parse import quote
 
-from orchestrator.kube.failures import message, retry_after
+from orchestrator import suggest
+from orchestrator.kube.failures import message, missing_permission_remedy, retry_after
 from orchestrator.kube.model import Pod
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, EvictionAnswer, Gone, TryLater
 from orchestrator.kube.wire import Status, read_status
@@ -44,14 +45,15 @@ def request(pod: Pod, *, grace_s: int | None, evict: bool, dry_run: bool) -> tup
     return "POST", f"{path}/eviction", body
 
 
-def read(  # noqa: PLR0911  a table, one row a meaning
+def read(  # noqa: PLR0911  a table with one row for each outcome
     status: int, headers: Mapping[str, str], body: bytes, pod: Pod
 ) -> EvictionAnswer:
-    """Interpret the answer to an eviction or a deletion of `pod`."""
-    # Source: `pkg/registry/core/pod/storage/eviction.go` of Kubernetes 1.37: for an exhausted budget, and for a budget
-    # that its controller has not processed (`Retry-After: 10`), the answer is 429 with the cause `DisruptionBudget`. A
-    # conflict on the budget object is 409. Priority and fairness answers 429 in plain text (`priority-and-fairness.go`,
-    # tooManyRequests). A Status with 429 and another cause comes from a webhook that needs more time for this pod.
+    """Interpret the response to an eviction or a deletion of `pod`."""
+    # Source: `pkg/registry/core/pod/storage/eviction.go` of Kubernetes 1.37: for an exhausted PDB, and for one that its
+    # controller has not processed (`Retry-After: 10`), the response is 429 with the cause `DisruptionBudget`. A
+    # conflict on the PDB object is 409. Priority and fairness responds with 429 in plain text
+    # (`priority-and-fairness.go`, tooManyRequests). A Status with 429 and another cause comes from a webhook that needs
+    # more time for this pod.
     if status < 300:
         return Evicted()
     status_object = read_status(body)
@@ -71,7 +73,7 @@ def read(  # noqa: PLR0911  a table, one row a meaning
             name = _BUDGET_NAME.search(causes[BUDGET_CAUSE])
             return BudgetExhausted(causes[BUDGET_CAUSE], name[1] if name else "", after)
         case 429 if status_object is None:
-            return TryLater("the API server asks for less load", after, overloaded=True)
+            return TryLater("the API server is throttling requests", after, overloaded=True)
         case 403 if NAMESPACE_CAUSE in causes:
             return TryLater(f"namespace {pod.namespace} is terminating", after)
         case 403 if _UNSEEN_EVICTIONS in text:
@@ -86,12 +88,12 @@ def read(  # noqa: PLR0911  a table, one row a meaning
 
 def _remedy(status: int, text: str, pod: Pod) -> str:
     if denied := _DENIED_BY.search(text):
-        return f"the cluster's own rules forbid it: ask whoever runs {denied[1]}, or wait until it allows it"
+        return f"ask the owner of {denied[1]} to allow the eviction, or wait until it does"
     if status == 401:
-        return "the credentials are wrong, revoked or expired: log in again, then `orchestrator resume last`"
+        return f"the credentials are invalid or expired; log in again, then run: {suggest.orchestrator('resume last')}"
     if status == 403:
-        return "ask for the permission; `orchestrator help rbac` lists what each command needs"
-    return f"see why the server refuses it: `kubectl get pod -n {pod.namespace} {pod.name} -o yaml`"
+        return missing_permission_remedy()
+    return f"inspect the pod: {suggest.kubectl('get pod -n', pod.namespace, pod.name, '-o', 'yaml')}"
 
 
 def _missing(status_object: Status | None, text: str) -> EvictionAnswer:
@@ -99,5 +101,5 @@ def _missing(status_object: Status | None, text: str) -> EvictionAnswer:
     if status_object and status_object.details and status_object.details.kind == "pods":
         return Gone()
     return Denied(
-        text, "Kubernetes has the eviction API since 1.22: is the server older, or does a proxy answer for it?"
+        text, "the eviction API requires Kubernetes 1.22; check the server's version, and any proxy in front of it"
     )

@@ -23,10 +23,10 @@ def of_bundle(encoded: bytes) -> float | None:
 
 
 def of_token(token: str) -> float | None:
-    """Return the `exp` of a JWT; None for other tokens, whose end only the server knows."""
+    """Return the `exp` of a JWT; None for other tokens, whose expiry only the server knows."""
     try:
         claims = token.split(".")[1]
-        end = float(json.loads(base64.urlsafe_b64decode(claims + "=" * (-len(claims) % 4)))["exp"])
+        expires = float(json.loads(base64.urlsafe_b64decode(claims + "=" * (-len(claims) % 4)))["exp"])
     except (IndexError, ValueError, KeyError, TypeError):
         return None
-    return end if 0 < end < _NO_YEAR else None
+    return expires if 0 < expires < _NO_YEAR else None

@@ -1,6 +1,6 @@
-"""Turn failed responses into errors with a remedy.
+"""Turn failed responses into errors with a hint.
 
-Messages are shortened. A body that is not a Status is never shown: the page of a proxy may contain secrets.
+Messages are shortened. A body that is not a Status is never shown, because a proxy's page may contain secrets.
 """
 
 from __future__ import annotations
@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Mapping
 
+from orchestrator import suggest
 from orchestrator.errors import (
     ApiConflict,
     ApiError,
@@ -21,28 +22,23 @@ from orchestrator.kube.kubeconfig import Choice
 from orchestrator.kube.wire import Status, read_status
 
 MESSAGE_LIMIT = 256
-#: Source: etcd, `rpctypes.ErrGRPCNoSpace`. API servers pass it on with status 500, and it lasts until somebody acts.
+#: Source: etcd, `rpctypes.ErrGRPCNoSpace`. API servers pass it on with status 500. It does not clear by itself.
 _FULL = "mvcc: database space exceeded"
-#: The answer of a TLS server to plain HTTP. Source: Go, `net/http`.
+#: The response of a TLS server to plain HTTP. Source: Go, `net/http`.
 _PLAIN = b"Client sent an HTTP request to an HTTPS server"
-_DOWN = (ApiUnreachable, "is the control plane healthy? try again")
+#: From a gateway, or from a server that is starting or stopping, or whose etcd or webhook does not respond.
+_UNAVAILABLE = (500, 502, 503, 504)
 _KINDS: Mapping[int, tuple[type[ApiError], str]] = {
-    401: (ApiUnauthorized, "they are invalid, revoked or expired: fetch a new kubeconfig or log in again"),
-    403: (ApiForbidden, "ask for the permission; `orchestrator help rbac` lists what each command needs"),
+    401: (ApiUnauthorized, "they are invalid, revoked or expired: log in again, or get a new kubeconfig"),
     404: (ApiNotFound, "check the name and the context"),
-    409: (ApiConflict, "another client changed the object at the same time: repeat the command"),
-    429: (ApiThrottled, "the API server is overloaded: try later"),
-    # From a gateway, or from a server that is starting or stopping, or whose etcd or webhook does not answer.
-    500: _DOWN,
-    502: _DOWN,
-    503: _DOWN,
-    504: _DOWN,
+    409: (ApiConflict, "another client changed the object at the same time; run the command again"),
+    429: (ApiThrottled, "the API server is overloaded; try again later"),
 }
 
 
-#: The remedy for ended certificates of kubeadm. All end on the same day: with a new one for the API server only, that
-#: server could not log in to etcd any more.
-RENEWAL = "orchestrator certificates renew"
+#: The fix for expired kubeadm certificates. They all expire on the same day, so an API server with only a new serving
+#: certificate could no longer connect to etcd.
+RENEWAL = suggest.orchestrator("certificates renew")
 #: Source: "Certificate Management" in the documentation of each.
 RENEWAL_BY_RESTART = "k3s and RKE2 renew them when their service restarts"
 
@@ -50,14 +46,14 @@ RENEWAL_BY_RESTART = "k3s and RKE2 renew them when their service restarts"
 def from_response(status: int, headers: Mapping[str, str], body: bytes, what: str, choice: Choice) -> ApiError:
     """Return the error for a failed response. `what` is the request in words, such as `read node n1`."""
     status_object = read_status(body)
-    kind, remedy = _KINDS.get(status, (ApiError, "see the API server's message"))
+    kind, remedy = _classify(status)
     if status_object and _FULL in status_object.message:
-        kind, remedy = ApiError, "free space in etcd, then: orchestrator etcd disarm"
+        kind, remedy = ApiError, f"free up space in etcd, then run: {suggest.orchestrator('etcd disarm')}"
     text = f"cannot {what}: {message(status_object, status)}"
     if status == 400 and _PLAIN in body:
-        remedy = f"write https:// before the server of cluster {choice.cluster} in the kubeconfig"
+        remedy = f"in the kubeconfig, put https:// in front of the server of cluster {choice.cluster}"
     if status == 401:
-        text = f"the cluster does not accept the credentials of context {choice.context or 'in-cluster'}"
+        text = f"the cluster rejected the credentials of context {choice.context or 'in-cluster'}"
     return kind(
         text,
         remedy=remedy,
@@ -65,6 +61,25 @@ def from_response(status: int, headers: Mapping[str, str], body: bytes, what: st
         reason=status_object.reason if status_object else "",
         retry_after_s=retry_after(headers, status_object) if kind.retryable else None,
     )
+
+
+def _classify(status: int) -> tuple[type[ApiError], str]:
+    """Return the error class and the hint for an HTTP status."""
+    if status == 403:
+        return ApiForbidden, missing_permission_remedy()
+    if status in _UNAVAILABLE:
+        return ApiUnreachable, outage_remedy()
+    return _KINDS.get(status, (ApiError, "see the API server's message above"))
+
+
+def missing_permission_remedy() -> str:
+    """Return the hint for a 403."""
+    return f"ask for the permission; to see what each command needs: {suggest.orchestrator('help rbac')}"
+
+
+def outage_remedy() -> str:
+    """Return the hint for an API server that is down."""
+    return f"to check the control plane without the API: {suggest.orchestrator('etcd status')}"
 
 
 def message(status_object: Status | None, status: int) -> str:
@@ -84,9 +99,9 @@ def retry_after(headers: Mapping[str, str], status_object: Status | None) -> flo
 
 
 def distrust_remedy(why: str) -> str:
-    """Return the remedy for a server certificate that cannot be verified. `why` is OpenSSL's reason."""
+    """Return the hint for a server certificate that cannot be verified. `why` is OpenSSL's reason."""
     if "has expired" in why or "not yet valid" in why:
-        return f"look at this machine's clock; if it is right: {RENEWAL}\n{RENEWAL_BY_RESTART}"
+        return f"check this machine's clock; if it is correct, run: {RENEWAL}\n{RENEWAL_BY_RESTART}"
     if "mismatch" in why:
-        return "the kubeconfig's server is not a name in that certificate: use one that is, or set tls-server-name"
-    return "the kubeconfig's certificate-authority is not that server's: fetch a fresh kubeconfig"
+        return "in the kubeconfig, use a server name that the certificate lists, or set tls-server-name"
+    return "the CA in the kubeconfig did not issue this certificate; get a new kubeconfig"

@@ -1,4 +1,4 @@
-"""The credentials of a user, renewed as client-go does: an upgrade takes longer than most tokens last."""
+"""A user's credentials, refreshed as client-go does it, because an upgrade outlasts most tokens."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pathlib import Path
 
 import msgspec
 
-from orchestrator import child_process
+from orchestrator import child_process, suggest
 from orchestrator.errors import ApiUnauthorized, ApiUnreachable, BadUsage
 from orchestrator.kube import expiry, kubeconfig, plugins
 from orchestrator.kube.kubeconfig import Choice
@@ -51,11 +51,11 @@ class Identities:
         self._lock = threading.Lock()
         self._files: dict[str, bytes] = {}
         self._given: UserIdentity | None = None
-        self._ends = math.inf
+        self._expires = math.inf
 
     @property
     def authority(self) -> bytes:
-        """The CA certificates of the server; b"" to use those of this machine."""
+        """The server's CA certificates; b"" to use the system's trust store."""
         return self.server.certificate_authority_data or self._file(self.server.certificate_authority)
 
     def current(self) -> UserIdentity:
@@ -68,12 +68,12 @@ class Identities:
             own = self._own()
             if not self.user.plugin or own != UserIdentity():
                 return own
-            if not self._given or time.time() >= self._ends:
+            if not self._given or time.time() >= self._expires:
                 self._given = self._ask(self.user.plugin)
             return self._given
 
     def renewed(self, refused: UserIdentity) -> bool:
-        """Return whether there are other credentials than the refused ones. Run the plugin again for them."""
+        """Return whether newer credentials than the rejected ones exist. This runs the plugin again."""
         with self._lock:
             if self.user.plugin and self._given is refused:
                 self._given = self._ask(self.user.plugin)
@@ -81,10 +81,10 @@ class Identities:
                 self._read_again()
         return self.current() != refused
 
-    def authority_renewed(self) -> bool:
-        """Take over the authorities that the kubeconfig has now, and return whether they are others.
+    def reload_ca(self) -> bool:
+        """Load the CAs that the kubeconfig contains now, and return whether they have changed.
 
-        One of the known ones has to be among them, as during `certificates replace-ca`. Else it is another cluster.
+        They must include a known CA, as they do during `certificates replace-ca`. Otherwise it is a different cluster.
         """
         with self._lock, contextlib.suppress(BadUsage):  # another program is writing the file
             cluster = kubeconfig.again(self._choice).server if self._choice.files else None
@@ -98,7 +98,7 @@ class Identities:
         return False
 
     def _own(self) -> UserIdentity:
-        """Return the credentials in the kubeconfig and in the files that it names."""
+        """Return the credentials in the kubeconfig and in the files that it refers to."""
         user = self.user
         identity = UserIdentity(
             self._provided(user.auth_provider) if user.auth_provider else self._token(),
@@ -107,9 +107,9 @@ class Identities:
             user.client_key_data or self._file(user.client_key),
         )
         if identity.token and identity.basic:
-            raise self._unclear("has a token and a password: only one of them can be sent")
+            raise self._unclear("has both a token and a password, but only one can be sent")
         if bool(identity.certificate) != bool(identity.key):
-            raise self._unclear("has a client-certificate or a client-key, and needs both")
+            raise self._unclear("needs both client-certificate and client-key, but has only one")
         return identity
 
     def _token(self) -> str:
@@ -117,9 +117,9 @@ class Identities:
         if path := self.user.token_file:
             try:
                 token = Path(path).read_text(encoding="utf-8-sig").strip()
-                why = "it is empty"
+                why = "the file is empty"
             except (OSError, UnicodeDecodeError) as err:
-                token, why = "", (isinstance(err, OSError) and err.strerror) or "it is not text in UTF-8"
+                token, why = "", (isinstance(err, OSError) and err.strerror) or "the file is not UTF-8 text"
             self._files[path] = token.encode() or self._files.get(path, b"")
             if not self._files[path] and not self.user.token:
                 raise self._unloadable(f"{path}: {why}")
@@ -147,32 +147,30 @@ class Identities:
             raise
         certificate = given.client_certificate_data.encode()
         stated = given.expiration_timestamp.timestamp() if given.expiration_timestamp else math.inf
-        self._ends = min(stated, expiry.of_certificate(certificate) or math.inf)
+        self._expires = min(stated, expiry.of_certificate(certificate) or math.inf)
         return UserIdentity(given.token, "", certificate, given.client_key_data.encode())
 
     def _provided(self, provider: Provider) -> str:
-        """Return the token of an `auth-provider`. Kubectl renews it in the kubeconfig."""
+        """Return the token of an `auth-provider`. kubectl refreshes it in the kubeconfig."""
         # Source: client-go `plugin/pkg/client/auth`: only the provider oidc is left.
         if provider.name != "oidc":
             raise ApiUnauthorized(
-                f"context {self._choice.context}: its auth-provider {provider.name or 'without a name'} was removed"
-                " from Kubernetes' clients",
-                remedy="fetch a fresh kubeconfig with your cloud's tool: it has a credential plugin in its place",
+                f'context {self._choice.context}: auth-provider "{provider.name}" is no longer supported',
+                remedy="get a new kubeconfig from your cloud provider's CLI; it will use a credential plugin",
             )
-        for renew in (self._read_again, self._have_renewed, None):
+        for renew in (self._read_again, self._refresh_with_kubectl, None):
             token = (self.user.auth_provider or provider).config.get("id-token", "")
             if token and time.time() < (expiry.of_token(token) or math.inf):
                 return token
             if renew:
                 renew()
         raise ApiUnauthorized(
-            f"context {self._choice.context}: the id-token of its auth-provider oidc has ended, and kubectl did not"
-            " renew it",
-            remedy=f"log in again; kubectl --context {self._choice.context} get nodes shows whether that is enough",
+            f"context {self._choice.context}: the OIDC id-token has expired, and kubectl did not refresh it",
+            remedy=f"log in again, then check with: {suggest.kubectl('get nodes')}",
         )
 
-    def _have_renewed(self) -> None:
-        """Let kubectl renew a token. A refresh token works only once, so only one program may write the kubeconfig."""
+    def _refresh_with_kubectl(self) -> None:
+        """Let kubectl refresh the token. A refresh token works only once, so only one program may redeem it."""
         ask = ["kubectl", "--context", self._choice.context, "--request-timeout=10s", "get", "--raw=/version"]
         environ = os.environ | {"KUBECONFIG": os.pathsep.join(map(str, self._choice.files))}
         with contextlib.suppress(OSError, subprocess.TimeoutExpired):
@@ -190,12 +188,12 @@ class Identities:
 
     def _unclear(self, why: str) -> BadUsage:
         return BadUsage(
-            f"context {self._choice.context}: its user {self._choice.user} {why}",
-            remedy=f"repair that user in {', '.join(map(str, self._choice.files))}",
+            f"context {self._choice.context}: user {self._choice.user} {why}",
+            remedy=f"fix that user in {', '.join(map(str, self._choice.files))}",
         )
 
     def _unloadable(self, why: str) -> ApiUnauthorized:
         return ApiUnauthorized(
-            f"context {self._choice.context or 'in-cluster'}: cannot load its credentials: {why}",
-            remedy="check the files that its user and its cluster name in the kubeconfig",
+            f"context {self._choice.context or 'in-cluster'}: cannot load the credentials: {why}",
+            remedy="check the files that the context's user and cluster refer to in the kubeconfig",
         )

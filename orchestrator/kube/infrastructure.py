@@ -41,6 +41,6 @@ def is_system(pod: Pod) -> bool:
 
 
 def find_infrastructure(pods: Collection[Pod], webhooks: Collection[Service]) -> list[Pod]:
-    """Return those of a cluster's pods that are of any of these kinds."""
+    """Return the pods that are CSI drivers, admission webhooks or system components."""
     drivers = csi_namespaces(pods)
     return [pod for pod in pods if pod.namespace in drivers or is_webhook(pod, webhooks) or is_system(pod)]

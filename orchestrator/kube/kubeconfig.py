@@ -30,7 +30,7 @@ class Choice:
     renews: bool = False  # a plugin or, inside a pod, the kubelet renews the credentials
     server: Cluster | None = field(default=None, repr=False)  # the entry of the cluster; None without one
     login: User | None = field(default=None, repr=False)  # the entry of the user; None without one
-    namespace: str = ""  # where objects without a namespace go; "" if the context does not say
+    namespace: str = ""  # the default namespace; "" if the context sets none
 
 
 def files(kubeconfig: str | None) -> tuple[Path, ...]:
@@ -56,7 +56,7 @@ def choose(kubeconfig: str | None, context: str | None) -> Choice:
     wanted = files(kubeconfig)
     existing = _read(wanted)
     if kubeconfig and not existing:
-        raise BadUsage(f"there is no kubeconfig {wanted[0]}", remedy="name an existing file with --kubeconfig")
+        raise BadUsage(f"kubeconfig {wanted[0]} does not exist", remedy="pass an existing file to --kubeconfig")
     if not any(file.current_context or file.clusters or file.users or file.contexts for file in existing.values()):
         return _pod(wanted, existing)
     known = _contexts(existing.values())
@@ -68,7 +68,7 @@ def choose(kubeconfig: str | None, context: str | None) -> Choice:
         hint = f"did you mean {close[0]}? " if close else ""
         places = ", ".join(str(p) for p in existing)
         raise BadUsage(
-            f"there is no context {name!r} in {places}", remedy=f"{hint}pass --context, one of: {_listed(known)}"
+            f"context {name!r} not found in {places}", remedy=f"{hint}pass --context, one of: {_listed(known)}"
         )
     choice = _chosen(existing, name, known[name])
     _refuse_two_clusters(existing, choice)
@@ -83,9 +83,9 @@ def again(choice: Choice) -> Choice:
 
 
 def reaching(files: Sequence[str], context: str) -> str:
-    """Say how to select the cluster of these files and this context. Both are empty inside a pod."""
+    """Return the hint on how to select this context of these files. Both are empty inside a pod."""
     if not files:
-        return "do it where the run was started, in a pod of that cluster"
+        return "run it where the run was started, in a pod of that cluster"
     where = f"pass --kubeconfig {files[0]}" if len(files) == 1 else f"set KUBECONFIG={':'.join(files)} and pass"
     return f"{where} --context {context}"
 
@@ -100,27 +100,30 @@ def _chosen(existing: dict[Path, KubeconfigFile], name: str, context: Context) -
 
 
 def _refuse_two_clusters(existing: dict[Path, KubeconfigFile], choice: Choice) -> None:
-    """Raise if a file that has the context means another cluster by it than the first file with the cluster's name."""
+    """Raise BadUsage if an earlier file shadows the context's cluster with a different cluster of the same name."""
     # Source: kubeadm, `kubeconfig.go`: each cluster is called `kubernetes`, each context `kubernetes-admin@kubernetes`.
-    # kubectl uses the first file's cluster for all of them, without a word.
+    # kubectl silently uses the first file's cluster for all of them.
     holders = [path for path, file in existing.items() if any(c.name == choice.context for c in file.contexts)]
     for path in holders:
         meant = _chosen({path: existing[path]}, choice.context, _contexts([existing[path]])[choice.context]).server
         if meant and choice.server and not _same_cluster(meant, choice.server):
             first = next(p for p, file in existing.items() if any(c.name == choice.cluster for c in file.clusters))
             raise BadUsage(
-                f"context {choice.context} means two clusters: {meant.server} in {path}, but {choice.server.server} by "
-                f"the cluster {choice.cluster} in {first}, which comes first in KUBECONFIG",
+                f"context {choice.context} is ambiguous: its cluster is {meant.server} in {path}, but {first} comes "
+                f"first in KUBECONFIG and defines cluster {choice.cluster} as {choice.server.server}",
                 remedy="use one file: " + " or ".join(f"--kubeconfig {p} --context {choice.context}" for p in holders),
             )
 
 
 def _same_cluster(one: Cluster, other: Cluster) -> bool:
-    """Return whether two entries mean one cluster, perhaps by two addresses."""
-    return one.server == other.server or _authority(one) == _authority(other) != b""
+    """Return whether two entries refer to the same cluster, possibly at different addresses."""
+    if one.server == other.server:
+        return True
+    ca = _read_ca(one)
+    return bool(ca) and ca == _read_ca(other)
 
 
-def _authority(cluster: Cluster) -> bytes:
+def _read_ca(cluster: Cluster) -> bytes:
     with contextlib.suppress(OSError):
         return cluster.certificate_authority_data or Path(cluster.certificate_authority).read_bytes()
     return b""
@@ -135,10 +138,10 @@ def _pod(wanted: Iterable[Path], existing: Iterable[Path]) -> Choice:
         server = f"https://{address}:{os.environ.get('KUBERNETES_SERVICE_PORT', '443')}"
         cluster = Cluster(server=server, certificate_authority=str(SERVICE_ACCOUNT / "ca.crt"))
         login = User(token_file=str(SERVICE_ACCOUNT / "token"))
-        return Choice((), "", "in-cluster", "service account", True, cluster, login)  # noqa: FBT003  its order
+        return Choice((), "", "in-cluster", "service account", True, cluster, login)  # noqa: FBT003  in field order
     empty = f"the kubeconfig {', '.join(map(str, existing))} is empty"
-    missing = f"there is no kubeconfig ({', '.join(map(str, wanted)) or 'KUBECONFIG names none'})"
-    hint = "; write $HOME for ~ in KUBECONFIG" if any(str(path).startswith("~") for path in wanted) else ""
+    missing = f"no kubeconfig found ({', '.join(map(str, wanted)) or 'KUBECONFIG lists no file'})"
+    hint = "; use $HOME instead of ~ in KUBECONFIG" if any(str(path).startswith("~") for path in wanted) else ""
     raise ApiUnreachable(
         f"no cluster: {empty if existing else missing}",
         remedy=f"set KUBECONFIG or pass --kubeconfig{hint}",

@@ -1,4 +1,4 @@
-"""Read one kubeconfig file as kubectl does. The files that it names are not read here.
+"""Read one kubeconfig file as kubectl does. The files that it refers to are not read here.
 
 Source: client-go `tools/clientcmd/api/v1/types.go` and `loader.go`: paths are relative to the kubeconfig; unknown
 fields are ignored.
@@ -113,20 +113,20 @@ def read(path: Path) -> KubeconfigFile | None:
         raise _unreadable(path, err.strerror or type(err).__name__) from err
     except yaml.MarkedYAMLError as err:
         line = err.problem_mark.line + 1 if err.problem_mark else "unknown"
-        problem = (err.problem or "").partition("'")[0].rstrip()  # what is quoted may be a password that begins with !
-        raise _unreadable(path, f"it is not YAML: {problem} in line {line}") from err
+        problem = (err.problem or "").partition("'")[0].rstrip()  # the quoted part may be a password starting with !
+        raise _unreadable(path, f"invalid YAML in line {line}: {problem}") from err
     except (yaml.YAMLError, RecursionError) as err:
-        raise _unreadable(path, "it is not a kubeconfig: it is not text in UTF-8 or UTF-16") from err
+        raise _unreadable(path, "not UTF-8 or UTF-16 text") from err
     except msgspec.ValidationError as err:
-        raise _unreadable(path, f"it is not a kubeconfig: {err}") from err
+        raise _unreadable(path, f"not a kubeconfig: {err}") from err
     if file.kind != "Config":
-        raise _unreadable(path, f"it is not a kubeconfig: its kind is {file.kind}")
-    if wrong := next(_miswritten(raw), ""):
-        raise _unreadable(path, f"{wrong}: capital letters count")
+        raise _unreadable(path, f"not a kubeconfig: its kind is {file.kind}")
+    if wrong := next(_wrong_case(raw), ""):
+        raise _unreadable(path, f"{wrong}: field names are case-sensitive")
     for kind in (file.clusters, file.users, file.contexts):
         names = [entry.name for entry in kind]
         if twice := next((name for name in names if names.count(name) > 1), ""):
-            raise _unreadable(path, f'it has two entries of the same kind that are called "{twice}"')
+            raise _unreadable(path, f'two entries of the same kind are named "{twice}"')
     _resolve(file, path.absolute().parent)
     return file
 
@@ -164,7 +164,7 @@ def _cleaned(value: Any) -> Any:
     }
 
 
-def _miswritten(raw: dict[str, Any]) -> Iterator[str]:
+def _wrong_case(raw: dict[str, Any]) -> Iterator[str]:
     """Yield fields such as `Token`, which differ from known ones only in case and would be ignored."""
     kinds = (("cluster", Cluster), ("user", User), ("context", Context))
     parts = [(entry.get(name, {}), kind) for name, kind in kinds for entry in raw.get(f"{name}s", [])]
@@ -172,7 +172,7 @@ def _miswritten(raw: dict[str, Any]) -> Iterator[str]:
         known = _fields(kind)
         for key in part:
             if known.get(str(key).lower(), key) != key:
-                yield f"it has {key} in place of {known[key.lower()]}"
+                yield f"found {key} instead of {known[key.lower()]}"
 
 
 @functools.cache
@@ -200,4 +200,4 @@ def _absolute(base: Path, path: str) -> str:
 
 
 def _unreadable(path: Path, why: str) -> BadUsage:
-    return BadUsage(f"cannot read the kubeconfig {path}: {why}", remedy="repair the file, or name another")
+    return BadUsage(f"cannot read the kubeconfig {path}: {why}", remedy="fix the file, or use another kubeconfig")

@@ -87,7 +87,7 @@ class KubeLeases:
         """Delete the record if it has not changed."""
         preconditions = {"uid": record.uid, "resourceVersion": record.resource_version}
         body = {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": preconditions}
-        self._send("DELETE", f"{_PATH}/{NAME}", body, "give the run lock back")
+        self._send("DELETE", f"{_PATH}/{NAME}", body, "release the run lock")
 
     def watch(self, since: LeaseRecord, timeout_s: float) -> Iterator[LeaseRecord | None]:
         """Yield changes of the record for `timeout_s`; None if it was deleted.
@@ -107,7 +107,7 @@ class KubeLeases:
             for line in stream.lines():
                 event = self._decode(_EVENT, line, what)
                 if event.type == "ERROR":
-                    raise ApiConflict("the watch of the run lock ended", remedy="it is opened again")
+                    raise ApiConflict("the watch on the run lock was closed", remedy="it will be reopened")
                 yield None if event.type == "DELETED" else self._decode(_LEASE, event.object, what).fact()
         finally:
             stream.close()
@@ -123,7 +123,7 @@ class KubeLeases:
         return answer
 
     def _decode(self, kind: msgspec.json.Decoder[T], sent: bytes | msgspec.Raw, what: str) -> T:
-        """Decode an answer. If something other than the API server answered, that counts as no answer."""
+        """Decode a response. One that is not from an API server counts as no response."""
         return decode_answer(kind, sent, what, self._session.server, ApiUnreachable)
 
 

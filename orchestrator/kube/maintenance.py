@@ -1,4 +1,4 @@
-"""Read what upgrades need from the API: leases, kubeadm's settings, metrics, field managers."""
+"""Read what upgrades need from the API: Leases, kubeadm's configuration, metrics, field managers."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ from orchestrator.kube.wire import ListObject, Wire, read_status
 if TYPE_CHECKING:
     from orchestrator.kube.session import Response
 
-#: The timeout of the request that checks whether the API server answers.
+#: The timeout of the request that checks whether the API server is up.
 GLANCE_S = 5.0
-#: The timeout of a question to a kubelet. The API server itself waits 30 s for a connection.
+#: The timeout of a request to a kubelet. The API server itself waits 30 s for a connection.
 KUBELET_S = 10.0
-#: Errors of the network if nothing is there. Any other, such as a refused connection, comes from a machine that runs.
-_SILENCE = ("i/o timeout", "no route to host", "host is down", "network is unreachable", "does not answer")
-#: The error of a proxy by which API servers reach kubelets. It does not say why, so it is no sign of life.
+#: Errors that mean that nothing is there. Any other, such as a refused connection, comes from a running machine.
+_SILENCE = ("i/o timeout", "no route to host", "host is down", "network is unreachable", "did not respond")
+#: The error of a proxy through which API servers reach kubelets. It gives no reason, so it is not a sign of life.
 #: Source: k3s, `pkg/daemons/control/tunnel.go`: 502 if the agent has no tunnel to this server; RKE2 has the same.
 NO_TUNNEL = "proxy error from "
-#: Errors of Go's `crypto/tls` and `crypto/x509`. A kubelet whose serving certificate nobody has approved has none.
+#: Errors of Go's `crypto/tls` and `crypto/x509`. A kubelet has no serving certificate until its CSR is approved.
 _CERTIFICATE = ("tls: ", "x509: ")
 _KUBE_SYSTEM = "/api/v1/namespaces/kube-system"
-#: Component -> the ConfigMap that has its configuration, and the key in it.
+#: Component -> the ConfigMap with its configuration, and the key in it.
 _COMPONENTS = {"kubelet": ("kubelet-config", "kubelet"), "kube-proxy": ("kube-proxy", "config.conf")}
 
 
@@ -91,7 +91,7 @@ _RUNNING = decoder(ListObject[_Object])
 
 
 class KubeMaintenance(ApiReader):
-    """An `ApiReader` that also reads leases, kubeadm's settings, metrics and field managers."""
+    """An `ApiReader` that also reads Leases, kubeadm's configuration, metrics and field managers."""
 
     def kubelet_lease(self, node: str) -> LeaseRenewal | None:
         # Source: kubelets renew a Lease of the node's name in `kube-node-lease` every 10 s.
@@ -100,27 +100,27 @@ class KubeMaintenance(ApiReader):
     def ask_kubelet(self, node: str) -> Answer:
         failure = self.kubelet_failure(node)
         alive = not any(words in failure for words in (*_SILENCE, NO_TUNNEL))
-        return Answer(alive=alive, text=failure or "its kubelet answers the API server")
+        return Answer(alive=alive, text=failure or "its kubelet responds to the API server")
 
     def kubelet_failure(self, node: str) -> str:
-        # Source: API server, `nodes/proxy`: 503 if the connection fails, with the error of the network. A kubelet that
-        # refuses the request answers without a Status.
+        # Source: API server, `nodes/proxy`: 503 with the network error if the connection fails. A kubelet that rejects
+        # the request responds without a Status.
         path = f"/api/v1/nodes/{quote(node)}/proxy/healthz"
         try:
             answer = self._session.send("GET", path, timeout_s=KUBELET_S)
         except ApiUnreachable:
-            return f"its kubelet does not answer the API server within {KUBELET_S:g} s"
+            return f"its kubelet did not respond to the API server within {KUBELET_S:g}s"
         status = read_status(answer.body)
         if status is None or any(words in status.message for words in _CERTIFICATE):
             return ""
-        err = self._startup.failure(answer, f"ask the kubelet of {node}")
+        err = self._startup.failure(answer, f"reach the kubelet of {node}")
         if not isinstance(err, ApiUnreachable):
             raise err
         return str(err)
 
     def running_pods(self, node: str) -> tuple[str, ...]:
         # Source: `pkg/kubelet/server/server.go`: `/runningpods/` lists what the container runtime has.
-        what = f"ask the kubelet of {node} for its pods"
+        what = f"list the running pods of the kubelet on {node}"
         answer = self._get(f"/api/v1/nodes/{quote(node)}/proxy/runningpods/", {}, what)
         items = self._parse(_RUNNING, answer, what).items or ()
         return tuple(f"{item.metadata.namespace}/{item.metadata.name}" for item in items)
@@ -138,12 +138,12 @@ class KubeMaintenance(ApiReader):
         except ApiNotFound:
             return None
         at = self._parse(_LEASE, answer, what).spec.renew_time
-        return LeaseRenewal(at.timestamp(), _told_at(answer, self._clock.wall())) if at else None
+        return LeaseRenewal(at.timestamp(), _server_time(answer, self._clock.wall())) if at else None
 
     def ping_api(self) -> None:
         """Make one authenticated request, without retries.
 
-        Try twice, since a kept connection may have been closed long ago.
+        Try twice, because a pooled connection may have been closed long ago.
         """
 
         def ask() -> None:
@@ -178,8 +178,8 @@ class KubeMaintenance(ApiReader):
         return None if text is None else metrics.object_counts(text)
 
     def deprecated_apis_in_use(self) -> tuple[str, ...] | None:
-        # Source: the API server's metric `apiserver_requested_deprecated_apis`: 1 for each that was asked for since it
-        # started. Reading metrics needs a permission of its own.
+        # Source: the API server's metric `apiserver_requested_deprecated_apis` is 1 for each API that was requested
+        # since the server started. Reading metrics needs its own permission.
         text = self._metrics()
         return None if text is None else metrics.requested_deprecated_apis(text)
 
@@ -229,9 +229,9 @@ class KubeMaintenance(ApiReader):
                         yield f"{entry.api_version}/{resource.name}", entry.manager, key
 
 
-def _told_at(answer: Response, otherwise: float) -> float:
-    """Return when the API server answered, by its own clock, to the second; `otherwise` if unknown."""
-    # Source: RFC 9110, `Date`; every answer of an API server has one.
+def _server_time(answer: Response, otherwise: float) -> float:
+    """Return when the API server responded, by its own clock, to the second; `otherwise` if unknown."""
+    # Source: RFC 9110, `Date`; every API server response has one.
     try:
         return parsedate_to_datetime(answer.headers.get("Date", "")).timestamp()
     except ValueError:

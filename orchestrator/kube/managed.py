@@ -1,17 +1,19 @@
-"""Recognise by their nodes the clusters that a provider or a distribution manages. Pure.
+"""Recognize clusters that a provider or a distribution manages, from their nodes. Pure.
 
-A provider id (`aws:///…`, `gce://…`) proves nothing: kubeadm clusters on rented machines have one, too. Providers are
-recognised by the version of their own kubelet builds, by labels that only their node pools set, and by the image of the
-operating system. Source: the documentation of each provider.
+A provider ID (`aws:///…`, `gce://…`) proves nothing, because kubeadm clusters on cloud VMs have one too. Providers are
+recognized by the version of their kubelet builds, by labels that only their node pools set, and by the OS image.
+Source: the documentation of each provider.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
+from orchestrator import suggest
 from orchestrator.errors import Refused
 from orchestrator.kube.rancher import K3S, RKE2, Rancher
 
@@ -30,30 +32,31 @@ class ManagedCluster:
 
 @dataclass(frozen=True, slots=True)
 class _Signs:
-    """How a provider or distribution is recognised: one sign is enough."""
+    """How a provider or distribution is recognized. One sign is enough."""
 
     name: str
-    remedy: str
-    labels: tuple[str, ...] = ()  # the beginning of a label's key
+    remedy: str | Callable[[], str]  # a function if it suggests commands, which cannot be rendered at import time
+    labels: tuple[str, ...] = ()  # prefixes of label keys
     version: str = ""  # a pattern in the kubelet's version
-    image: str = ""  # the beginning of the operating system's name
-    #: Provider ids of the provider's own cloud, where the version shows its managed service instead. Elsewhere, the
-    #: version counts only with a provider id.
+    image: str = ""  # a prefix of the OS image
+    #: Provider IDs of the provider's own cloud, where the version indicates its managed service instead. Elsewhere, the
+    #: version counts only on a node with a provider ID.
     own_cloud: tuple[str, ...] = ()
 
 
-def _by_hand(distribution: Rancher, install: str) -> str:
-    """Return the three lines of an upgrade of k3s or RKE2. Source: "Manual Upgrades" in the documentation of each."""
+def _manual_upgrade(distribution: Rancher, install: str) -> str:
+    """Return the steps to upgrade k3s or RKE2. Source: "Manual Upgrades" in the documentation of each."""
+    drain = suggest.orchestrator("drain NODE --ignore-daemonsets --delete-emptydir-data")
     return (
-        f"before: orchestrator forecast NODE; orchestrator resources export DIR; with etcd, {distribution.program} "
-        "etcd-snapshot save\n"
-        "one minor at a time, servers first, node by node: orchestrator drain NODE --ignore-daemonsets "
-        f"--delete-emptydir-data; there, {install}\n"
-        f"after each node: orchestrator uncordon NODE; orchestrator status --wait 5m ({distribution.docs}/upgrades)"
+        f"first run `{suggest.orchestrator('forecast NODE')}`, `{suggest.orchestrator('resources export DIR')}` "
+        f"and, with etcd, `{distribution.program} etcd-snapshot save`\n"
+        f"one minor version at a time, servers first, for each node: `{drain}`; then on the node: {install}\n"
+        f"after each node: `{suggest.orchestrator('uncordon NODE')}`, `{suggest.orchestrator('status --wait 5m')}` "
+        f"({distribution.docs}/upgrades)"
     )
 
 
-#: The first match counts: providers that build on a distribution come before that.
+#: The first match wins, so providers come before the distributions that they build on.
 _KNOWN = (
     _Signs(
         "GKE outside of Google Cloud",
@@ -110,7 +113,7 @@ _KNOWN = (
     ),
     _Signs(
         "Alibaba Cloud Container Service (ACK)",
-        "upgrade it in the console of Container Service: the cluster, Operations, Upgrade Cluster",
+        "upgrade it in the Container Service console: select the cluster, then Operations > Upgrade Cluster",
         ("alibabacloud.com/nodepool-id",),
         r"-aliyun\.",
     ),
@@ -122,13 +125,13 @@ _KNOWN = (
     ),
     _Signs(
         "Huawei or Open Telekom Cloud Container Engine (CCE)",
-        "upgrade it in the console of the provider: CCE, the cluster, Upgrade",
+        "upgrade it in the provider's console: CCE, select the cluster, then Upgrade",
         ("cce.cloud.com/",),
         r"-CCE\d",
     ),
     _Signs(
         "OVHcloud Managed Kubernetes",
-        "upgrade it in the control panel: the cluster, Service, Upgrade to the next minor version",
+        "upgrade it in the control panel: select the cluster, then Service > Upgrade to the next minor version",
         ("node.k8s.ovh/", "k8s.ovh.net/"),
     ),
     _Signs(
@@ -175,7 +178,8 @@ _KNOWN = (
     ),
     _Signs(
         "RKE2",
-        _by_hand(
+        partial(
+            _manual_upgrade,
             RKE2,
             "curl -sfL https://get.rke2.io | INSTALL_RKE2_VERSION=VERSION sh -; systemctl restart rke2-server "
             "(agents: INSTALL_RKE2_TYPE=agent, rke2-agent)",
@@ -184,10 +188,11 @@ _KNOWN = (
     ),
     _Signs(
         "k3s",
-        _by_hand(
+        partial(
+            _manual_upgrade,
             K3S,
-            "curl -sfL https://get.k3s.io | INSTALL_K3S_VERSION=VERSION sh -s - ARGUMENTS (the K3S_ variables and "
-            "arguments of the first time, or they are lost)",
+            "curl -sfL https://get.k3s.io | INSTALL_K3S_VERSION=VERSION sh -s - ARGUMENTS (repeat the K3S_ variables "
+            "and arguments of the original install, or they are lost)",
         ),
         version=r"\+k3s",
     ),
@@ -198,7 +203,7 @@ _KNOWN = (
     ),
     _Signs(
         "MicroK8s",
-        "one node after another: microk8s kubectl drain NODE, snap refresh microk8s --channel=VERSION/stable, "
+        "on one node at a time: microk8s kubectl drain NODE, snap refresh microk8s --channel=VERSION/stable, "
         "microk8s kubectl uncordon NODE (https://microk8s.io/docs/upgrading)",
         ("microk8s.io/",),
     ),
@@ -216,15 +221,19 @@ _KNOWN = (
 
 
 def managed_cluster(nodes: Sequence[Node]) -> ManagedCluster | None:
-    """Return what manages the cluster, if a node shows that another tool than kubeadm does."""
-    matches = ((signs, evidence) for signs in _KNOWN for node in nodes if (evidence := _evidence(signs, node)))
-    return next((ManagedCluster(signs.name, evidence, signs.remedy) for signs, evidence in matches), None)
+    """Return what manages the cluster, if a node shows that it is a tool other than kubeadm."""
+    for signs in _KNOWN:
+        for node in nodes:
+            if evidence := _evidence(signs, node):
+                remedy = signs.remedy if isinstance(signs.remedy, str) else signs.remedy()
+                return ManagedCluster(signs.name, evidence, remedy)
+    return None
 
 
 def check_kubeadm_upgrades(nodes: Sequence[Node]) -> None:
-    """Raise Refused if the cluster has to be upgraded with another tool than kubeadm."""
+    """Raise Refused if the cluster has to be upgraded with a tool other than kubeadm."""
     if managed := managed_cluster(nodes):
-        text = f"kubeadm does not run this cluster: {managed.name} does ({managed.evidence})"
+        text = f"this cluster is managed by {managed.name}, not by kubeadm ({managed.evidence})"
         raise Refused(text, remedy=managed.remedy)
 
 

@@ -12,9 +12,9 @@ _METADATA = (
     "creationTimestamp", "deletionGracePeriodSeconds", "deletionTimestamp", "generation", "managedFields",
     "resourceVersion", "selfLink", "uid",
 )  # fmt: skip
-#: The annotation of `kubectl apply`, which removes the fields that only this has.
+#: The annotation of `kubectl apply`, which deletes fields that are only listed here.
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
-#: Annotations that kubectl, controllers and the scheduler write again, and those by which a provisioner deletes a disk.
+#: Annotations that kubectl, controllers and the scheduler write again, and those that let a provisioner delete a disk.
 _ANNOTATIONS = (
     LAST_APPLIED, "deployment.kubernetes.io/revision", "kubernetes.io/service-account.uid",
     "pv.kubernetes.io/bind-completed", "pv.kubernetes.io/bound-by-controller", "pv.kubernetes.io/provisioned-by",
@@ -29,7 +29,7 @@ _JOB_LABELS = (
 _TOKEN = "kubernetes.io/service-account-token"  # noqa: S105  a type of Secret
 _OWNER = ("apiVersion", "kind", "name")
 _RETAIN = "Retain"
-#: Kinds that hold what a controller cannot make again: random passwords, and data.
+#: Kinds that hold what a controller cannot recreate: random passwords, and data.
 _IRREPLACEABLE = {("v1", "Secret"), ("v1", "PersistentVolumeClaim")}
 #: Fields in the `spec` of custom resources with the state of one pod, node or container. The value is its name.
 _STATE_FIELD = re.compile("handleID|container(id|ID)|(node|ownerNode)(Name|ID)?|pod(Name|Ref|ref)?")
@@ -41,11 +41,11 @@ _FIRST = ("Namespace", "ServiceAccount", "Secret", "ConfigMap", "PersistentVolum
 
 @dataclass(frozen=True, slots=True)
 class Applicable:
-    """A manifest that can be applied, and what a person or a restore has to know of the object."""
+    """A manifest that can be applied, and what the user or a restore needs to know about the object."""
 
     manifest: Mapping[str, Any]
-    #: What a restore needs and no manifest can have: `ownerReferences` without UIDs, `managedFields` of tools that use
-    #: Server-Side Apply, `lastApplied` of `kubectl apply`, the former `reclaimPolicy` of a volume, and `finished`.
+    #: What a restore needs but a manifest cannot contain: `ownerReferences` without UIDs, `managedFields` of tools that
+    #: use Server-Side Apply, `lastApplied` of `kubectl apply`, a volume's original `reclaimPolicy`, and `finished`.
     facts: Mapping[str, Any]
     notes: tuple[str, ...]
 
@@ -53,8 +53,8 @@ class Applicable:
 def applicable(stored: Mapping[str, Any]) -> Applicable:
     """Remove the fields that the server, controllers and the scheduler wrote.
 
-    Fields that a person may have written stay: finalizers, node ports, the volume name of a claim. Owner references go:
-    they name UIDs that do not exist any more, so the garbage collector would delete the object.
+    Fields that a user may have written are kept: finalizers, node ports, a PVC's volume name. Owner references are
+    removed: their UIDs no longer exist, so the garbage collector would delete the object.
     """
     known = stored.get("metadata") or {}
     made: dict[str, Any] = _copy(
@@ -66,7 +66,7 @@ def applicable(stored: Mapping[str, Any]) -> Applicable:
     owners = metadata.pop("ownerReferences", None) or []
     if owners:
         names = ", ".join(f"{owner.get('kind')} {owner.get('name')}" for owner in owners)
-        notes.append(f"it belonged to {names}, which may make it again; here it belongs to nobody")
+        notes.append(f"its owner reference was removed; {names} may recreate it")
     facts = {
         "ownerReferences": [_without_uid(owner) for owner in owners],
         "managedFields": _appliers(known),
@@ -79,7 +79,7 @@ def applicable(stored: Mapping[str, Any]) -> Applicable:
         facts |= more
         notes += kind_notes
     if metadata.get("finalizers"):
-        notes.append(f"it has finalizers ({', '.join(metadata['finalizers'])}): whoever serves them has to be there")
+        notes.append(f"it has finalizers ({', '.join(metadata['finalizers'])}), so their controllers must be running")
     template = _map(made, "spec", "template", "metadata")
     if "creationTimestamp" in template and template["creationTimestamp"] is None:
         del template["creationTimestamp"]
@@ -87,7 +87,7 @@ def applicable(stored: Mapping[str, Any]) -> Applicable:
 
 
 def created_again(stored: Mapping[str, Any]) -> bool:
-    """Whether a controller or the API server creates the object again, as far as the object alone tells."""
+    """Whether a controller or the API server recreates the object, judging by the object alone."""
     owners = stored["metadata"].get("ownerReferences") or ()
     kind = (_group(stored), stored.get("kind"))
     if any(_is_running(owner) or (owner.get("controller") and kind not in _IRREPLACEABLE) for owner in owners):
@@ -96,9 +96,9 @@ def created_again(stored: Mapping[str, Any]) -> bool:
 
 
 def is_runtime_state(manifest: Mapping[str, Any], owners: Sequence[Mapping[str, Any]]) -> bool:
-    """Whether a custom resource seems to have the state of pods, nodes and addresses, in place of what people want.
+    """Whether a custom resource seems to hold runtime state of pods, nodes or addresses, not desired state.
 
-    Nothing marks such objects. They belong to a pod or a node, or a field of their `spec` names one, as in Calico's
+    Nothing marks such objects. They belong to a pod or a node, or a field of their `spec` refers to one, as in Calico's
     IPAMBlock and IPAMHandle, Whereabouts' IPPool, TopoLVM's LogicalVolume and Longhorn's Replica.
     """
     spec = _map(dict(manifest), "spec")
@@ -107,25 +107,25 @@ def is_runtime_state(manifest: Mapping[str, Any], owners: Sequence[Mapping[str, 
 
 
 def in_order(objects: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
-    """Sort objects so that dependencies are applied first: the namespace, accounts, settings and volumes; Pods last."""
+    """Sort objects so that dependencies come first: namespace, accounts, configuration and volumes. Pods are last."""
     places = {kind: number for number, kind in enumerate(_FIRST)} | {"Pod": len(_FIRST) + 1}
     return sorted(objects, key=lambda stored: places.get(stored["kind"], len(_FIRST)))
 
 
 def _copy(value: Any) -> Any:
-    """Copy a value of JSON. `copy.deepcopy` takes four times as long."""
+    """Copy a JSON value. `copy.deepcopy` takes four times as long."""
     if isinstance(value, dict):
         return {key: _copy(item) if isinstance(item, dict | list) else item for key, item in value.items()}
     return [_copy(item) if isinstance(item, dict | list) else item for item in value]
 
 
 def _is_running(owner: Mapping[str, Any]) -> bool:
-    """Whether an owner is a node or a pod. What belongs to those describes them, such as Cilium's CiliumEndpoint."""
+    """Whether an owner is a node or a pod. Objects that they own describe them, such as Cilium's CiliumEndpoint."""
     return owner.get("kind") in ("Node", "Pod")
 
 
 def _without_uid(owner: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a reference to an owner that is also true after a restore."""
+    """Return an owner reference that is still valid after a restore."""
     return {key: str(owner.get(key, "")) for key in _OWNER} | ({"controller": True} if owner.get("controller") else {})
 
 
@@ -184,7 +184,7 @@ def _namespace(made: dict[str, Any], _: Mapping[str, Any]) -> _Found:
 def _service(made: dict[str, Any], stored: Mapping[str, Any]) -> _Found:
     """Remove the address and the port that the server chose.
 
-    An address that a person chose stays: kubelets, firewalls and mirrors have it in their settings.
+    An address that a user chose is kept, because kubelets, firewalls and mirrors are configured with it.
     """
     spec = _map(made, "spec")
     address = spec.get("clusterIP")
@@ -196,19 +196,19 @@ def _service(made: dict[str, Any], stored: Mapping[str, Any]) -> _Found:
         return {}, []
     for name in ("clusterIP", "clusterIPs"):
         spec.pop(name, None)
-    return {}, [f"its address {address} is left out: it gets one when it is applied"] if address else []
+    return {}, [f"its cluster IP {address} was removed; a new one is assigned when it is applied"] if address else []
 
 
 def _job(made: dict[str, Any], stored: Mapping[str, Any]) -> _Found:
-    """Remove the selector, which the server makes from the UID. It is only valid with `manualSelector`."""
+    """Remove the selector, which the server generates from the UID. It is only valid with `manualSelector`."""
     spec = _map(made, "spec")
     if not spec.get("manualSelector"):
         spec.pop("selector", None)
         for metadata in (_map(made, "metadata"), _map(made, "spec", "template", "metadata")):
             _remove(metadata, "labels", _JOB_LABELS)
     conditions = _map(dict(stored), "status").get("conditions") or ()
-    ends = [each for each in conditions if each["type"] in ("Complete", "Failed") and each["status"] == "True"]
-    return {"finished": bool(ends)}, ["it runs anew when it is applied"]
+    final = [each for each in conditions if each["type"] in ("Complete", "Failed") and each["status"] == "True"]
+    return {"finished": bool(final)}, ["it runs again when it is applied"]
 
 
 def _pod(made: dict[str, Any], stored: Mapping[str, Any]) -> _Found:
@@ -223,14 +223,14 @@ def _claim(made: dict[str, Any], _: Mapping[str, Any]) -> _Found:
     """Keep the volume name: with a new volume, the data would be missing without an error."""
     _map(made, "metadata").pop("finalizers", None)
     name = _map(made, "spec").get("volumeName")
-    note = f"it wants the volume {name}, with its data; without that line it gets a new one, empty"
+    note = f"it binds to volume {name} and its data; remove volumeName to get a new, empty volume"
     return {}, [note] if name else []
 
 
 def _volume(made: dict[str, Any], _: Mapping[str, Any]) -> _Found:
-    """Make sure that nobody deletes the disk: another cluster may use it. A new claim of the same name gets it."""
+    """Protect the disk from deletion, because another cluster may use it. A new PVC of the same name binds to it."""
     # Source: sig-storage-lib-external-provisioner, shouldDelete: the policy, the annotation and the finalizer let a
-    # provisioner delete the disk of a volume that it never made.
+    # provisioner delete the disk of a volume that it never created.
     spec = _map(made, "spec")
     for name in ("resourceVersion", "uid"):
         _map(spec, "claimRef").pop(name, None)
@@ -239,7 +239,7 @@ def _volume(made: dict[str, Any], _: Mapping[str, Any]) -> _Found:
     if policy == _RETAIN:
         return {}, []
     spec["persistentVolumeReclaimPolicy"] = _RETAIN
-    return {"reclaimPolicy": policy}, [f"its reclaim policy was {policy}; here its disk is kept"]
+    return {"reclaimPolicy": policy}, [f"its reclaim policy was changed from {policy} to Retain, to keep the disk"]
 
 
 def _secret(made: dict[str, Any], _: Mapping[str, Any]) -> _Found:
@@ -247,7 +247,7 @@ def _secret(made: dict[str, Any], _: Mapping[str, Any]) -> _Found:
     if made.get("type") != _TOKEN:
         return {}, []
     made.pop("data", None)
-    return {}, ["its token is left out: it gets a new one when it is applied"]
+    return {}, ["its token was removed; a new one is issued when it is applied"]
 
 
 #: API group (`v1` for the core group) and kind -> the function for its fields.
@@ -297,14 +297,14 @@ def _config_map(stored: Mapping[str, Any]) -> bool:
 
 
 def _account(stored: Mapping[str, Any]) -> bool:
-    """Keep a default ServiceAccount that a person changed: it may have the secrets to pull images with."""
+    """Keep a default ServiceAccount that a user has changed, because it may have image pull secrets."""
     changed = stored.keys() - {"apiVersion", "kind", "metadata", "secrets"}
     metadata = stored["metadata"]
     return metadata["name"] == "default" and not (changed or metadata.get("labels") or metadata.get("annotations"))
 
 
 def _token(stored: Mapping[str, Any]) -> bool:
-    """Keep tokens that a person asked for: Kubernetes only fills them."""
+    """Keep token Secrets that a user created. Kubernetes only fills them in."""
     # Source: Kubernetes 1.23, `pkg/controller/serviceaccount/tokens_controller.go`: the name is ACCOUNT-token-xxxxx.
     metadata = stored["metadata"]
     account = (metadata.get("annotations") or {}).get("kubernetes.io/service-account.name", "")
@@ -314,15 +314,15 @@ def _token(stored: Mapping[str, Any]) -> bool:
 
 
 def _own_secret(stored: Mapping[str, Any]) -> bool:
-    """Recognise tokens, and what ties k3s and RKE2 to their machines: in another cluster, that locks nodes out."""
-    # Source: k3s, `pkg/nodepassword` and `pkg/cluster/https.go`. Both Secrets are made again.
+    """Recognize tokens, and Secrets that tie k3s and RKE2 to their machines and would lock other nodes out."""
+    # Source: k3s, `pkg/nodepassword` and `pkg/cluster/https.go`. Both Secrets are recreated.
     metadata = stored["metadata"]
     own = metadata.get("namespace") == "kube-system" and _OF_RANCHER.fullmatch(metadata["name"])
     return bool(own) or _token(stored)
 
 
 def _endpoints(stored: Mapping[str, Any]) -> bool:
-    """Recognise Endpoints of Services with selectors. Kubernetes labels them from 1.33 on; before, they name pods."""
+    """Recognize Endpoints of Services with selectors: by their label since 1.33, and before that by their pods."""
     addresses = [
         address
         for subset in stored.get("subsets") or ()
@@ -335,7 +335,7 @@ def _endpoints(stored: Mapping[str, Any]) -> bool:
 
 
 def _trust_bundle(stored: Mapping[str, Any]) -> bool:
-    """Recognise the API server's CA."""
+    """Recognize the API server's CA."""
     # Source: Kubernetes, `pkg/controller/certificates/clustertrustbundlepublisher`.
     return str(_map(dict(stored), "spec").get("signerName")) == "kubernetes.io/kube-apiserver-serving"
 
@@ -346,18 +346,18 @@ def _slice(stored: Mapping[str, Any]) -> bool:
 
 
 def _bootstrap_rbac(stored: Mapping[str, Any]) -> bool:
-    """Keep roles that a person changed: the API server adds what is missing in them, and removes nothing."""
+    """Keep roles that a user has changed. The API server adds missing rules to them, and removes none."""
     managers = {entry.get("manager") for entry in stored["metadata"].get("managedFields") or ()}
     unchanged = managers <= {"kube-apiserver", "clusterrole-aggregation-controller"}
     return unchanged and _marked("labels", "kubernetes.io/bootstrapping", "rbac-defaults")(stored)
 
 
-#: Source: k3s, `pkg/cloudprovider/servicelb.go`: it makes one for each Service of the type LoadBalancer, by its UID.
+#: Source: k3s, `pkg/cloudprovider/servicelb.go`: it creates one for each LoadBalancer Service, named by its UID.
 _SERVICE_LB = _marked("labels", "svccontroller.k3s.cattle.io/svcname")
 _API_SERVER = _named("kubernetes", namespace="default")
 _FLOW_CONTROL = _marked("annotations", "apf.kubernetes.io/autoupdate-spec", "true")
 
-#: API group (`v1` for the core group) and kind -> the function that recognises what Kubernetes creates.
+#: API group (`v1` for the core group) and kind -> the function that recognizes what Kubernetes creates.
 _CREATED: Mapping[tuple[str, object], Callable[[Mapping[str, Any]], bool]] = {
     ("v1", "ComponentStatus"): _always,
     ("v1", "ConfigMap"): _config_map,

@@ -17,7 +17,7 @@ from orchestrator.kube.selectors import Requirement, Selector
 CORDON_ANNOTATION = "kube-orchestrator.io/cordon"
 #: The annotation of a pod that left its ReplicaSet to move, as the JSON of a MoveRecord.
 MOVE_ANNOTATION = "kube-orchestrator.io/move"
-#: The annotation of a pod that serves in the place of one that moved: the old pod's name.
+#: The annotation of a pod that replaces one that moved. Its value is the old pod's name.
 REPLACES_ANNOTATION = "kube-orchestrator.io/replaces"
 #: The key of the taint that all nodes have from `cluster stop` until `cluster start` has finished.
 CLUSTER_STOPPED = "kube-orchestrator.io/stopped"
@@ -45,7 +45,7 @@ class Toleration:
     operator: str
     value: str
     effect: str  # "" matches all effects
-    seconds: int | None = None  # how long the pod stays on a node with a taint `NoExecute`; None for ever
+    seconds: int | None = None  # how long the pod stays on a node with a taint `NoExecute`; None forever
 
     def covers(self, taint: Taint) -> bool:
         """Return whether the toleration matches `taint`."""
@@ -57,18 +57,18 @@ class Toleration:
 
 @dataclass(frozen=True, slots=True)
 class MoveRecord:
-    """How a pod left its ReplicaSet, and how it goes back: as recorded on the pod."""
+    """How a pod left its ReplicaSet and how to put it back, as recorded on the pod."""
 
     replica_set: str  # the name of its ReplicaSet
-    #: The labels that were removed from the pod. With these labels, its ReplicaSet takes the pod back.
+    #: The labels that were removed from the pod. Once it has them again, its ReplicaSet adopts it.
     labels: Mapping[str, str]
-    serving: int  # how many ready pods the application had before
+    serving: int  # how many ready pods the workload had before
     run: str  # the run that moves the pod
     at: float  # when the pod left its ReplicaSet
 
 
 class StorageKind(Enum):
-    """Where the data of a volume is."""
+    """Where a volume's data is stored."""
 
     CLAIM = auto()  # in the volume of a PVC
     HOST_PATH = auto()  # on the pod's node
@@ -104,18 +104,18 @@ class Pod:
     grace_s: float = 30.0  # its terminationGracePeriodSeconds
     mirror: bool = False  # the pod represents a static pod. Only the kubelet can remove it
     empty_dir: bool = False  # the pod has an emptyDir volume, which is lost with the pod
-    waiting_reason: str = ""  # why the pod is not ready, by the kubelet or the scheduler, or ""
-    #: The sentence to this reason, such as the scheduler's; "" if it says no more than the reason.
+    waiting_reason: str = ""  # why the pod is not ready, from the kubelet or the scheduler, or ""
+    #: The message for this reason, such as the scheduler's; "" if it adds nothing.
     waiting_message: str = ""
     created: float = 0.0
     tolerations: tuple[Toleration, ...] = ()
     #: The requests that the scheduler counts, by resource, with overhead and init containers.
     requests: Mapping[str, float] = field(default_factory=dict)
     node_selector: Mapping[str, str] = field(default_factory=dict)  # the labels that its node must have
-    finalizers: tuple[str, ...] = ()  # the finalizers that keep its object
+    finalizers: tuple[str, ...] = ()  # the finalizers that block its deletion
     containers: tuple[str, ...] = ()  # the IDs of its running containers, as its kubelet last reported them
-    #: Where it takes TCP connections: its addresses, with the ports of its readiness probes and those that it declares.
-    #: Empty for a pod in the network of its host.
+    #: Where it accepts TCP connections: its addresses, with its declared ports and those of its readiness probes.
+    #: Empty for a pod with `hostNetwork`.
     endpoints: tuple[tuple[str, int], ...] = ()
     scheduling: Scheduling = NO_RULES
     claims: tuple[str, ...] = ()  # the names of its PersistentVolumeClaims
@@ -135,7 +135,7 @@ class Pod:
 
     @property
     def waiting_why(self) -> str:
-        """The reason why the pod is not ready, with its sentence, or ""."""
+        """The reason why the pod is not ready, with its message, or ""."""
         return ": ".join(filter(None, (self.waiting_reason, self.waiting_message)))
 
     @property
@@ -145,12 +145,12 @@ class Pod:
 
     @property
     def finished(self) -> bool:
-        """Whether the pod has ended for good."""
+        """Whether the pod has terminated permanently."""
         return self.phase in ("Succeeded", "Failed")
 
     def kept_s(self, now: float) -> float | None:
-        """Return for how many seconds only finalizers have kept the object of an ended pod; None if they do not."""
-        # Source: when all containers have ended and their resources are released, the kubelet deletes the pod with a
+        """Return for how many seconds only finalizers have kept a terminated pod's object; None if they do not."""
+        # Source: when all containers have exited and their resources are released, the kubelet deletes the pod with a
         # grace period of 0 (`pkg/kubelet/status/status_manager.go`, canBeDeleted). Finalizers can still keep the
         # object.
         if not self.finalizers or self.deleting_since is None or self.deletion_grace_s or not self.finished:
@@ -176,14 +176,14 @@ class PodChange:
 
 @dataclass(frozen=True, slots=True)
 class EvictionRequest:
-    """A request of this program for the eviction of a pod, and what has become of it."""
+    """An EvictionRequest that orchestrator created, and its status."""
 
     namespace: str
     name: str
     pod_uid: str
-    evicted: bool = False  # the pod is gone, or has ended
-    failure: str = ""  # why no responder works on it any more, in the controller's words, or ""
-    responder: str = ""  # whose turn it is; "" if nobody's
+    evicted: bool = False  # the pod is gone, or has terminated
+    failure: str = ""  # why no responder is handling it any more, as the controller reports it, or ""
+    responder: str = ""  # the active responder, or ""
     says: str = ""  # the last report of this responder, or ""
     heard_at: float = 0.0  # its last heartbeat, or when its turn began
 
@@ -205,7 +205,7 @@ class Taint:
 class CordonRecord:
     """The owner of a cordon and the reason, as recorded on the node."""
 
-    owner: str  # `user@host`, or what `--owner` said
+    owner: str  # `user@host`, or the value of `--owner`
     reason: str
     run: str  # the run that cordoned the node
     at: float  # the time of the cordon
@@ -244,19 +244,19 @@ class Node:
     uid: str
     resource_version: str
     unschedulable: bool
-    ready: bool  # the condition Ready is True. `ready_reason` tells False from Unknown
+    ready: bool  # the Ready condition is True. `ready_reason` distinguishes False from Unknown
     ready_reason: str = ""
     ready_since: float | None = None  # when the condition Ready last changed
-    cordon: CordonRecord | None = None  # the record on the node, also if the node is schedulable; None without one
+    cordon: CordonRecord | None = None  # the record on the node, even if the node is schedulable; None without one
     cordoned_by: FieldManager | None = None  # who last set `spec.unschedulable`, by managedFields; None if unknown
     taints: tuple[Taint, ...] = ()
-    roles: tuple[str, ...] = ()  # the roles by the `node-role.kubernetes.io/` labels, sorted
+    roles: tuple[str, ...] = ()  # the roles from the `node-role.kubernetes.io/` labels, sorted
     kubelet_version: str = ""
     os_image: str = ""
     kernel_version: str = ""
     container_runtime: str = ""
     addresses: tuple[NodeAddress, ...] = ()  # the addresses in the order of the API, which gives the primary IP family
-    boot_id: str = ""  # the boot id that the kubelet reported
+    boot_id: str = ""  # the boot ID that the kubelet reported
     provider_id: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)
     allocatable: Mapping[str, float] = field(default_factory=dict)
@@ -281,7 +281,7 @@ class Node:
 
     @property
     def why_not_ready(self) -> str:
-        """Why the node is not Ready, in the words of its kubelet or of the control plane."""
+        """Why the node is not Ready, as its kubelet or the control plane reports it."""
         condition = self.conditions.get("Ready")
         return condition.message if condition and condition.message else self.ready_reason
 
@@ -307,14 +307,14 @@ class Budget:
     healthy: int  # the number of ready pods (`status.currentHealthy`)
     needed: int  # the number of pods that must stay ready (`status.desiredHealthy`)
     expected: int  # the number of pods (`status.expectedPods`)
-    observed: bool = True  # the controller has processed the current spec. Until then, the server answers 429
-    rule: str = ""  # the rule for people, such as `minAvailable: 3` or `maxUnavailable: 10%`
+    observed: bool = True  # the controller has processed the current spec. Until then, evictions get 429
+    rule: str = ""  # the rule for display, such as `minAvailable: 3` or `maxUnavailable: 10%`
     always_allow_unhealthy: bool = False  # unready pods may always be evicted
     #: The names of evicted pods that the controller has not seen yet (`status.disruptedPods`).
     disrupted: frozenset[str] = frozenset()
-    failed: str = ""  # why the controller cannot compute the numbers, or "". They are not valid then
+    failed: str = ""  # why the controller cannot compute the numbers, which are then invalid, or ""
     created: float = 0.0  # the creation time
-    owner: OwnerRef | None = None  # who manages the budget, such as the object of an operator; None for people
+    owner: OwnerRef | None = None  # what manages the PDB, such as an operator's custom resource; None if nothing does
 
     @property
     def key(self) -> str:
@@ -322,7 +322,7 @@ class Budget:
         return f"{self.namespace}/{self.name}"
 
     def covers(self, pod: Pod) -> bool:
-        """Return whether the budget covers `pod`."""
+        """Return whether the PDB covers `pod`."""
         # Source: policy/v1: an empty selector covers all pods of the namespace, a missing selector none.
         return self.namespace == pod.namespace and self.selector is not None and self.selector.holds(pod.labels)
 
@@ -342,7 +342,7 @@ class LeaseRenewal:
     """The renewal of a lease."""
 
     at: float  # the time of the last renewal, by the holder's clock
-    asked: float  # the time of the API server's answer, by its own clock. This machine's clock may be wrong
+    asked: float  # the time of the API server's response, by its own clock. This machine's clock may be wrong
 
     @property
     def age_s(self) -> float:
@@ -352,18 +352,18 @@ class LeaseRenewal:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What came back when a machine was asked whether it runs."""
+    """The result of checking whether a machine is up."""
 
-    alive: bool  # something answered, even if only with a refusal
-    text: str  # the answer, or how it failed, for people
+    alive: bool  # something responded, even if only with a refusal
+    text: str  # the response or the failure, for display
 
 
 @dataclass(frozen=True, slots=True)
 class JobRules:
-    """What becomes of a Job whose pods are taken away."""
+    """What happens to a Job whose pods are evicted."""
 
     retries: int  # how many more of its pods may fail
-    limit: str  # the rule that sets this number, for people, such as `backoffLimit: 0`
+    limit: str  # the rule that sets this number, for display, such as `backoffLimit: 0`
     on_disruption: str = "Count"  # the action of its `podFailurePolicy` for an evicted pod
     replaces_early: bool = True  # a new pod starts while the old one is still terminating
 
@@ -380,10 +380,10 @@ class Workload:
     wanted: int | None  # the desired number of replicas; None for kinds without one
     ready: int  # the number of ready replicas
     kured_lock: str = ""  # the lock of kured, as JSON; "" if nobody holds it, and for all other workloads
-    failure: str = ""  # why the controller cannot create or delete its pods, in the API server's words, or ""
+    failure: str = ""  # why the controller cannot create or delete its pods, as the API server reports it, or ""
     created: float = 0.0  # the creation time
     pods: int = 0  # the number of pods that the controller counts
-    node: str = ""  # the node that its template names. Its pods go there without the scheduler
+    node: str = ""  # the `nodeName` in its template. Its pods bypass the scheduler
     job: JobRules | None = None  # None for other kinds
     selector: Selector | None = None  # None if unknown
     ordered: bool = False  # a StatefulSet with the podManagementPolicy OrderedReady
@@ -428,11 +428,10 @@ class PersistentVolume:
     """A PersistentVolume, and the nodes that can mount it."""
 
     name: str
-    claim: str  # `namespace/name` of the claim that has it; "" if none does
+    claim: str  # `namespace/name` of the PVC that is bound to it, or ""
     node_terms: tuple[Selector, ...] | None = None  # a node has to match one of them; None for any node
-    places: tuple[
-        Requirement, ...
-    ] = ()  # its zone and region by its labels. They bind only nodes that have such labels
+    #: Its zone and region, from its labels. They only restrict nodes that have such labels.
+    places: tuple[Requirement, ...] = ()
     shared: bool = False  # several nodes can mount it at once
     directory: bool = False  # it is a directory or a disk of a node: `local` or `hostPath`
     attached_as: str = ""  # its name in `Node.attached_volumes`; "" unless it is a CSI volume
@@ -440,11 +439,11 @@ class PersistentVolume:
 
 @dataclass(frozen=True, slots=True)
 class Webhook:
-    """An admission webhook that runs in the cluster, and has to answer before a pod is created."""
+    """An admission webhook that runs in the cluster and must respond before a pod is created."""
 
     name: str
     namespace: str  # of its Service
     service: str
     namespaces: Selector = field(default_factory=Selector)  # whose pods it admits
     pods: Selector = field(default_factory=Selector)
-    conditional: bool = False  # `matchConditions` leave out further pods. Only the API server evaluates them
+    conditional: bool = False  # `matchConditions` exclude more pods. Only the API server evaluates them

@@ -1,4 +1,4 @@
-"""Read and write objects of any kind as they are. For everything that decides, `cluster` has typed readers."""
+"""Read and write untyped objects of any kind. Code that makes decisions uses the typed readers in `cluster`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ T = TypeVar("T")
 _ANY = dict[str, Any]
 _DECODER = decoder(_ANY)
 _PAGES = decoder(ListObject[_ANY])
-#: Objects of the first page, whose size is not known yet: an object can have more than 1 MB.
+#: The limit of the first page, when object sizes are still unknown. One object can exceed 1 MB.
 _FIRST_PAGE = 20
 #: The size of the other pages. Decoded, a page takes up to ten times as much memory.
 _PAGE_BYTES = 1 << 20
@@ -38,9 +38,9 @@ class ApiObjects(ApiReader):
         return self._list(path, _ANY, query, f"list {path.rpartition('/')[2]}")[0]
 
     def pages(self, path: str, query: Mapping[str, str]) -> Iterator[list[_ANY]]:
-        """List objects and yield them page by page, for lists that are too large for the memory."""
-        # Source: API concepts, "Retrieving large results sets in chunks": if the list expires meanwhile, the answer is
-        # 410 with a token for the rest of the objects, as they are now.
+        """List objects and yield them page by page, for lists that do not fit in memory."""
+        # Source: API concepts, "Retrieving large results sets in chunks": if the list expires in between, the response
+        # is 410 with a token for the remaining objects in their current state.
         what = f"list {path.rpartition('/')[2]}"
         limit, token = _FIRST_PAGE, ""
         while True:
@@ -79,7 +79,7 @@ class ApiObjects(ApiReader):
         return self._retried(retry.API_WRITE, attempt)
 
     def identity(self) -> str:
-        """Return the UID of kube-system, which tells this cluster from others of the same name; "" if there is none."""
+        """Return the UID of kube-system, which distinguishes clusters of the same name; "" if there is none."""
         namespace = self.found("/api/v1/namespaces/kube-system")
         return str(namespace["metadata"]["uid"]) if namespace else ""
 
@@ -90,14 +90,15 @@ class ApiObjects(ApiReader):
     def write(
         self, path: str, manifest: Mapping[str, Any], *, manager: str, exists: bool = False, dry_run: bool = False
     ) -> None:
-        """Create an object, or set its fields if it exists. Lists are replaced, but for finalizers, which stay.
+        """Create an object, or set its fields if it exists. Lists are replaced, except for finalizers.
 
-        Server-Side Apply would refuse what the API server itself stores, such as a port or a variable that a container
-        has twice, and would read texts as YAML, which changes some. Source: apimachinery,
+        Server-Side Apply would reject what the API server itself stores, such as a duplicate port or variable in a
+        container, and would parse strings as YAML, which changes some. Source: apimachinery,
         `managedfields/internal/structuredmerge.go`, Apply: "Don't allow duplicates in the applied object".
 
-        A refusal is raised at once, also a temporary one: the caller may have other objects to write first. `manifest`
-        may have only the fields to set, and `manager` is who sets them. Without `exists`, the object may exist, too.
+        A rejection is raised immediately, even a temporary one, because the caller may have other objects to write
+        first. `manifest` may contain only the fields to set, and `manager` is the field manager. The object may exist
+        even if `exists` is false.
         """
         query = {"fieldManager": manager, "fieldValidation": "Strict", **({"dryRun": "All"} if dry_run else {})}
         what = f"write {path}"
@@ -114,14 +115,14 @@ class ApiObjects(ApiReader):
         self._answered("PATCH", path, what, query=query, body=changes, content_type=MERGE_PATCH)
 
     def remove(self, path: str, uid: str) -> None:
-        """Delete the object with this UID. Do nothing if it is gone, or if another one has its name by now."""
+        """Delete the object with this UID. Do nothing if it is gone, or if another object has taken its name."""
         # Source: Kubernetes, `DefaultGarbageCollectionPolicy` of Jobs: without a policy, their pods would stay.
         body = {"preconditions": {"uid": uid}, "propagationPolicy": "Background"}
         with suppress(ApiNotFound, ApiConflict):
             self._answered("DELETE", path, f"delete {path}", body=body)
 
     def _answered(self, method: str, path: str, what: str, **request: Any) -> Response:
-        """Send a request until the server answers, whatever the answer is."""
+        """Retry a request until the server responds, with any status."""
 
         def attempt() -> Response | ApiError:
             try:
@@ -143,5 +144,5 @@ class ApiObjects(ApiReader):
 
 
 def is_refusal(err: ApiError) -> bool:
-    """Whether the error is about one object or one kind: the API server answered, and knows this user."""
+    """Whether the error concerns one object or kind: the API server responded, and authenticated this user."""
     return err.status is not None and not isinstance(err, ApiUnauthorized)

@@ -1,6 +1,6 @@
 """Permissions that commands have in common, and the RBAC roles that grant those of a command.
 
-The `feature.py` of a feature says what its commands need.
+Each feature's `feature.py` lists what its commands need.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ LEASE = (
 SCHEDULING = (*rules("", "nodes", "get patch"), *LEASE)
 FINDING = rules("", "nodes", "list")
 CONDITIONS = rules("", "nodes/status", "patch", flag="KUBECTL_DRAIN_NODE_CONDITIONS", optional=True)
-#: To quote why pods cannot start. Conditions of pods say most of it.
+#: To quote why pods cannot start. Pod conditions cover most cases.
 EVENTS = rules("", "events", "list", optional=True)
-#: To tell beforehand what happens to applications, besides nodes, pods and budgets.
+#: To forecast what happens to workloads, in addition to nodes, pods and PDBs.
 FORECAST = (
     *(replace(rule, optional=True) for rule in CONTROLLERS),
     *(
@@ -86,7 +86,7 @@ def with_forecast(*needed: Rule) -> tuple[Rule, ...]:
 
 #: Maintenance waits until these components have a leader.
 LEADERS = ("kube-controller-manager", "kube-scheduler")
-#: To take nodes out of service one after another, with the cluster healthy in between.
+#: To take nodes out of service one at a time, with health checks in between.
 MAINTENANCE = with_forecast(
     *FINDING,
     *DRAIN,
@@ -99,7 +99,7 @@ MAINTENANCE = with_forecast(
     *rules("", "nodes/proxy", "get", optional=True),
     *MOVES,
 )
-#: To read kubeadm's settings.
+#: To read kubeadm's configuration.
 KUBEADM = rules("", "configmaps", "get", namespace=NAMESPACE, name="kubeadm-config")
 
 
@@ -111,7 +111,7 @@ def of(commands: Iterable[str]) -> tuple[Rule, ...]:
 def of_playbook(steps: Iterable[Sequence[str]]) -> tuple[Rule, ...]:
     """Return the permissions of a playbook: the run lock, and what its commands need with their flags.
 
-    `steps` has the command line of each, without the program's name.
+    `steps` contains each step's command line, without the program name.
     """
     wanted = [
         rule for words in steps for rule in permissions().get(words[0], ()) if not rule.flag or rule.flag in words

@@ -29,7 +29,7 @@ _VERSIONS = (f"{_GROUP}/v1", f"{_GROUP}/v1beta1")
 _EXTENSION = f"{_GROUP}/exec"
 #: Environment variables whose values must not be shown.
 _SECRET = re.compile("secret|token|passw|key|credential", re.IGNORECASE)
-_TERMINAL = "run the command in a terminal, or log in there first"
+_TERMINAL = "run the command in a terminal, or log in from one first"
 
 
 class PluginCredential(msgspec.Struct, rename="camel"):
@@ -46,19 +46,19 @@ class _Credential(msgspec.Struct, rename="camel"):
     status: PluginCredential | None = None
 
 
-def run(plugin: Plugin, cluster: Cluster, authority: bytes, context: str) -> PluginCredential:
+def run(plugin: Plugin, cluster: Cluster, ca: bytes, context: str) -> PluginCredential:
     """Run the plugin and return its credentials. The cluster is passed to the plugin on request."""
     interactive = _interactive(plugin, context)
     spec: dict[str, object] = {"interactive": interactive}
     if plugin.provide_cluster_info:
-        spec["cluster"] = _told(cluster, authority)
+        spec["cluster"] = _cluster_info(cluster, ca)
     info = {"kind": "ExecCredential", "apiVersion": plugin.api_version, "spec": spec}
     environ = (
         os.environ
         | {variable.name: variable.value for variable in plugin.env}
         | {"KUBERNETES_EXEC_INFO": json.dumps(info)}
     )
-    # On a terminal the user sees the plugin's output at once: a code to enter, or a question. Else errors quote it.
+    # On a terminal, the user sees the plugin's output immediately, such as a login code. Otherwise errors quote it.
     attended = os.isatty(2) or interactive
     try:
         done = child_process.run(
@@ -69,14 +69,14 @@ def run(plugin: Plugin, cluster: Cluster, authority: bytes, context: str) -> Plu
             stderr=None if attended else subprocess.PIPE,
         )
     except (OSError, ValueError) as err:
-        why = (isinstance(err, OSError) and err.strerror) or "its entry has characters that are not valid in a command"
+        why = (isinstance(err, OSError) and err.strerror) or "its kubeconfig entry contains invalid characters"
         raise _failed(context, f"{plugin.command}: {why}", plugin.install_hint) from err
     output = (done.stderr or b"").decode(errors="replace")
     for variable in plugin.env:
         output = output.replace(variable.value, "...") if _SECRET.search(variable.name) and variable.value else output
     if done.returncode:
         last = " ".join(output.split()[-40:])[-512:]
-        raise _failed(context, f"{plugin.command} ended with exit code {done.returncode}{last and f': {last}'}")
+        raise _failed(context, f"{plugin.command} exited with code {done.returncode}{last and f': {last}'}")
     sys.stderr.write(output)
     return _read(done.stdout, plugin, context)
 
@@ -86,18 +86,18 @@ def _interactive(plugin: Plugin, context: str) -> bool:
     mode = plugin.interactive_mode or ("IfAvailable" if plugin.api_version == _VERSIONS[1] else "")
     if not plugin.command or plugin.api_version not in _VERSIONS or mode not in ("Never", "IfAvailable", "Always"):
         raise BadUsage(
-            f"context {context}: its credential plugin ({plugin.command or 'no command'}) has the apiVersion"
-            f" {plugin.api_version or 'none'} and the interactiveMode {mode or 'none'}",
+            f"context {context}: invalid credential plugin ({plugin.command or 'no command'}): apiVersion is"
+            f" {plugin.api_version or 'not set'}, interactiveMode is {mode or 'not set'}",
             remedy=f"in the kubeconfig, set apiVersion: {_VERSIONS[0]} and interactiveMode: IfAvailable, or update the"
             " tool that wrote it",
         )
     terminal = os.isatty(0)
     if mode == "Always" and not terminal:
-        raise _failed(context, f"{plugin.command} needs a terminal, and this is not one", _TERMINAL)
+        raise _failed(context, f"{plugin.command} needs a terminal", _TERMINAL)
     return terminal and mode != "Never"
 
 
-def _told(cluster: Cluster, authority: bytes) -> dict[str, object]:
+def _cluster_info(cluster: Cluster, ca: bytes) -> dict[str, object]:
     config = next(
         (extension.get("extension") for extension in cluster.extensions if extension.get("name") == _EXTENSION), None
     )
@@ -105,7 +105,7 @@ def _told(cluster: Cluster, authority: bytes) -> dict[str, object]:
         "server": cluster.server,
         "tls-server-name": cluster.tls_server_name,
         "insecure-skip-tls-verify": cluster.insecure_skip_tls_verify,
-        "certificate-authority-data": base64.b64encode(authority).decode(),
+        "certificate-authority-data": base64.b64encode(ca).decode(),
         "proxy-url": cluster.proxy_url,
         "disable-compression": cluster.disable_compression,
     }
@@ -118,18 +118,18 @@ def _read(output: bytes, plugin: Plugin, context: str) -> PluginCredential:
     except (msgspec.MsgspecError, UnicodeDecodeError) as err:
         raise _failed(context, f"{plugin.command} printed no valid credentials") from err
     if answer.api_version != plugin.api_version:
-        answered = answer.api_version or "none"
-        raise _failed(context, f"{plugin.command} answers in version {answered}, not {plugin.api_version}")
+        version = answer.api_version or "none"
+        raise _failed(context, f"{plugin.command} returned apiVersion {version}, not {plugin.api_version}")
     given = answer.status or PluginCredential()
     if bool(given.client_certificate_data) != bool(given.client_key_data):
-        raise _failed(context, f"{plugin.command} gave a certificate or a key, not both")
+        raise _failed(context, f"{plugin.command} returned a certificate or a key, but not both")
     if not given.token and not given.client_key_data:
-        raise _failed(context, f"{plugin.command} gave neither a token nor a certificate")
+        raise _failed(context, f"{plugin.command} returned neither a token nor a certificate")
     return given
 
 
 def _failed(context: str, why: str, remedy: str = "") -> ApiUnauthorized:
     return ApiUnauthorized(
-        f"context {context}: its credential plugin failed: {why}",
-        remedy=remedy.strip() or "run the plugin's command by hand, log in again, then repeat",
+        f"context {context}: the credential plugin failed: {why}",
+        remedy=remedy.strip() or "run the plugin's command manually and log in, then try again",
     )

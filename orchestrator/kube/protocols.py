@@ -41,31 +41,31 @@ class Evicted:
 
 @dataclass(frozen=True, slots=True)
 class Gone:
-    """The pod does not exist any more: 404, or 409 if another pod has its name."""
+    """The pod no longer exists: 404, or 409 if another pod has taken its name."""
 
 
 @dataclass(frozen=True, slots=True)
 class BudgetExhausted:
-    """The budget allows no eviction: 429."""
+    """The PDB allows no eviction: 429."""
 
-    message: str  # the server's message, with the budget and its numbers
-    budget: str  # the name of the budget; "" if the message has none
+    message: str  # the server's message, with the PDB and its numbers
+    budget: str  # the name of the PDB; "" if the message has none
     retry_after_s: float | None  # what the server asked for, or None
 
 
 @dataclass(frozen=True, slots=True)
 class TryLater:
-    """A temporary failure: 409, 429 by load or by a webhook, 5xx, no answer, a terminating namespace."""
+    """A temporary failure: 409, 429 from load or a webhook, 5xx, no response, a terminating namespace."""
 
-    why: str  # the reason, for people
+    why: str  # the reason, for display
     retry_after_s: float | None = None  # what the server asked for, or None
     overloaded: bool = False  # the server is overloaded (priority and fairness)
-    overlapping: bool = False  # several budgets cover the pod. This ends only if somebody changes them
+    overlapping: bool = False  # several PDBs cover the pod. This lasts until someone changes them
 
 
 @dataclass(frozen=True, slots=True)
 class Denied:
-    """A permanent failure: refused by a webhook, no permission, or an invalid request."""
+    """A permanent failure: denied by a webhook, no permission, or an invalid request."""
 
     why: str
     remedy: str
@@ -93,7 +93,7 @@ class KubeReader(Protocol):
         """List all pods."""
 
     def budgets(self) -> tuple[Budget, ...]:
-        """List all disruption budgets."""
+        """List all PDBs."""
 
     def workloads(self) -> tuple[Workload, ...]:
         """List all Deployments, StatefulSets, DaemonSets, ReplicaSets, Jobs and ReplicationControllers."""
@@ -114,13 +114,13 @@ class KubeReader(Protocol):
         """Return the UIDs of the pods to which Services of a namespace send connections."""
 
     def api_server_addresses(self) -> tuple[str, ...]:
-        """Return the addresses that the running API servers tell to pods."""
+        """Return the addresses that the running API servers advertise to pods."""
 
     def volumes(self) -> tuple[PersistentVolume, ...]:
         """List all PersistentVolumes."""
 
     def webhooks(self) -> tuple[Webhook, ...]:
-        """List the admission webhooks that run in the cluster, and without which no pod is created."""
+        """List the admission webhooks that run in the cluster and are required to create pods."""
 
     def webhook_services(self) -> frozenset[tuple[str, str]]:
         """Return the namespace and the name of each Service behind an admission webhook, whatever it admits."""
@@ -132,7 +132,7 @@ class KubeReader(Protocol):
         """Return whether the Cluster Autoscaler reports its status."""
 
     def check_relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord) -> Refusal | None:
-        """Send `KubeWriter.relabel` as a server-side dry run. Return None if it is allowed, or nobody answers."""
+        """Send `KubeWriter.relabel` as a server-side dry run. Return None if it is allowed, or on no response."""
 
     def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> Refusal | None:
         """Send the next pod of a controller as a server-side dry run. Return None as `check_relabel` does."""
@@ -141,12 +141,12 @@ class KubeReader(Protocol):
         """Return why a ReplicaSet cannot create pods at the moment; None if it can, or does not exist."""
 
     def recent_reads(self) -> RecentReads:
-        """Return the place for results that are valid until this process changes a pod, or they expire."""
+        """Return the cache of results that are valid until this process changes a pod, or until they expire."""
 
     def warning(self, namespace: str, uid: str) -> str:
         """Return the newest event about an object if the event is a warning, else "".
 
-        After a success, the newest event is no warning: an older failure is over.
+        After a success, the newest event is not a warning, so an older failure is not reported.
         """
 
     def daemon_set_missing(self, namespace: str, name: str) -> str:
@@ -156,7 +156,7 @@ class KubeReader(Protocol):
         """List the pods that `budget` covers, on all nodes."""
 
     def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None:
-        """List this program's requests for pods of `node`; None if the API server does not serve EvictionRequests."""
+        """List orchestrator's requests for pods on `node`; None if the API server does not serve EvictionRequests."""
 
     def watch_pods(self, node: str, since: PodList, selector: str = "") -> AbstractContextManager[Iterator[PodChange]]:
         """Watch the pods on `node`, "" for all nodes, from `since` until the context is left.
@@ -166,14 +166,14 @@ class KubeReader(Protocol):
         """
 
     def watch_budgets(self) -> AbstractContextManager[Iterator[Budget]]:
-        """Watch all budgets, beginning with their current state, until the context is left. Blocks like `watch_pods`.
+        """Watch all PDBs, beginning with their current state, until the context is left. Blocks like `watch_pods`.
 
-        A deleted budget is returned without a selector, so it covers no pod.
+        A deleted PDB is returned without a selector, so it covers no pod.
         """
 
 
 class KubeWriter(KubeReader, Protocol):
-    """Changes a cluster. Each change takes effect at most once, also after lost connections."""
+    """Changes a cluster. Each change takes effect at most once, even after a lost connection."""
 
     def cordon(self, node: Node, record: CordonRecord) -> Node:
         """Make `node` unschedulable, and record the owner. Return the node as stored.
@@ -188,10 +188,10 @@ class KubeWriter(KubeReader, Protocol):
         """
 
     def delete_node(self, node: Node) -> None:
-        """Delete the Node object, unless another one has its name by now. Do nothing if it is gone."""
+        """Delete the Node object, unless another node has taken its name. Do nothing if it is gone."""
 
     def add_taint(self, node: Node, taint: Taint) -> None:
-        """Add a taint to `node`, in place of one with the same key and effect."""
+        """Add a taint to `node`, replacing one with the same key and effect."""
 
     def remove_taint(self, node: Node, taint: Taint) -> None:
         """Remove the taint with this key and effect from `node`, whatever its value."""
@@ -206,25 +206,25 @@ class KubeWriter(KubeReader, Protocol):
         """
 
     def note_replacement(self, pod: Pod, old: Pod) -> bool:
-        """Record on `pod` that it serves in the place of `old`. Their budget counts its pods anew then.
+        """Record on `pod` that it replaces `old`. This forces the status of their PDB to be recalculated.
 
         Return False if `pod` is gone.
         """
 
     def would_evict(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
-        """Return what the server would answer to `evict` now, without an eviction."""
+        """Return the server's response to a dry run of `evict`."""
 
     def evict(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
-        """Request the eviction of `pod` once, with its UID as precondition. Never raise for an answer of the server.
+        """Request the eviction of `pod` once, with its UID as a precondition. No server response raises an error.
 
-        `grace_s` is None for the pod's own grace period. Of the pod, only `namespace`, `name` and `uid` matter.
+        `grace_s` is None for the pod's own grace period. Only the pod's `namespace`, `name` and `uid` are used.
         """
 
     def delete(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
-        """Delete `pod`, and ignore its budgets. Otherwise like `evict`."""
+        """Delete `pod`, and ignore its PDBs. Otherwise like `evict`."""
 
     def request_eviction(self, pod: Pod) -> None:
-        """Create an EvictionRequest for `pod`, unless it has one of this program."""
+        """Create an EvictionRequest for `pod`, unless orchestrator has already created one."""
 
     def withdraw(self, request: EvictionRequest) -> None:
         """Delete a request, which withdraws it. Do nothing if it is gone."""
@@ -240,7 +240,7 @@ class KubeDryRun(KubeReader, Protocol):
         """Raise ApiError if the server would refuse the uncordon of `node`."""
 
     def would_evict(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
-        """Return what the server would answer to `KubeWriter.evict`."""
+        """Return the server's response to a dry run of `KubeWriter.evict`."""
 
     def would_delete(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
-        """Return what the server would answer to `KubeWriter.delete`."""
+        """Return the server's response to a dry run of `KubeWriter.delete`."""

@@ -1,4 +1,4 @@
-"""Choose the proxy for a request by the environment, as Go does. Pure."""
+"""Choose the proxy for a request from the environment, as Go does. Pure."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _PORTS = {"http": 80, "https": 443}
 
 
 def of_environment(url: str, environ: Mapping[str, str]) -> str:
-    """Return the proxy for a URL by the environment; "" for none."""
+    """Return the proxy that the environment sets for a URL; "" for none."""
     # Source: golang.org/x/net/http/httpproxy: loopback addresses have no proxy; `ALL_PROXY` is ignored.
     parts = urlsplit(url)
     name = f"{parts.scheme}_proxy"
@@ -21,7 +21,7 @@ def of_environment(url: str, environ: Mapping[str, str]) -> str:
     if not proxy or is_loopback(host):
         return ""
     rules = (environ.get("NO_PROXY") or environ.get("no_proxy") or "").lower().split(",")
-    if any(_spares(rule.strip(), host, port) for rule in rules):
+    if any(_bypasses_proxy(rule.strip(), host, port) for rule in rules):
         return ""
     proxy = proxy if "://" in proxy else f"http://{proxy}"
     return proxy if is_url(proxy) else ""
@@ -42,7 +42,7 @@ def shown(url: str) -> str:
     return f"{scheme}://{rest.rpartition('@')[2]}"
 
 
-def _spares(rule: str, host: str, port: int) -> bool:
+def _bypasses_proxy(rule: str, host: str, port: int) -> bool:
     """Return whether an entry of `NO_PROXY` matches: `*`, a network, an address or a domain, with or without port."""
     if rule in ("", "*"):
         return rule == "*"

@@ -1,4 +1,4 @@
-"""Recognise k3s and RKE2 by their nodes, and say what they do by their own commands. Pure.
+"""Recognize k3s and RKE2 from their nodes, and point to their own commands. Pure.
 
 Source: k3s 1.35, on which RKE2 is built, and the documentation of both.
 """
@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from orchestrator import suggest
 from orchestrator.kube.model import Node
 
-#: The role of a server with a member of the embedded etcd. Such a server need not have the role control-plane.
+#: The role of a server with an embedded etcd member. Such a server may lack the control-plane role.
 ETCD_ROLE = "etcd"
 #: The condition of such a node. Source: `pkg/etcd/etcd.go`, `manageLearners`: the leader asks each member every 15 s.
 VOTER = "EtcdIsVoter"
@@ -29,16 +30,17 @@ class Rancher:
     @property
     def renewal(self) -> str:
         """How certificates are renewed."""
-        # Source: "Certificate Management": a start renews those that end within 90 days, since May 2025 within 120.
+        # Source: "Certificate Management": a start renews those that expire within 90 days (120 since May 2025).
         config = f"/etc/rancher/{self.program}/{self.program}.yaml"
-        return f"on each server `systemctl restart {self.server_unit}`, which renews them; then copy its {config}"
+        return f"run `systemctl restart {self.server_unit}` on each server to renew them, then copy its {config}"
 
     @property
     def joining_and_leaving(self) -> str:
         """How nodes are added and removed."""
         return (
-            f"a node joins by the install script, with the server's URL and token ({self.docs})\n"
-            f"a node leaves by orchestrator drain NODE, kubectl delete node NODE, and {self.program}'s uninstall script"
+            f"to add a node, run the install script with the server's URL and token ({self.docs})\n"
+            f"to remove one, run `{suggest.orchestrator('drain NODE')}`, `{suggest.kubectl('delete node NODE')}` "
+            f"and {self.program}'s uninstall script"
         )
 
 
@@ -57,18 +59,19 @@ def distribution(nodes: Iterable[Node]) -> Rancher | None:
 
 
 def datastore_advice(nodes: Iterable[Node]) -> str:
-    """Return how the datastore of k3s or RKE2 is looked at, saved and restored."""
+    """Return how to inspect, back up and restore the datastore of k3s or RKE2."""
     nodes = tuple(nodes)
     program = (distribution(nodes) or K3S).program
-    objects = "objects as files: orchestrator resources export"
+    objects = f"to export objects as files: {suggest.orchestrator('resources export DIR')}"
     if not any(ETCD_ROLE in node.roles for node in nodes):
         server = f"/var/lib/rancher/{program}/server"
         return (
-            f"no node has etcd. With SQLite, copy {server}/db and {server}/token; back up an external database with "
+            f"no node runs etcd. With SQLite, copy {server}/db and {server}/token; back up an external database with "
             f"its own tools\n{objects}"
         )
     return (
-        f"back up, on a server: {program} etcd-snapshot save; keep /var/lib/rancher/{program}/server/token, too\n"
-        f"restore: {program} server --cluster-reset --cluster-reset-restore-path=FILE\n"
-        f"members: orchestrator status; {objects}"
+        f"to back up, run `{program} etcd-snapshot save` on a server; "
+        f"also keep /var/lib/rancher/{program}/server/token\n"
+        f"to restore: {program} server --cluster-reset --cluster-reset-restore-path=FILE\n"
+        f"to list the members: {suggest.orchestrator('status')}\n{objects}"
     )

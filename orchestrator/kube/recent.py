@@ -10,9 +10,9 @@ T = TypeVar("T")
 
 #: The key of the list of all nodes. It is the only result that a cordon changes.
 NODES = "nodes"
-#: Results expire when nobody has asked for them for this long, such as during a confirmation prompt.
+#: Results expire after being unused for this long, such as during a confirmation prompt.
 IDLE_S = 2.0
-#: They also expire at this age. Reading 5,000 nodes with their pods takes a quarter of it.
+#: They also expire at this age. Reading 5,000 nodes and their pods takes a quarter of it.
 MAX_AGE_S = 60.0
 
 

@@ -1,4 +1,4 @@
-"""How many ready pods applications and disruption budgets have, and how many they want."""
+"""How many ready pods workloads and PDBs have, and how many they need."""
 
 from __future__ import annotations
 
@@ -23,20 +23,20 @@ PATHS = {
 
 
 class ReplicaTemplate(Wire):
-    """The template of an application's pods."""
+    """A workload's pod template."""
 
     metadata: ObjectMeta = msgspec.field(default_factory=ObjectMeta)
 
 
 class ReplicatedSpec(Wire):
-    """What an application wants."""
+    """A workload's desired state."""
 
     replicas: int = 1
     template: ReplicaTemplate = msgspec.field(default_factory=ReplicaTemplate)
 
 
 class ReplicatedStatus(Wire):
-    """What an application has."""
+    """A workload's current state."""
 
     ready_replicas: int = 0
 
@@ -51,7 +51,7 @@ class ReplicatedObject(Wire):
 
 @dataclass(frozen=True, slots=True)
 class Replicas:
-    """How many ready pods there are, and how many are wanted."""
+    """The numbers of ready and desired pods."""
 
     namespace: str
     name: str
@@ -66,12 +66,12 @@ class Replicas:
 
     @property
     def below(self) -> bool:
-        """There are fewer than are wanted."""
+        """Whether fewer pods are ready than desired."""
         return self.ready < self.wanted
 
 
 def count(obj: ReplicatedObject | BudgetObject) -> Replicas:
-    """Return the numbers of an object. One that is being deleted wants no pods."""
+    """Return the counts of an object. One that is being deleted needs no pods."""
     meta = obj.metadata
     if isinstance(obj, BudgetObject):
         wanted = 0 if meta.deletion_timestamp or obj.status.failed else obj.status.desired_healthy

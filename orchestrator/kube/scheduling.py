@@ -1,4 +1,4 @@
-"""What a pod asks of the scheduler besides its requests, tolerations and node selector. Pure."""
+"""A pod's scheduling constraints, other than its requests, tolerations and node selector. Pure."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from orchestrator.kube.selectors import Selector
 DEFAULT_SCHEDULER = "default-scheduler"
 HOSTNAME = "kubernetes.io/hostname"
 ZONE = "topology.kubernetes.io/zone"
-#: The key by which terms of node affinity ask for the name of a node. No label of a node is called so.
+#: The key that node affinity terms use for a node's name. No node label has this key.
 NODE_NAME = "metadata.name"
 
 
@@ -32,13 +32,13 @@ class Spread:
     selector: Selector | None  # None selects no pod
     label_keys: tuple[str, ...] = ()  # `matchLabelKeys`
     min_domains: int = 1
-    honors_affinity: bool = True  # only nodes count that the pod selects
-    honors_taints: bool = False  # only nodes count whose taints the pod tolerates
+    honors_affinity: bool = True  # only nodes that the pod selects are counted
+    honors_taints: bool = False  # only nodes whose taints the pod tolerates are counted
 
 
 @dataclass(frozen=True, slots=True)
 class HostPort:
-    """A port of its node that a pod takes."""
+    """A port that a pod occupies on its node."""
 
     port: int
     protocol: str = "TCP"
@@ -64,8 +64,8 @@ class Scheduling:
     priority: int = 0
     preempts: bool = True  # the scheduler may delete pods of a lower priority for it
     devices: bool = False  # it claims devices by dynamic resource allocation
-    apart: tuple[PodTerm, ...] = ()  # the pods that it spreads out from: all topology spread, preferred anti-affinity
+    apart: tuple[PodTerm, ...] = ()  # the pods that it avoids: all topology spread, preferred anti-affinity
 
 
-#: Of most pods.
+#: Most pods have no rules.
 NO_RULES = Scheduling()

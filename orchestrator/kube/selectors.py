@@ -1,4 +1,4 @@
-"""Label selectors: read them as people type them, and match them against labels. Pure."""
+"""Parse label selectors, and match them against labels. Pure."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ class Selector:
 
 
 def parse_selector(flag: str, text: str) -> Selector:
-    """Read the value of a flag as the API server would. Raise BadUsage if it is no label selector."""
+    """Parse a flag's value as the API server would. Raise BadUsage if it is not a label selector."""
     requirements = []
     for part in re.split(r",(?![^(]*\))", text) if text else ():
         found = _REQUIREMENT.fullmatch(part)

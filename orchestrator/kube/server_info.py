@@ -31,7 +31,7 @@ _CHECK = re.compile(r"^\[([+-])\]etcd(?:-readiness)? ", re.MULTILINE)
 
 @dataclass(frozen=True, slots=True)
 class ServerAnswer:
-    """The answer of an API server to one small request."""
+    """An API server's response to one small request."""
 
     version: str  # the version, as the server reports it
     took_s: float  # how long the request took
@@ -48,13 +48,13 @@ class Credentials:
 
 
 class VersionObject(Wire):
-    """The answer of `/version`."""
+    """The response of `/version`."""
 
     git_version: str = ""
 
 
 class ReviewStatus(Wire):
-    """The answer to a SelfSubjectAccessReview."""
+    """The result of a SelfSubjectAccessReview."""
 
     allowed: bool = False
     reason: str = ""
@@ -128,8 +128,8 @@ class ServerInfo:
 
     def etcd_answers(self) -> bool | None:
         """Return the result of the API server's own etcd check; None if it cannot be read."""
-        # Source: `/readyz?verbose` has a line `[+]etcd ok` or `[-]etcd failed: reason withheld` a check, with status
-        # 200 or 500; role `system:public-info-viewer` lets everybody read it.
+        # Source: `/readyz?verbose` has a line for each check, such as `[+]etcd ok` or `[-]etcd failed: reason
+        # withheld`, with status 200 or 500. The role `system:public-info-viewer` lets everyone read it.
         try:
             answer = self._session.send("GET", "/readyz", query={"verbose": ""}, timeout_s=TIMEOUT_S)
         except ApiError:
@@ -167,7 +167,7 @@ class ServerInfo:
             "spec": {"resourceAttributes": {k: v for k, v in attributes.items() if v}},
         }
 
-        what = f"ask whether this user may {rule}"
+        what = f"check whether this user can {rule}"
         answer = self._request("POST", _REVIEWS, what, body)
         review = decode_answer(decoder(Review), answer.body, what, self._session.server).status
         return "" if review.allowed else review.evaluation_error or review.reason or "no role grants it"
@@ -183,8 +183,7 @@ class ServerInfo:
                 raise self._session.failure(answer, what)
             return answer
 
-        deadline = self._clock.now() + self._patience_s
-        return retry.call(retry.API_READ, attempt, clock=self._clock, deadline=deadline)
+        return self._session.with_retries(retry.API_READ, attempt, clock=self._clock, patience_s=self._patience_s)
 
 
 def _ahead(date: str | None, ours: float) -> float | None:

@@ -1,6 +1,6 @@
 """Send requests to one API server.
 
-A request is repeated only if the server refused credentials that have been renewed. `kube.cluster` retries failures.
+`Session.send` repeats a request only after rejected credentials were refreshed. `with_retries` retries failures.
 """
 
 from __future__ import annotations
@@ -13,9 +13,10 @@ import re
 import sys
 import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from typing import TypeVar
 from urllib.parse import quote, urlencode, urlsplit
 
 import msgspec
@@ -23,17 +24,43 @@ import urllib3
 from kubernetes.client import ApiClient, ApiException
 from kubernetes.client.rest import RESTResponse
 
+from orchestrator import suggest
+from orchestrator.engine import retry
+from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.errors import ApiError, ApiUnauthorized, ApiUnreachable, BadUsage, OrchestratorError
 from orchestrator.kube import expiry, failures, kubeconfig, proxies, transport
 from orchestrator.kube.identity import Identities, UserIdentity
+from orchestrator.kube.wire import read_status
+
+T = TypeVar("T")
 
 CONNECT_TIMEOUT_S = 5.0
+#: How long a server that has never responded is retried, over all requests. It is probably down or the wrong one, and
+#: someone is waiting. A server that has responded may just be restarting, and gets the caller's full retry period.
+FIRST_CONTACT_S = 10.0
+#: One request gets this share of that time, so that another API server can be tried, but at least the minimum.
+_ATTEMPT_SHARE, _MIN_ATTEMPT_S = 0.8, 2.0
+#: What a load balancer responds if no API server is behind it.
+_GATEWAY_ERRORS = (502, 503, 504)
 #: Characters that are valid in the name of a header. Source: client-go `headerKeyEscape`, which also escapes `%`.
 _ESCAPED_NOT = "!#$&'*+-.^_`|~"
-#: What to strip from error texts: urllib3's object; OpenSSL's code, and its line in Python.
-_AROUND = re.compile(r"^(SOCKS)?HTTPS?Connection\([^)]*\): |\[SSL[^]]*\] | \(_ssl\.c:\d+\)")
-#: OpenSSL's texts for an answer that is not TLS, and for an invalid certificate or key, in plain words.
-_PLAIN = {"wrong version number": "the server does not use TLS", "PEM lib": "one of them is not in PEM"}
+#: What to strip from error texts: urllib3's object and preamble, error numbers, OpenSSL's code and its line in Python.
+_NOISE = re.compile(
+    r"^(SOCKS)?HTTPS?Connection\([^)]*\): |Failed to establish a new connection: "
+    r"|\[Errno -?\d+\] |\[SSL[^]]*\] | \(_ssl\.c:\d+\)"
+)
+_CLOSED = "the API server closed the connection"
+#: Patterns in the errors of OpenSSL, http.client, urllib3 and the operating system, and what they mean.
+_PLAIN = {
+    r"^wrong version number$": "the server does not use TLS",
+    r"^PEM lib$": "one of them is not in PEM format",
+    r"^Connection refused$": "connection refused",
+    r"^No route to host$": "no route to host",
+    r"^Network is unreachable$": "network is unreachable",
+    r"Connection to \S+ timed out": "connection timed out",
+    r"EOF occurred|connection has been closed|Remote end closed|Connection reset by peer|Broken pipe": _CLOSED,
+    r"^IncompleteRead|Response ended prematurely|InvalidChunkLength": _CLOSED,
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +73,7 @@ class Response:
 
 
 class WatchStream:
-    """A response that continues: the lines of a watch."""
+    """A streaming response: the lines of a watch."""
 
     def __init__(self, response: urllib3.BaseHTTPResponse) -> None:
         self._response = response
@@ -54,7 +81,7 @@ class WatchStream:
     def lines(self) -> Iterator[bytes]:
         """Yield each line as it arrives, until the server or `close` ends the stream.
 
-        Raise ApiUnreachable if the connection breaks, or if no data come within the read timeout.
+        Raise ApiUnreachable if the connection breaks, or if no data arrives within the read timeout.
         """
         rest = b""
         try:
@@ -62,25 +89,30 @@ class WatchStream:
                 *whole, rest = (rest + chunk).split(b"\n")
                 yield from whole
         except (urllib3.exceptions.HTTPError, OSError, ValueError) as err:
-            raise ApiUnreachable(f"the watch broke: {_short(err)}", remedy="it is opened again") from err
+            raise ApiUnreachable(f"the watch was interrupted: {_short(err)}", remedy="it will be reopened") from err
 
     def close(self) -> None:
         """End the stream, from any thread."""
-        with contextlib.suppress(Exception):  # a stream that is ending already has nothing left to shut down
+        with contextlib.suppress(Exception):  # a stream that is already closing has nothing to shut down
             self._response.shutdown()
 
 
 class Session:
     """Sends requests to one API server as one user. Thread-safe."""
 
-    def __init__(self, choice: kubeconfig.Choice) -> None:
+    def __init__(self, choice: kubeconfig.Choice, clock: Clock | None = None) -> None:
         self.identities = Identities(choice)
         settings = self.identities.server
         self.server = settings.server.rstrip("/")
         self.proxy = settings.proxy_url or proxies.of_environment(self.server, os.environ)
         self.choice = choice
-        self.answered = False  # a request was granted, in this process or in an earlier one of the same run
-        self.offline: OrchestratorError | None = None  # what all requests raise
+        #: The server is expected to be up or to come back: it has granted a request, or a run is in progress. Commands
+        #: that wait for the API set this to lift the `FIRST_CONTACT_S` limit.
+        self.answered = False
+        self.offline: OrchestratorError | None = None  # the error that all requests raise
+        self._clock = clock or SystemClock()
+        self._first_request_at: float | None = None
+        self._responded = False  # an API server has sent a response, with any status
         self._lock = threading.Lock()
         self._proven: tuple[bytes, ...] = ()
         self._client: ApiClient | None = None
@@ -122,17 +154,53 @@ class Session:
     ) -> Response:
         """Send a request, and return the response with any status.
 
-        Raise ApiUnreachable without an answer in time, and ApiUnauthorized if the TLS handshake fails on a certificate.
+        Raise ApiUnreachable if there is no response in time, and ApiUnauthorized if the TLS handshake fails on a
+        certificate.
         """
         headers = {"Accept": accept} | ({} if body is None else {"Content-Type": content_type})
         answer = self._request(method, path, query, headers, body, timeout_s=timeout_s)
-        return Response(answer.status, answer.headers, answer.read())
+        response = Response(answer.status, answer.headers, answer.read())
+        if response.status not in _GATEWAY_ERRORS or read_status(response.body):
+            self._responded = True
+        return response
+
+    def with_retries(
+        self,
+        policy: retry.Policy,
+        attempt: Callable[[], T],
+        *,
+        clock: Clock,
+        patience_s: float,
+        scheduled: Callable[[OrchestratorError, float], None] | None = None,
+    ) -> T:
+        """Retry temporary failures of `attempt` for `patience_s`, or for less if the server has never responded."""
+
+        def before_pause(err: OrchestratorError, pause_s: float) -> None:
+            if pause_s >= self._first_contact_left_s():
+                raise err
+            if scheduled:
+                scheduled(err, pause_s)
+
+        return retry.call(policy, attempt, clock=clock, deadline=clock.now() + patience_s, scheduled=before_pause)
+
+    def _first_contact_left_s(self) -> float:
+        """Return how much of `FIRST_CONTACT_S` is left; infinity if that limit does not apply."""
+        if self.answered or self._responded or self._first_request_at is None:
+            return math.inf
+        return self._first_request_at + FIRST_CONTACT_S - self._clock.now()
+
+    def _limited(self, timeout_s: float) -> float:
+        """Return the timeout for a request, shortened if the server has never responded."""
+        if self._first_request_at is None:
+            self._first_request_at = self._clock.now()
+        return min(timeout_s, max(_ATTEMPT_SHARE * self._first_contact_left_s(), _MIN_ATTEMPT_S))
 
     def stream(self, path: str, *, query: Mapping[str, str], read_timeout_s: float) -> WatchStream:
         """Send a GET, and return the response as a stream."""
         answer = self._request("GET", path, query, {}, timeout_s=read_timeout_s, whole=False)
         if answer.status != 200:
             raise self.failure(Response(answer.status, answer.headers, answer.read()), f"watch {path}")
+        self._responded = True
         return WatchStream(answer.response)
 
     def failure(self, answer: Response, what: str) -> ApiError:
@@ -140,13 +208,16 @@ class Session:
         err = failures.from_response(answer.status, answer.headers, answer.body, what, self.choice)
         if isinstance(err, ApiUnauthorized):
             sent = self.identities.current()
-            ends = {"client certificate": expiry.of_certificate(sent.certificate), "token": expiry.of_token(sent.token)}
-            for name, end in ends.items():
-                if end:
-                    verb = "ended" if end <= time.time() else "is valid until"
-                    err.add_note(f"the {name} {verb} {datetime.fromtimestamp(end, UTC):%Y-%m-%d %H:%M} UTC")
-            if (ends["client certificate"] or math.inf) <= time.time():
-                err.remedy += f"\nfor a copy of kubeadm's admin.conf: {failures.RENEWAL}"
+            expiries = {
+                "client certificate": expiry.of_certificate(sent.certificate),
+                "token": expiry.of_token(sent.token),
+            }
+            for name, expires in expiries.items():
+                if expires:
+                    verb = "expired on" if expires <= time.time() else "is valid until"
+                    err.add_note(f"the {name} {verb} {datetime.fromtimestamp(expires, UTC):%Y-%m-%d %H:%M} UTC")
+            if (expiries["client certificate"] or math.inf) <= time.time():
+                err.remedy += f"\nif this is a copy of kubeadm's admin.conf, run: {failures.RENEWAL}"
         return err
 
     def _request(
@@ -161,6 +232,7 @@ class Session:
         whole: bool = True,
     ) -> RESTResponse:
         """Send a request. `whole` also reads the body."""
+        timeout_s = self._limited(timeout_s)
         if self.offline:
             raise self.offline
         url = f"{self.server}{path}" + (f"?{urlencode(query)}" if query else "")
@@ -173,11 +245,11 @@ class Session:
                 if whole:
                     answer.read()
             except transport.FAILURES as err:
-                raise self._no_answer(err, method, path, timeout_s) from err
+                raise self._connection_error(err, method, path, timeout_s) from err
             except ValueError as err:  # its text quotes the header
                 raise ApiUnauthorized(
-                    f"context {self.choice.context}: its credentials have characters that cannot be sent",
-                    remedy=f"fetch a fresh token for user {self.choice.user}, or repair it in the kubeconfig",
+                    f"context {self.choice.context}: the credentials contain characters that are invalid in a header",
+                    remedy=f"get a new token for user {self.choice.user}, or fix it in the kubeconfig",
                 ) from err
             return answer
 
@@ -185,7 +257,7 @@ class Session:
         try:
             answer = attempt(identity)
         except ApiUnauthorized:  # the request was not sent
-            if not self.identities.authority_renewed():
+            if not self.identities.reload_ca():
                 raise
             answer = attempt(identity)
         if answer.status == 401 and self.identities.renewed(identity):
@@ -218,19 +290,19 @@ class Session:
                 try:
                     client = transport.client(self.identities.server, self.proxy, identity, proven[2])
                 except (OSError, ValueError) as err:
-                    if self._client:  # files that are being written: the former ones are good for a while
+                    if self._client:  # the files are being rewritten; the old ones remain valid for a while
                         return self._client
                     raise ApiUnauthorized(
-                        f"context {self.choice.context}: its certificates or key cannot be used: {_short(err)}",
-                        remedy="repair certificate-authority, client-certificate and client-key in the kubeconfig, or"
-                        " fetch a fresh one",
+                        f"context {self.choice.context}: cannot load the certificates or the key: {_short(err)}",
+                        remedy="fix certificate-authority, client-certificate and client-key in the kubeconfig, or get"
+                        " a new kubeconfig",
                     ) from err
                 if self._client:
                     self._client.close()
                 self._client, self._proven = client, proven
             return self._client
 
-    def _no_answer(self, err: Exception, method: str, path: str, timeout_s: float) -> ApiError:
+    def _connection_error(self, err: Exception, method: str, path: str, timeout_s: float) -> ApiError:
         text = _short(err)
         if "certificate verify failed" in text:
             why = text.partition("certificate verify failed: ")[2] or text
@@ -238,54 +310,57 @@ class Session:
                 f"the certificate of {self.server} cannot be trusted: {why}", remedy=failures.distrust_remedy(why)
             )
         if isinstance(err, urllib3.exceptions.ReadTimeoutError):
-            text = f"no answer within {timeout_s:.3g} s"
-        remedy = f"is it the right cluster (context {self.choice.context or 'in-cluster'})? is its API server up?"
+            # The last timeout of a first contact is only what was left of the time, so it would mislead.
+            limited = self._first_contact_left_s() < math.inf
+            text = "no response" if limited else f"no response to {method} {path} within {round(timeout_s, 1):g}s"
+        context = self.choice.context or "in-cluster"
+        hints = [f"check that {context} is the right context, and your network or VPN", failures.outage_remedy()]
         if self.proxy:
-            text = f"through the proxy {proxies.shown(self.proxy)}: {text}"
-            remedy = f"is that proxy right for it (proxy-url in the kubeconfig, or HTTPS_PROXY and NO_PROXY)? {remedy}"
-        return ApiUnreachable(f"{self.server} does not answer ({method} {path}): {text}", remedy=remedy)
+            text = f"through the proxy {proxies.shown(self.proxy)}: {text.replace(_CLOSED, 'connection closed')}"
+            hints.insert(0, "check the proxy: proxy-url in the kubeconfig, or HTTPS_PROXY and NO_PROXY")
+        return ApiUnreachable(f"cannot reach the API at {self.server}: {text}", remedy="\n".join(hints))
 
 
-def connect(path: str | None, context: str | None) -> Session:
+def connect(path: str | None, context: str | None, clock: Clock | None = None) -> Session:
     """Return a session for the context. Run its credential plugin, but send no request."""
     choice = kubeconfig.choose(path, context)
-    for wrong, remedy in _wrong(choice):
-        otherwise = f"repair {', '.join(str(p) for p in choice.files)}, or fetch a fresh kubeconfig"
+    for wrong, remedy in _problems(choice):
+        otherwise = f"fix {', '.join(str(p) for p in choice.files)}, or get a new kubeconfig"
         raise BadUsage(f"context {choice.context}: {wrong}", remedy=remedy or otherwise)
-    session = Session(choice)
-    _ = session.identities.authority, session.identities.current()  # an error in them ends the command at once
+    session = Session(choice, clock)
+    _ = session.identities.authority, session.identities.current()  # fail fast if they are unusable
     if choice.server and choice.server.insecure_skip_tls_verify:
         sys.stderr.write(f"warning: the certificate of {session.server} is not verified: insecure-skip-tls-verify\n")
     return session
 
 
-def _wrong(choice: kubeconfig.Choice) -> Iterator[tuple[str, str]]:
-    """Yield what is not valid, with remedies. Source: client-go `tools/clientcmd/validation.go`."""
+def _problems(choice: kubeconfig.Choice) -> Iterator[tuple[str, str]]:
+    """Yield what is invalid, each with a hint. Source: client-go `tools/clientcmd/validation.go`."""
     cluster, user = choice.server, choice.login
     if not cluster:
-        yield f"there is no cluster {choice.cluster or 'named in it'}", ""
+        yield f"cluster {choice.cluster} is not defined" if choice.cluster else "no cluster is set", ""
     elif urlsplit(cluster.server).scheme not in ("http", "https") or not proxies.is_url(cluster.server):
-        fix = f"kubectl config set-cluster {choice.cluster} --server=https://HOST:6443"
-        yield f"its cluster {choice.cluster} has an invalid server URL ({cluster.server or 'none'})", fix
+        fix = str(suggest.kubectl("config set-cluster", choice.cluster, "--server=https://HOST:6443"))
+        yield f"cluster {choice.cluster} has an invalid server URL ({cluster.server or 'none'})", fix
     elif cluster.proxy_url and not proxies.is_url(cluster.proxy_url):
-        yield "its proxy-url is not a URL with http://, https:// or socks5://", ""
+        yield "proxy-url must start with http://, https:// or socks5://", ""
     elif cluster.insecure_skip_tls_verify and (cluster.certificate_authority or cluster.certificate_authority_data):
-        yield "its cluster has a certificate-authority and insecure-skip-tls-verify: only one of them is valid", ""
+        yield "certificate-authority and insecure-skip-tls-verify cannot both be set", ""
     if choice.user and not user:
-        yield f"there is no user {choice.user}, or its `user` entry is empty", ""
+        yield f"user {choice.user} is not defined, or its `user` entry is empty", ""
     elif user and not user.as_user and (user.as_uid or user.as_groups or user.as_user_extra):
-        yield f"its user {choice.user} has as-uid, as-groups or as-user-extra, and no `as`", ""
+        yield f"user {choice.user} sets as-uid, as-groups or as-user-extra without `as`", ""
 
 
-def unconnected(path: str | None, context: str | None, why: OrchestratorError) -> Session:
+def unconnected(path: str | None, context: str | None, why: OrchestratorError, clock: Clock | None = None) -> Session:
     """Return a session for the context, whose requests all raise `why`. Load no credentials, and run no plugin.
 
     The server is "" if there is no kubeconfig.
     """
     try:
-        session = Session(kubeconfig.choose(path, context))
+        session = Session(kubeconfig.choose(path, context), clock)
     except ApiUnreachable as err:
-        session, why = Session(kubeconfig.Choice((), "", "", "")), err
+        session, why = Session(kubeconfig.Choice((), "", "", ""), clock), err
     session.offline = why
     return session
 
@@ -296,5 +371,6 @@ def _short(err: BaseException) -> str:
     inner = (isinstance(err, ApiException) and err.__context__) or err
     while causes := [c for c in (getattr(inner, "reason", None), *inner.args) if isinstance(c, BaseException)]:
         inner = causes[0]
-    text = _AROUND.sub("", " ".join(str(inner).split()))[:256]
-    return _PLAIN.get(text, text) or type(inner).__name__
+    text = _NOISE.sub("", " ".join(str(inner).split()))[:256]
+    plain = next((meaning for pattern, meaning in _PLAIN.items() if re.search(pattern, text)), text)
+    return plain or type(inner).__name__

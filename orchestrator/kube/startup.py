@@ -10,13 +10,14 @@ if TYPE_CHECKING:
     from orchestrator.engine.clock import Clock
     from orchestrator.kube.session import Response, Session
 
-#: How long a 403 may come from a server that is starting, where `/readyz` is forbidden, too. Short for users without
-#: permission; longer if the server answered before, since it may restart (39 s seen).
+#: How long a 403 may be attributed to a starting server, while `/readyz` is forbidden too. This is short, for users who
+#: lack the permission, and longer if the server responded before, because it may be restarting (39 s seen).
 LOADING_S, RESTARTING_S = 20.0, 60.0
+STARTING = "the API server is still starting (RBAC rules are not loaded yet)"
 
 
 class StartupDetector:
-    """Tells whether a 403 is final, or comes from a server that has not loaded its RBAC objects yet.
+    """Decides whether a 403 is final, or comes from a server that has not loaded its RBAC objects yet.
 
     A starting server also forbids `/readyz`. A running server allows it to all users, so a 200 there means that the 403
     is final. In clusters that forbid `/readyz` altogether, give up after a while.
@@ -38,8 +39,8 @@ class StartupDetector:
         err = self._session.failure(answer, what)
         if isinstance(err, ApiForbidden) and self.in_progress():
             return ApiUnreachable(
-                f"cannot {what}: the API server has just started and has not loaded its permissions yet",
-                remedy="wait until it is up",
+                f"cannot {what}: {STARTING}",
+                remedy="wait a minute, then try again",
                 status=answer.status,
             )
         return err

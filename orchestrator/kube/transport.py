@@ -14,18 +14,18 @@ from orchestrator.kube.kubeconfig_file import Cluster
 
 #: The number of idle connections that stay open: enough for the default number of parallel requests, and watches.
 POOL_SIZE = 24
-#: The client's errors without an answer. Source: `kubernetes/client/rest.py`: ApiException replaces urllib3's SSLError.
+#: The client's errors without a response. Source: `kubernetes/client/rest.py`: ApiException wraps urllib3's SSLError.
 FAILURES = (ApiException, urllib3.exceptions.HTTPError, OSError)
 
 
-def client(cluster: Cluster, proxy: str, identity: UserIdentity, authority: bytes) -> ApiClient:
-    """Return a client that shows the user's certificate. The Authorization header is up to each request.
+def client(cluster: Cluster, proxy: str, identity: UserIdentity, ca: bytes) -> ApiClient:
+    """Return a client that presents the user's certificate. Each request sets its own Authorization header.
 
-    Raise OSError or ValueError if a certificate, the key or the URL of the proxy is not valid. Without an `authority`,
-    those of this machine count.
+    Raise OSError or ValueError if a certificate, the key or the proxy URL is invalid. Without a `ca`, the system's
+    trust store is used.
 
-    `Configuration` has no place for a TLS context, so the client's pool gets it. Otherwise keys in a kubeconfig would
-    have to stay in files, and Python 3.13 would refuse the certificates of older clusters.
+    `Configuration` does not accept a TLS context, so it is set on the client's pool. Otherwise keys in a kubeconfig
+    would have to stay in files, and Python 3.13 would reject the certificates of older clusters.
     Source: https://github.com/kubernetes-client/python/issues/2394
     """
     verify = cluster.server.startswith("https://") and not cluster.insecure_skip_tls_verify
@@ -38,28 +38,28 @@ def client(cluster: Cluster, proxy: str, identity: UserIdentity, authority: byte
     settings.keep_alive = True
     through = parse_url(proxy)
     if through.scheme in ("socks5", "socks5h"):
-        settings.proxy = through._replace(scheme="socks5h").url  # as for Go, the proxy resolves names
+        settings.proxy = through._replace(scheme="socks5h").url  # as in Go, the proxy resolves names
     elif proxy:
         login = through.auth_decoded_joined
         settings.proxy_headers = make_headers(proxy_basic_auth=login, proxy_basic_auth_encoding="utf-8")
     if through.scheme == "https":
-        settings.proxy_ssl_context = _context(UserIdentity(), authority)
+        settings.proxy_ssl_context = _context(UserIdentity(), ca)
         settings.proxy_ssl_context.load_default_certs()
     configured = ApiClient(settings)
-    configured.rest_client.pool_manager.connection_pool_kw["ssl_context"] = _context(identity, authority, verify=verify)
+    configured.rest_client.pool_manager.connection_pool_kw["ssl_context"] = _context(identity, ca, verify=verify)
     return configured
 
 
-def _context(identity: UserIdentity, authority: bytes, *, verify: bool = True) -> ssl.SSLContext:
-    """Source: client-go `transport/transport.go`, TLSConfigFor; Go takes any certificate given for an authority."""
+def _context(identity: UserIdentity, ca: bytes, *, verify: bool = True) -> ssl.SSLContext:
+    """Source: client-go `transport/transport.go`, TLSConfigFor; Go accepts any given certificate as a CA."""
     required = ssl.CERT_REQUIRED if verify else ssl.CERT_NONE
     context = create_urllib3_context(cert_reqs=required, verify_flags=ssl.VERIFY_X509_PARTIAL_CHAIN)
-    if authority:
-        context.load_verify_locations(cadata=authority.decode("ascii", errors="ignore"))
+    if ca:
+        context.load_verify_locations(cadata=ca.decode("ascii", errors="ignore"))
     elif verify:
         context.load_default_certs()
     if b"ENCRYPTED" in identity.key:
-        raise ValueError("the key is encrypted, which no Kubernetes client can use")
+        raise ValueError("the key is encrypted, which Kubernetes clients do not support")
     if identity.certificate:
         with tempfile.NamedTemporaryFile() as file:  # OpenSSL reads keys only from files
             file.write(identity.certificate + b"\n" + identity.key)

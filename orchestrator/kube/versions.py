@@ -1,4 +1,4 @@
-"""Compare Kubernetes versions, check the version skew, and plan upgrades over several minors. Pure.
+"""Compare Kubernetes versions, check the version skew, and plan upgrades across several minor versions. Pure.
 
 Source of all rules on skew: Kubernetes "Version Skew Policy" (https://kubernetes.io/releases/version-skew-policy/).
 Only minor versions matter.
@@ -11,12 +11,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from orchestrator import suggest
 from orchestrator.errors import Refused
 
 POLICY = "https://kubernetes.io/releases/version-skew-policy/"
 #: How many minor versions a kubelet or a kube-proxy may be older than its API server.
 KUBELET_MAY_LAG = 3
-#: Before this minor version of the kubelet or kube-proxy, one less.
+#: Before this minor version, the limit for a kubelet or kube-proxy is one less.
 LAG_SINCE_MINOR = 25
 #: How many minor versions a controller manager or a scheduler may be older than its API server.
 MANAGER_MAY_LAG = 1
@@ -133,7 +134,7 @@ def violations(parts: Iterable[Component]) -> tuple[Violation, ...]:
         return ()
     oldest, newest = min(servers), max(servers)
     all_violations = (_violation(part, oldest, newest) for part in everything)
-    proxies = (_proxy_beside_kubelet(part, everything) for part in everything if part.component == "kube-proxy")
+    proxies = (_proxy_kubelet_skew(part, everything) for part in everything if part.component == "kube-proxy")
     return tuple(v for v in (*all_violations, *proxies) if v is not None)
 
 
@@ -148,19 +149,19 @@ def _limits(part: Component, oldest: Version, newest: Version) -> tuple[tuple[in
     """Return the oldest and the newest allowed minor of a part, and the rule."""
     match part.component:
         case "kube-apiserver":
-            return _older(newest, 1), newest.line, "API servers of one cluster are within one minor version"
+            return _older(newest, 1), newest.line, "API servers must be within one minor version of each other"
         case "kubectl":
-            return _older(newest, 1), _older(oldest, -1), "kubectl is within one minor version of the API server"
+            return _older(newest, 1), _older(oldest, -1), "kubectl must be within one minor version of the API server"
         case "kubelet" | "kube-proxy":
             lag = _kubelet_lag(part.version)
-            rule = f"{part.component} is not newer than the oldest API server, and at most {lag} minors older"
+            rule = f"{part.component} must not be newer than any API server, or more than {lag} minor versions older"
             return _older(newest, lag), oldest.line, rule
         case _:
-            rule = f"{part.component} is not newer than the oldest API server, and at most one minor older"
+            rule = f"{part.component} must not be newer than any API server, or more than one minor version older"
             return _older(newest, MANAGER_MAY_LAG), oldest.line, rule
 
 
-def _proxy_beside_kubelet(proxy: Component, parts: Iterable[Component]) -> Violation | None:
+def _proxy_kubelet_skew(proxy: Component, parts: Iterable[Component]) -> Violation | None:
     kubelet = next((p.version for p in parts if p.component == "kubelet" and p.node == proxy.node), None)
     if kubelet is None:
         return None
@@ -168,7 +169,7 @@ def _proxy_beside_kubelet(proxy: Component, parts: Iterable[Component]) -> Viola
     low, high = _older(kubelet, lag), _older(kubelet, -lag)
     if low <= proxy.version.line <= high:
         return None
-    return Violation(proxy, f"kube-proxy is within {lag} minors of the kubelet beside it", _range(low, high))
+    return Violation(proxy, f"kube-proxy must be within {lag} minor versions of its node's kubelet", _range(low, high))
 
 
 def _kubelet_lag(version: Version) -> int:
@@ -188,11 +189,11 @@ def _range(low: tuple[int, int], high: tuple[int, int]) -> str:
     return first if low == high else f"{first} to {last}"
 
 
-# ---- the way to a newer version ---------------------------------------------------------------------------------
+# ---- upgrade paths ----------------------------------------------------------------------------------------------
 
 
 class WorkerOrder(StrEnum):
-    """When workers are upgraded in an upgrade over several minors."""
+    """When workers are upgraded in an upgrade across several minor versions."""
 
     EACH_HOP = "each-hop"
     LAST = "last"
@@ -218,14 +219,14 @@ def target(wanted: str, offered: Iterable[Version]) -> Version:
     named = parse(wanted)
     if named is None:
         raise Refused(
-            f"{wanted!r} is no version of Kubernetes", remedy="name a minor or a patch, such as 1.37 or 1.37.2"
+            f"{wanted!r} is not a Kubernetes version", remedy="use a minor or patch version, such as 1.37 or 1.37.2"
         )
     exact = re.fullmatch(r"v?\d+\.\d+", wanted) is None
     fitting = [v for v in known if (v == named if exact else v.line == named.line and v.released)]
     if not fitting:
         raise Refused(
-            f"no package repository of the nodes offers Kubernetes {wanted.removeprefix('v')}",
-            remedy=f"offered: {', '.join(map(str, known)) or 'nothing'}; see that the nodes reach that repository",
+            f"Kubernetes {wanted.removeprefix('v')} is not available in the nodes' package repositories",
+            remedy=f"available: {', '.join(map(str, known)) or 'none'}; check that the nodes can reach the repository",
         )
     return fitting[-1]
 
@@ -234,9 +235,9 @@ def downgrade(current: Version, to: Version) -> Refused:
     """Return the error for a target that is older than the API server."""
     # Source: kubeadm's documentation, "Upgrading kubeadm clusters"; etcd cannot read data of a newer minor.
     return Refused(
-        f"Kubernetes {to} is older than the cluster's {current}: kubeadm does not downgrade",
-        remedy=f"stay at {current} or newer; a control plane that was upgraded last goes back by"
-        f" `orchestrator upgrade rollback`\nthe rule: {KUBEADM_UPGRADE}",
+        f"cannot downgrade from {current} to {to}: kubeadm does not support downgrades",
+        remedy=f"choose {current} or newer ({KUBEADM_UPGRADE})\n"
+        f"to roll back the last upgrade of a control plane node: {suggest.orchestrator('upgrade rollback')}",
     )
 
 
@@ -246,20 +247,20 @@ def upgrade_path(
     """Return the steps from the API server's version to `to`: one for each minor, at its newest available release.
 
     `current` is the version of the oldest API server, and `kubelet` that of the oldest worker. Workers are upgraded in
-    each step, or only if necessary: in the last one, and before they are too old for the API server. The result is
-    empty if the cluster has that version.
+    each step, or only when necessary: in the last step, and before they become too old for the API server. The result
+    is empty if the cluster already runs that version.
     """
     if to < current:
         raise downgrade(current, to)
     if to.major != current.major:
-        raise Refused(f"from {current} to {to}: there is no way from one major version to another", remedy=POLICY)
+        raise Refused(f"cannot upgrade from {current} to {to}: the major version differs", remedy=f"see {POLICY}")
     if to == current and kubelet == current:
         return ()
     newest = _newest(v for v in offered if v.released)
     stops = [_stop(minor, to, newest) for minor in range(current.minor + 1, to.minor)]
     stops += [to]
     if _lags(kubelet, stops[0], _kubelet_lag(kubelet)):
-        stops = [current, *stops]  # workers catch up before the API servers leave them behind too far
+        stops = [current, *stops]  # workers catch up first, or the skew would become too large
     return tuple(_with_workers(stops, kubelet, workers))
 
 
@@ -271,9 +272,8 @@ def _stop(minor: int, to: Version, newest: Mapping[tuple[int, int], Version]) ->
     release = newest.get((to.major, minor))
     if release is None:
         raise Refused(
-            f"the way to {to} leads over 1.{minor}, which no package repository of the nodes offers; no minor may be"
-            " skipped",
-            remedy=f"make packages of 1.{minor} reachable on every node ({POLICY})",
+            f"upgrading to {to} requires 1.{minor} first, which is not available in the nodes' package repositories",
+            remedy=f"make the 1.{minor} packages available on every node; minor versions cannot be skipped ({POLICY})",
         )
     return release
 

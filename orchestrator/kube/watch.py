@@ -39,7 +39,7 @@ WATCH_S = 60
 SILENCE_S = 15.0
 #: The pauses before a watch is reopened. The last one repeats.
 REOPEN_S = (0.1, 0.25, 0.5, 1.0, 2.0, 5.0)
-#: This many refusals in a row (about 19 s) are final. Before, the server may not have loaded its RBAC objects yet.
+#: This many rejections in a row (about 19 s) are final. Until then, the server may still be loading RBAC objects.
 REFUSALS = 8
 
 GONE = 410
@@ -80,7 +80,7 @@ class Watch(Generic[T]):
         return self._closed.is_set()
 
     def events(self, path: str, query: Mapping[str, str]) -> Iterator[WatchEvent]:
-        """Yield the events of one connection. Raise Expired if the answer or an event has the status 410."""
+        """Yield the events of one connection. Raise Expired if the response or an event has the status 410."""
         asked = {**query, "watch": "1", "allowWatchBookmarks": "true", "timeoutSeconds": str(WATCH_S)}
         try:
             stream = self._session.stream(path, query=asked, read_timeout_s=WATCH_S + SILENCE_S)
@@ -106,8 +106,8 @@ class Watch(Generic[T]):
         status = self.decode(_STATUS, event.object)
         if status.code == GONE:
             raise Expired
-        message = f"the watch ended: {status.message[:256]}"
-        raise ApiUnreachable(message, remedy="it is opened again", status=status.code)
+        message = f"the watch failed: {status.message[:256]}"
+        raise ApiUnreachable(message, remedy="it will be reopened", status=status.code)
 
     def pause(self, attempt: int, err: ApiError | None = None) -> int:
         """Wait before attempt number `attempt`, from 0, or until the context is left.
@@ -187,7 +187,7 @@ def _differences(known: dict[str, Pod], now: dict[str, Pod]) -> Iterator[PodChan
 
 
 def budgets(session: Session, relist: Callable[[], tuple[list[BudgetObject], str]]) -> Watch[Budget]:
-    """Watch all budgets, beginning with their current state. A deleted budget is returned without a selector."""
+    """Watch all PDBs, beginning with their current state. A deleted PDB is returned without a selector."""
 
     def follow(watch: Watch[Budget]) -> Iterator[Budget]:
         known: dict[str, Budget] = {}
@@ -218,8 +218,8 @@ def _changes(
 ) -> Iterator[Change[O]]:
     """Yield all changes until the context is left.
 
-    `relist` lists the objects, and returns the version of the list. `since` is the version to begin with, after which
-    lost connections continue, too; with "", each connection begins with a list.
+    `relist` lists the objects, and returns the list's resource version. `since` is the version to start from; with it,
+    a lost connection continues where it left off. With "", each connection starts with a list.
     """
     # Source: API concepts, "Efficient detection of changes": after 410, list again; bookmarks update the version.
     decoded, version, attempt = decoder(kind), since, 0

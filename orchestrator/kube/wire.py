@@ -206,7 +206,7 @@ class BudgetStatus(Wire):
 
     @property
     def failed(self) -> str:
-        """Why the controller cannot compute the budget, or ""."""
+        """Why the controller cannot compute the PDB, or ""."""
         # Source: disruption controller, failSafe: `observedGeneration` does not change.
         for condition in self.conditions or ():
             if (condition.type, condition.status, condition.reason) == ("DisruptionAllowed", "False", "SyncFailed"):
@@ -290,7 +290,7 @@ class WorkloadSpec(Wire):
         return SelectorObject(self.selector.get("matchLabels"), self.selector.get("matchExpressions")).fact()
 
     def job_rules(self, failed: int) -> JobRules:
-        """Return the rules of a Job of which so many pods have failed."""
+        """Return the rules of a Job that has `failed` failed pods."""
         # Source: `pkg/controller/job/job_controller.go`: a deleted pod counts as failed, and the Job fails when more
         # pods have failed than `backoffLimit`. `pod_failure_policy.go`: the first rule that matches decides.
         rules = self.pod_failure_policy.rules if self.pod_failure_policy else None
@@ -425,7 +425,7 @@ class ServiceObject(Wire):
 
 
 class PolicyPeer(Wire):
-    """Whom a rule of a NetworkPolicy allows."""
+    """A peer that a NetworkPolicy rule allows."""
 
     pod_selector: SelectorObject | None = None
     namespace_selector: SelectorObject | None = None
@@ -592,16 +592,16 @@ def decode_answer(
     server: str,
     error: type[FactUnreadable | ApiUnreachable] = FactUnreadable,
 ) -> T:
-    """Decode an answer of the API server; `what` is the request in words.
+    """Decode an API server's response. `what` is the request in words.
 
-    Raise `error` if something other than an API server answered.
+    Raise `error` if something other than an API server responded.
     """
     try:
         return kind.decode(body)
     except msgspec.MsgspecError as err:
         raise error(
             f"cannot {what}: the response is not from an API server ({err})",
-            remedy=f"is {server} really a Kubernetes API server?",
+            remedy=f"check that {server} is a Kubernetes API server",
         ) from err
 
 
@@ -631,7 +631,7 @@ def write_cordon(record: CordonRecord) -> str:
 
 
 def read_move(text: str | None) -> MoveRecord | None:
-    """Decode the annotation of a pod that moves. Without its labels, a record is of no use."""
+    """Decode the annotation of a pod that is being moved. A record without labels is useless."""
     if text is None:
         return None
     try:
@@ -664,7 +664,7 @@ def write_taint(taint: Taint) -> dict[str, str]:
 
 
 def write_conditions(node: Node, conditions: Mapping[str, NodeCondition], now: float) -> list[dict[str, str]]:
-    """Encode conditions for a strategic merge patch of `node`. The time of the last transition stays if it was none."""
+    """Encode conditions for a strategic merge patch of `node`. `lastTransitionTime` changes only with the status."""
     at = _write_time(now)
     written = []
     for kind, new in conditions.items():

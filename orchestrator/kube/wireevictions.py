@@ -1,7 +1,7 @@
-"""Build EvictionRequests, and read what has become of them.
+"""Build EvictionRequests, and read their status.
 
-Source: KEP-4563; k8s.io/api 0.37 and 0.38, `lifecycle/v1alpha1/types.go`. A controller makes an Eviction of the
-requests for a pod, with the requesters as keys of its labels. The pod's responders report there, one after another.
+Source: KEP-4563; k8s.io/api 0.37 and 0.38, `lifecycle/v1alpha1/types.go`. A controller combines a pod's requests into
+an Eviction, with the requesters as label keys. The pod's responders report there, one after another.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class EvictionObject(Wire):
 
 
 def facts(requests: Iterable[EvictionObject], evictions: Iterable[EvictionObject], node: str) -> list[EvictionRequest]:
-    """Return the requests for the pods of `node`, each with the responder whose turn it is."""
+    """Return the requests for the pods on `node`, each with its active responder."""
     active = {
         eviction.spec.target.pod.uid: responder
         for eviction in evictions

@@ -72,7 +72,7 @@ class Container(Wire):
 
     @property
     def tcp_ports(self) -> tuple[int, ...]:
-        """The port that its kubelet asks for readiness, then those that it declares."""
+        """The port of its readiness probe, followed by its declared ports."""
         probe = self.readiness_probe or Probe()
         probed = (action.port for action in (probe.http_get, probe.tcp_socket, probe.grpc) if action)
         declared = (port.container_port for port in self.ports or () if port.protocol in ("", "TCP"))
@@ -124,7 +124,7 @@ class PodSpec(Wire):
         return tuple(storage for name, storage in found if name not in only_read)
 
     def scheduling(self) -> Scheduling:
-        """Return what the pod asks of the scheduler."""
+        """Return the pod's scheduling constraints."""
         # Source: kube-scheduler, `util/utils.go`, GetHostPorts: those of containers and sidecars.
         sidecars = (c for c in self.init_containers or () if c.restart_policy == "Always")
         ports = tuple(
@@ -145,15 +145,15 @@ class WaitingState(Wire):
 
 
 class Terminated(Wire):
-    """How a container ended."""
+    """How a container terminated."""
 
     exit_code: int = 0
     reason: str = ""
 
     def __str__(self) -> str:
-        """Return the exit code, with a telling reason. The container's last words may contain secrets."""
+        """Return the exit code, and the reason if it is informative. The termination message may contain secrets."""
         reason = "" if self.reason in ("", "Error", "Completed") else f" ({self.reason})"
-        return f"its container ended with exit code {self.exit_code}{reason}"
+        return f"its container exited with code {self.exit_code}{reason}"
 
 
 class ContainerState(Wire):
@@ -197,7 +197,7 @@ class PodMeta(ObjectMeta):
     def names_node(self) -> bool:
         """Whether the client that created the pod set `spec.nodeName`."""
         # Source: `pkg/registry/core/pod/storage/storage.go`, BindingREST: a scheduler's binding sets the field without
-        # a field manager. So no controller has to be read to know what its template says.
+        # a field manager. So there is no need to read the controller's template.
         fields = bytes(self.managed_fields)
         if b'"f:nodeName"' not in fields:
             return False
@@ -270,7 +270,7 @@ class PodObject(Wire):
         return tuple((address.ip, port) for port in ports for address in self.status.pod_ips or ())
 
     def _waiting(self) -> tuple[str, str]:
-        """Return why the pod is not ready, and the sentence to it. Both are "" for most pods that are ready."""
+        """Return why the pod is not ready, as a reason and a message. Both are "" for most ready pods."""
         # Source: kubelet, `pkg/kubelet/status/generate.go`: the messages of `ContainersNotReady` and
         # `ContainersNotInitialized` only list the containers; events say why. While an init container fails, the others
         # wait with the reason `PodInitializing`.
@@ -295,7 +295,7 @@ def _amounts(texts: Mapping[str, str | float] | None) -> dict[str, float]:
 def _requests(spec: PodSpec) -> dict[str, float]:
     """Return the requests that the scheduler counts for a pod."""
     # Source: k8s.io/component-helpers, resource.PodRequests: the sum of containers and sidecars, or the maximum while
-    # an init container runs beside the earlier sidecars. Requests of the pod as a whole replace this. The runtime's
+    # an init container runs next to the earlier sidecars. Requests of the pod as a whole replace this. The runtime's
     # overhead is added.
     running: dict[str, float] = {}
     sidecars: dict[str, float] = {}

@@ -1,4 +1,4 @@
-"""Decode what decides where pods can run: their rules, their volumes, and the webhooks that admit them."""
+"""Decode what determines where pods can run: their constraints, their volumes, and admission webhooks."""
 
 from __future__ import annotations
 
@@ -123,7 +123,7 @@ def read_scheduling(
     affinity: bytes, spread: bytes, ports: tuple[HostPort, ...], scheduler: str, priority: int, *, preempts: bool,
     devices: bool,
 ) -> Scheduling:  # fmt: skip
-    """Return the rules of a pod, of which two are still JSON. Cached, since the pods of an application share them."""
+    """Return a pod's constraints. The first two arguments are JSON. Cached, since a workload's pods share them."""
     rules = decoder(Affinity).decode(affinity) if affinity != NULL else Affinity()
     constraints = decoder(list[SpreadObject]).decode(spread) if spread != NULL else []
     nodes = rules.node_affinity.required if rules.node_affinity else None
@@ -234,12 +234,12 @@ class WebhooksObject(Wire):
     webhooks: list[WebhookObject] | None = None
 
     def services(self) -> list[tuple[str, str]]:
-        """Return the namespace and the name of each Service that answers one of the webhooks."""
+        """Return the namespace and the name of each Service behind one of the webhooks."""
         services = (hook.client_config.service for hook in self.webhooks or ())
         return [(service.namespace, service.name) for service in services if service]
 
     def facts(self) -> list[Webhook]:
-        """Return those webhooks in the cluster without which no pod is created."""
+        """Return the webhooks in the cluster that are required to create pods."""
         return [
             Webhook(
                 hook.name,

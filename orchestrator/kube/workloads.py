@@ -21,13 +21,13 @@ LISTED = frozenset(
         ("ReplicationController", ""),
     }
 )
-#: Applications even without pods. A Job without pods has ended.
+#: These count as applications even without pods. A Job without pods has finished.
 _STANDING = frozenset({"Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController"})
 #: Controllers with interchangeable pods.
 _REPLICATING = frozenset({("ReplicaSet", "apps"), ("StatefulSet", "apps"), ("ReplicationController", "")})
-#: The end of the label with the hash of a ReplicaSet's name, of Deployments and Argo Rollouts.
+#: The suffix of the label with the hash in a ReplicaSet's name, for Deployments and Argo Rollouts.
 _HASH_LABEL = "pod-template-hash"
-#: How long the creation of pods may take. A controller creates some 20 in a second.
+#: How long creating pods may take. A controller creates about 20 per second.
 CREATION_S = 60.0
 #: How many owners of owners to follow. The API allows cycles.
 _DEPTH = 8
@@ -75,10 +75,10 @@ class Application:
     newest: float = 0.0  # when the newest of its pods was created, or the application itself
 
     def missing(self, now: float) -> int:
-        """Return how many pods are missing for longer than their creation takes; 0 for Jobs, which end.
+        """Return how many pods have been missing for longer than their creation takes; 0 for Jobs, which finish.
 
-        A rollout has as many pods as are wanted at almost any moment, but many pods are created one after another. The
-        controller has to count too few as well: its count was read later than the pods.
+        A rollout has the desired number of pods at almost any moment, but a large number of pods is created gradually.
+        The controller's own count has to be too low as well, because it was read later than the pods.
         """
         if self.workload is None or self.identity.kind not in _STANDING or self.wanted is None:
             return 0

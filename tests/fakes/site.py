@@ -319,7 +319,7 @@ class FakeSiteView(FakeView):
     def ask_kubelet(self, node):
         with self._asked("kubelet", node):
             machine = self._site.machines[node]
-            return Answer(machine.reachable, f"its kubelet {'answers' if machine.reachable else 'does not answer'}")
+            return Answer(machine.reachable, f"its kubelet {'responds' if machine.reachable else 'did not respond'}")
 
     def kubelet_failure(self, node):
         with self._asked("kubelet", node):
@@ -328,7 +328,7 @@ class FakeSiteView(FakeView):
             dialed = f"dial tcp {machine.address}:10250: connect: no route to host"
             if machine.suffix:  # k3s and RKE2 have a tunnel
                 dialed = f"proxy error from 127.0.0.1:6443 while dialing {machine.address}:10250, code 502"
-            return f"cannot ask the kubelet of {node}: error trying to reach service: {dialed}" if blocked else ""
+            return f"cannot reach the kubelet of {node}: error trying to reach service: {dialed}" if blocked else ""
 
     def running_pods(self, node):
         with self._asked("running_pods", node):

@@ -1,1 +1,1 @@
-"""What hosts say of themselves: the scripts that ask, and the parsers of their answers. Pure."""
+"""Facts about hosts: the scripts that collect them, and the parsers of their output. Pure."""

@@ -1,5 +1,5 @@
 # $1 the installed version; $2 the directory of patches, if any
-# The API server tells what the objects would be, or why it refuses them: nothing is stored.
+# A server-side dry run shows what the objects would become, or why they would be rejected.
 . ./cluster/facts/frame.sh; . ./cluster/facts/kubeadm_settings.sh
 settings "$1" "${2:-}" 2> /dev/null || exit 0
 document() {
@@ -21,7 +21,7 @@ for each in coredns/Deployment kube-proxy/DaemonSet; do
   api replace --dry-run=server -o json -f "$dir/new.yaml" > "$dir/new" 2> "$dir/why" || cp "$dir/why" "$dir/new"
   head new "$name"; body < "$dir/new"
 done
-# Source: kubeadm 1.37, `phases/upgrade/health.go`, `createJob`. The pod is made by the controller of Jobs.
+# Source: kubeadm 1.37, `phases/upgrade/health.go`, `createJob`. The Job controller creates the pod.
 image=$(kubeadm config images list --config "$dir/configuration.yaml" 2> /dev/null | grep /pause:)
 pod='"spec": {"restartPolicy": "Never", "securityContext": {"runAsUser": 999, "runAsGroup": 999, "runAsNonRoot": true},
   "tolerations": [{"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"}],

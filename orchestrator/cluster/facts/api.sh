@@ -1,4 +1,4 @@
-# $1 for how many seconds
+# $1 how long to keep checking, in seconds
 . ./cluster/facts/ask_api.sh; . ./cluster/facts/pod_logs.sh
 if only_etcd; then head none; exit 0; fi
 end=$(($(date +%s) + $1))

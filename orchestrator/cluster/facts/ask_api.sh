@@ -1,7 +1,7 @@
-# `api …` is `own_api` for a short question. Errors are a part of the answer.
+# `api …` is `own_api` with a short timeout. Errors are part of the output.
 . ./cluster/facts/frame.sh; . ./cluster/facts/own_api.sh
 api() { own_api --request-timeout=3s "$@" 2>&1; }
-# The host has a member of etcd, and is not meant to have an API server.
+# The host runs an etcd member, and is not meant to run an API server.
 only_etcd() { [ -z "$address" ] && [ ! -f /etc/kubernetes/admin.conf ] && [ -n "$(unit_of etcd)" ]; }
 # `failing_checks ANSWER` prints the checks that fail in an answer to /readyz, on one line.
 # Source: kube-apiserver lists each as `[-]NAME failed: REASON`; kubectl quotes that list in its error.

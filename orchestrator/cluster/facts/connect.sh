@@ -5,7 +5,7 @@ connect() {
     said=
   else
     said=$(echo "$said" | sed -n '1s/^bash: connect: //p')
-    said=${said:-no answer in 3 s}
+    said=${said:-no response in 3s}
   fi
   printf '@@connection %s %s\n %s\n' "$1" "$2" "$said"
 }

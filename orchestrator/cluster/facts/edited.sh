@@ -12,7 +12,7 @@ patched() {
       [ $? = 1 ] || return
   done
 }
-# `upgrade diff` leaves etcd out, or compares its list of members. Flags and the data directory are compared elsewhere.
+# `upgrade diff` omits etcd, or compares its member list. Flags and the data directory are compared elsewhere.
 edited_etcd() {
   [ -f $pods/etcd.yaml ] && settings "$1" "${2:-}" && mkdir -p "$dir/made" || return
   KUBEADM_INIT_DRYRUN_DIR="$dir/made" with_proxies kubeadm init phase etcd local --dry-run \

@@ -18,7 +18,7 @@ from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, Manifest, load_con
 from orchestrator.kube.versions import Version, minor, parse
 
 FLAG = "emulated-version"
-#: A variable of the API server. It has the start of a trial, so that kubeadm keeps the time together with the flag.
+#: A variable of the API server. It holds the trial's start time, so that kubeadm keeps the time along with the flag.
 SINCE = "ORCHESTRATOR_TRIAL_SINCE"
 _TIME = "%Y-%m-%dT%H:%M:%SZ"
 _SINCE = re.compile(rf"name: {SINCE}\s+value: [\"']?([\w:-]+)")
@@ -29,14 +29,14 @@ _VALUE = re.compile(r"(?:^|,)(?:kube=)?v?(\d+\.\d+)(?:,|$)")
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """An upgrade whose control planes behave like the minor version before."""
+    """An upgrade whose control plane behaves like the previous minor version."""
 
     emulated: Version  # that minor version, with the patch 0
-    since: float | None  # seconds since the epoch; None if somebody set the flag by hand
+    since: float | None  # seconds since the epoch; None if someone set the flag manually
 
 
 def configured_trial(configuration: str) -> Trial | None:
-    """Return the trial that a ClusterConfiguration has; None without one."""
+    """Return the trial in a ClusterConfiguration; None without one."""
     server = (load_configuration(configuration) or {}).get(_SECTIONS[0])
     arguments = server.get("extraArgs") if isinstance(server, dict) else None
     values = [entry.get("value") for entry in _entries(arguments) if entry.get("name") == FLAG]
@@ -56,7 +56,7 @@ def emulated_versions(manifests: Mapping[str, Manifest]) -> dict[str, str]:
 
 
 def served_trial(settings: Iterable[Mapping[str, str]]) -> Trial | None:
-    """Return the trial of the first API server that has one, by the flags and variables of their pods."""
+    """Return the trial of the first API server that has one, from the flags and variables of their pods."""
     return next(filter(None, (_trial(each.get(f"--{FLAG}", ""), each.get(SINCE, "")) for each in settings)), None)
 
 
@@ -109,12 +109,12 @@ def _entries(listed: Any) -> list[dict[str, Any]]:
 
 
 class _AsKubeadm(yaml.SafeDumper):
-    """Writes YAML as kubeadm does, so that the end of a trial leaves the text as it was before."""
+    """Writes YAML as kubeadm does, so that finishing a trial restores the original text."""
 
 
 def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
-    """Put double quotes around text that could be read as a number, a truth value or a time."""
-    # Source: go-yaml reads YAML 1.1 more widely than PyYAML does: `y`, `n` and `1e3` are no text there.
+    """Put double quotes around text that could be read as a number, a boolean or a time."""
+    # Source: go-yaml reads YAML 1.1 more broadly than PyYAML does: `y`, `n` and `1e3` are not strings there.
     other = re.fullmatch(r"(?i)|~|null|true|false|y|n|yes|no|on|off|[-+.]?\d[\d_.:+eTZ-]*|0[xo][\da-f]+", text)
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, '"' if other and text.count(".") < 2 else None)
 

@@ -1,4 +1,4 @@
-# $1 for how many seconds
+# $1 how long to keep checking, in seconds
 . ./cluster/facts/ask_api.sh
 there=$(kubeconfig_value "$api_config" server)
 if [ "$there" = "$api_url" ] || only_etcd; then exit 0; fi

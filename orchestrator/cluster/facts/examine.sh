@@ -15,7 +15,7 @@ for file in "$kubelet_config" $kubelet_env_files; do
 done
 for name in kubectl ctr; do command -v "$name" > /dev/null || head lacks "$name"; done
 ask images ctr --namespace k8s.io images ls -q
-# A kubeadm that is found before the package's, or a kubelet that a unit starts elsewhere, stays what it is.
+# An upgrade does not change a kubeadm that shadows the package's, or a kubelet that a unit starts from elsewhere.
 [ "$source" != files ] && found=$(command -v kubeadm) && [ -x /usr/bin/kubeadm ] &&
   [ "$(readlink -f -- "$found")" != "$(readlink -f /usr/bin/kubeadm)" ] && head stranger kubeadm "$found"
 case ${exe:-/usr/bin/kubelet} in

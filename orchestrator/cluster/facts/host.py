@@ -18,6 +18,8 @@ from orchestrator.text import names
 
 _URL_HOST = re.compile(r"https://\[?([^]/]+?)\]?(?::\d+)?(?:/|$)")
 _SOME_VERSION = re.compile(r"v?(\d+\.\d+\.\d+\S*)")
+#: Source: kubectl prints a 403 as `(Forbidden)`, curl as `error: 403`.
+_FORBIDDEN = re.compile(r"\(Forbidden\)|error: 403")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,26 +39,26 @@ class HostFacts:
     boot: str = ""  # the boot ID
     os: str = ""  # the name in /etc/os-release
     architecture: str = "amd64"  # as Go names it
-    source: str = "apt"  # where the programs of Kubernetes come from: `apt`, `dnf` or `files`
-    kubeadm: Version | None = None  # the version of the installed program
-    kubelet: Version | None = None  # the version of the installed program
+    source: str = "apt"  # where the Kubernetes binaries come from: `apt`, `dnf` or `files`
+    kubeadm: Version | None = None  # the version of the installed binary
+    kubelet: Version | None = None  # the version of the installed binary
     running: Version | None = None  # the version of the running kubelet
     replaced: bool = False  # the file of the running kubelet was replaced since it started
     arguments: tuple[str, ...] = ()  # the arguments of the running kubelet
-    packages: Mapping[str, Package] = field(default_factory=dict)  # the packages of Kubernetes, or its plain programs
-    unfinished: str = ""  # the packages that dpkg did not finish to install, in dpkg's words
-    sources: tuple[RepositoryFile, ...] = ()  # the files that name repositories of Kubernetes
-    spare_programs: frozenset[tuple[str, ...]] = frozenset()  # name and version of plain programs that are kept
-    read_only: tuple[str, ...] = ()  # paths of plain programs that cannot be replaced
+    packages: Mapping[str, Package] = field(default_factory=dict)  # the Kubernetes packages, or its plain binaries
+    unfinished: str = ""  # the packages that dpkg did not finish installing, as dpkg reports them
+    sources: tuple[RepositoryFile, ...] = ()  # the files that configure Kubernetes repositories
+    spare_programs: frozenset[tuple[str, ...]] = frozenset()  # name and version of plain binaries that are kept
+    read_only: tuple[str, ...] = ()  # paths of plain binaries that cannot be replaced
     manifests: Mapping[str, Manifest] = field(default_factory=dict)  # the manifests of static pods by name
     #: The processes of static pods: name -> version, None if unknown.
     components: Mapping[str, Version | None] = field(default_factory=dict)
-    services: frozenset[str] = frozenset()  # components that run outside a pod, which somebody installed by hand
-    #: Other files beside the manifests that the kubelet reads, mostly copies of manifests.
+    services: frozenset[str] = frozenset()  # components that were installed manually, and run outside a pod
+    #: Other files next to the manifests that the kubelet reads, mostly copies of manifests.
     second_manifests: tuple[str, ...] = ()
-    #: Program -> path of another installation that is used instead of the package's.
+    #: Binary -> path of another installation that is used instead of the package's.
     other_programs: Mapping[str, str] = field(default_factory=dict)
-    #: Node -> its Machine of Cluster API, as a control plane knows them.
+    #: Node -> its Cluster API Machine, as a control plane node sees them.
     machines: Mapping[str, str] = field(default_factory=dict)
     disks: Mapping[str, Disk] = field(default_factory=dict)  # the file systems by directory
     sizes_bytes: Mapping[str, int] = field(default_factory=dict)  # directory -> size
@@ -167,12 +169,12 @@ def parse_clock(node: str, answer: str, between: tuple[float, float]) -> float:
 
     `between` is this machine's clock before the query and after the answer. The result is 0 for a time in between.
     """
-    at, (before, after) = _number(node, "its clock", sections(answer).text("clock")), between
+    at, (before, after) = _number(node, "date", sections(answer).text("clock")), between
     return min(0.0, at - before) + max(0.0, at - after)
 
 
 def parse_api(answer: str) -> tuple[str, Version | None]:
-    """Parse the answer of `queries.API`: the error of the host's own API server ("" if it is well), and its version."""
+    """Parse the answer of `queries.API`: the error of the host's own API server ("" if healthy), and its version."""
     parts = sections(answer)
     causes = [*crashes(parts), *unreadable_objects(parts)]
     if failing := parts.text("failing").split():
@@ -180,21 +182,26 @@ def parse_api(answer: str) -> tuple[str, Version | None]:
     if causes:
         return "; ".join(causes), None
     if broken := parts.get("broken"):
-        return f"{broken[0].words[0]}: {broken[0].text.strip() or 'no answer'}", None
+        request, error = broken[0].words[0], broken[0].text.strip()
+        # Source: role `system:public-info-viewer` lets everyone read /readyz, once the server has loaded it.
+        if request == "readyz" and _FORBIDDEN.search(error):
+            return "still starting (RBAC rules are not loaded yet)", None
+        return f"{request}: {error or 'no response'}", None
     version = parts.get("version", [])
     match = re.search(r'"gitVersion":\s*"([^"]+)"', version[0].text) if version else None
-    return ("", parse(match[1])) if match else ("no answer to /version", None)
+    return ("", parse(match[1])) if match else ("no response to /version", None)
 
 
 def parse_endpoint(answer: str) -> str:
     """Return the error of the cluster's endpoint in the answer of `queries.ENDPOINT`, or ""."""
     broken = sections(answer).get("broken")
-    return f"{' '.join(broken[0].words)}: {broken[0].text.strip() or 'no answer'}" if broken else ""
+    return f"{' '.join(broken[0].words)}: {broken[0].text.strip() or 'no response'}" if broken else ""
 
 
 def parse_static_pods(answer: str) -> tuple[str, ...]:
     """Return the components in the answer of `queries.STATIC_PODS` that still run as an earlier pod."""
-    # A component counts only if its process, and the kubelet or the API, tell the pod. The versions are checked anyway.
+    # A component counts only if the pod is known for its process, and to the kubelet or the API. Versions are checked
+    # in any case.
     parts = sections(answer)
     hashes = ({hash_ for s in parts.get(name, ()) for hash_ in s.text.split()} for name in ("wanted", "mirror"))
     known = [pods for pods in hashes if pods]
@@ -228,7 +235,7 @@ def _number(node: str, what: str, text: str) -> float:
     try:
         return float(text)
     except ValueError as err:
-        raise FactUnreadable(f"{node}: {what} reads {text[:80]!r}", remedy=f"look at {node} by hand") from err
+        raise FactUnreadable(f"{node}: {what} printed {text[:80]!r}", remedy=f"run {what} manually on {node}") from err
 
 
 def _disks(node: str, parts: Sequence[Section]) -> Mapping[str, Disk]:
@@ -236,7 +243,7 @@ def _disks(node: str, parts: Sequence[Section]) -> Mapping[str, Disk]:
     for section in parts:
         fields = section.text.split(None, 5)
         if len(fields) != 6:
-            raise FactUnreadable(f"{node}: df printed {section.text[:80]!r}", remedy=f"run df by hand on {node}")
+            raise FactUnreadable(f"{node}: df printed {section.text[:80]!r}", remedy=f"run df manually on {node}")
         size, free = (int(_number(node, "df", fields[n])) for n in (1, 3))
         disks[section.words[0]] = Disk(fields[5].strip(), size, free)
     return disks

@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 import yaml
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.sections import Section, sections
 from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable
@@ -71,7 +72,7 @@ class Manifest:
 
     @property
     def data_dir(self) -> str:
-        """The directory on the host with the data of etcd; "" if this is no manifest of kubeadm's etcd."""
+        """The directory on the host with etcd's data; "" if this is not a manifest of kubeadm's etcd."""
         return host_path(self.flag("data-dir"), host_mounts(self.text, "etcd"))
 
 
@@ -111,7 +112,7 @@ def image_in(manifest: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class KubeadmBackup:
-    """The files that one run of kubeadm replaced on a control plane. An upgrade may take several runs."""
+    """The files that one kubeadm run replaced on a control plane node. An upgrade may take several runs."""
 
     directory: str  # the directory of the manifests
     versions: Mapping[str, Version]  # component -> version of its manifest. etcd has its own versions
@@ -151,7 +152,7 @@ def _moment(directory: str) -> tuple[str, int]:
 
 
 def parse_edited(answer: str) -> tuple[str, str]:
-    """Parse the answer of `queries.EDITED`: the diff of manifests that were edited by hand, and an error."""
+    """Parse the answer of `queries.EDITED`: the diff of manifests that were edited manually, and an error."""
     # Source: `kubeadm upgrade diff` 1.36 to 1.38 exits with 0 whether manifests differ or not. Since 1.38 it compares
     # etcd's manifest, too, but without the members of etcd: each control plane that joined would look edited.
     parts = sections(answer)
@@ -214,12 +215,12 @@ def parse_unlisted(answer: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """A certificate, or the certificate in a kubeconfig, of one control plane."""
+    """A certificate, or the certificate in a kubeconfig, of one control plane node."""
 
     name: str
     ends: float | None  # seconds since the epoch, or None
-    authority: bool  # a certificate authority, which an upgrade does not renew
-    external: bool  # kubeadm has no key of the authority, so that it cannot renew the certificate
+    authority: bool  # a CA, which an upgrade does not renew
+    external: bool  # kubeadm does not have the CA's key, so it cannot renew the certificate
     missing: bool
 
 
@@ -241,7 +242,7 @@ def parse_certificates(stdout: str) -> tuple[Certificate, ...]:
         read = decoder(_WireCertificates).decode(stdout.encode())
     except msgspec.MsgspecError as err:
         raise FactUnreadable(
-            f"the answer of `kubeadm certs check-expiration` cannot be read: {err}", remedy="run it by hand there"
+            f"cannot parse the output of `kubeadm certs check-expiration`: {err}", remedy="run it manually on that host"
         ) from err
 
     def certificate(wire: _WireCertificate, *, authority: bool) -> Certificate:
@@ -258,14 +259,14 @@ def parse_certificates(stdout: str) -> tuple[Certificate, ...]:
 
 @dataclass(frozen=True, slots=True)
 class UpgradeProgress:
-    """The progress of an upgrade of a control plane, from kubeadm's output."""
+    """The progress of a control plane node's upgrade, from kubeadm's output."""
 
     replaced: Mapping[str, str]  # manifest -> backup of the old manifest, in the order of the replacements
     recovered: bool  # kubeadm failed, and restored the old manifests
 
 
 def parse_progress(output: str) -> UpgradeProgress:
-    """Parse what `kubeadm upgrade apply` or `upgrade node` has printed until now."""
+    """Parse what `kubeadm upgrade apply` or `upgrade node` has printed so far."""
     lines = [_COLOUR.sub("", line) for line in output.splitlines()]
     return UpgradeProgress(
         {match[1]: match[2] for line in lines if (match := _REPLACED.match(line))},
@@ -291,12 +292,12 @@ def cluster_name(configuration: str) -> str:
 
 
 def disables(configuration: str, section: str) -> bool:
-    """Whether a ClusterConfiguration switches an addon off: `dns` or `proxy`. Source: kubeadm.k8s.io/v1beta4."""
+    """Whether a ClusterConfiguration disables an addon: `dns` or `proxy`. Source: kubeadm.k8s.io/v1beta4."""
     return bool(((load_configuration(configuration) or {}).get(section) or {}).get("disabled"))
 
 
 def control_plane_endpoint(configuration: str) -> str:
-    """Return the host that all nodes use to reach the API, by a ClusterConfiguration; "" if it names none."""
+    """Return the host that all nodes use to reach the API, from a ClusterConfiguration; "" if it sets none."""
     endpoint = str((load_configuration(configuration) or {}).get("controlPlaneEndpoint") or "")
     return re.sub(r"(^[^:]*|\]):\d+$", r"\1", endpoint).strip("[]")
 
@@ -312,20 +313,20 @@ def data_dir(configuration: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class OtherData:
-    """Data of etcd on which a new manifest would start the member, in place of its present data."""
+    """A different data directory on which a new manifest would start the etcd member."""
 
-    now: str  # the directory of the present data
+    now: str  # the current data directory
     then: str  # the directory in the new manifest
-    written: str  # when the data there were last written; "" if there are none
+    written: str  # when the data there was last written; "" if there is none
 
     @property
     def state(self) -> str:
         """What is in the other directory, as the end of a sentence."""
-        return f"whose data are of {self.written}" if self.written else "where there are no data"
+        return f"whose data dates from {self.written}" if self.written else "which contains no data"
 
     def __str__(self) -> str:
         """Describe both directories."""
-        return f"etcd's data are in {self.now}; kubeadm would start it on {self.then}, {self.state}"
+        return f"etcd's data is in {self.now}, but kubeadm would start it on {self.then}, {self.state}"
 
 
 def parse_other_data(answer: str, now: str) -> OtherData | None:
@@ -335,20 +336,21 @@ def parse_other_data(answer: str, now: str) -> OtherData | None:
 
 
 def keep_data(node: str, data: OtherData, configuration: str, directories: Iterable[str]) -> str:
-    """Return the commands after which kubeadm keeps etcd's data. `directories` has those of all members."""
-    # ClusterConfiguration has one directory for all control planes.
+    """Return the commands that make kubeadm keep etcd's data. `directories` lists those of all members."""
+    # ClusterConfiguration has one directory for all control plane nodes.
     if set(directories) == {data.now}:
+        configmap = ("-n", "kube-system", "configmap", "kubeadm-config")
         if re.search(rf"(?m)^ +dataDir: {re.escape(data.then)}$", configuration):
             return (
-                "kubectl -n kube-system get configmap kubeadm-config -o yaml |\n"
-                f"  sed 's#dataDir: {data.then}$#dataDir: {data.now}#' | kubectl replace -f -"
+                f"{suggest.kubectl('get', *configmap, '-o', 'yaml')} |\n"
+                f"  sed 's#dataDir: {data.then}$#dataDir: {data.now}#' | {suggest.kubectl('replace -f -')}"
             )
-        return f"kubectl -n kube-system edit configmap kubeadm-config    # etcd.local.dataDir: {data.now}"
+        return f"set etcd.local.dataDir to {data.now}: {suggest.kubectl('edit', *configmap)}"
     now, then = data.now, data.then
     return (
-        f"other control planes have their data elsewhere, so move those of {node} to {then}. There, as root:\n"
+        f"other control plane nodes use a different directory, so move the data to {then}. As root on {node}:\n"
         "cd /etc/kubernetes && mv manifests/etcd.yaml . &&\n"
-        f"  flock {now}/member/snap/db true &&    # waits until etcd has ended\n"
+        f"  flock {now}/member/snap/db true &&    # waits until etcd has exited\n"
         f"  mv -T {now} {then}.new && {{\n"
         f"    {{ [ ! -e {then} ] || mv -T {then} {then}.old; }} && mv -T {then}.new {then} &&\n"
         f"    sed -i 's#{now}$#{then}#' etcd.yaml || mv -T {then}.new {now}; }}\n"
@@ -366,7 +368,8 @@ def with_data_dir(configuration: str, path: str) -> str:
     changed, times = re.subn(r"(?m)^( +dataDir: ).*$", lambda match: match[1] + path, configuration)
     if times != 1 or data_dir(changed) != path:
         raise FactUnreadable(
-            f"kubeadm's ClusterConfiguration has {times} lines `dataDir:` where one was expected",
-            remedy=f"kubectl -n kube-system edit configmap kubeadm-config: etcd.local.dataDir: {path}; then resume",
+            f"kubeadm's ClusterConfiguration has {times} `dataDir:` lines, expected one",
+            remedy=f"set etcd.local.dataDir to {path} with "
+            f"`{suggest.kubectl('edit -n kube-system configmap kubeadm-config')}`, then resume",
         )
     return changed

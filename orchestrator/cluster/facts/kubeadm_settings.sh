@@ -1,4 +1,4 @@
-# `settings VERSION PATCHES` writes what `kubeadm init` needs to make this control plane's objects anew, in the
+# `settings VERSION PATCHES` writes what `kubeadm init` needs to regenerate this control plane node's objects, in the
 # temporary directory `$dir`.
 . ./at_exit.sh; . ./cluster/facts/places.sh; . ./cluster/facts/layout.sh
 dir=$(mktemp -d /var/tmp/orchestrator.XXXXXX) || exit 1

@@ -1,6 +1,6 @@
 # `kubeconfig_value FILE KEY` prints the first value of a key, in YAML or JSON.
-# `kubeconfig_pem FILE KEY` prints a certificate or a key, which the file has or names.
-# Source: "Organizing Cluster Access": a relative path begins at the file's directory.
+# `kubeconfig_pem FILE KEY` prints a certificate or a key that the file contains or refers to.
+# Source: "Organizing Cluster Access": a relative path starts at the file's directory.
 kubeconfig_value() { tr '{},' '\n' 2> /dev/null < "$1" | tr -d "\"'\r" | sed -n "s/^[[:space:]-]*$2: *//p" | sed 1q; }
 kubeconfig_pem() (
   named=$(kubeconfig_value "$1" "$2")

@@ -1,6 +1,6 @@
-# The services that are Kubernetes on this host, whatever their names: systemd knows which program each one starts.
-# `node_units` prints `PROGRAM UNIT STATE PROCESS PATH` for each that runs, has failed, or is enabled. Behind a script
-# that starts the program, PATH is `-`. `unit_of PROGRAM` and `process_of PROGRAM` print a field of the first one.
+# The services that make up Kubernetes on this host, whatever their names: systemd knows which binary each one starts.
+# `node_units` prints `PROGRAM UNIT STATE PROCESS PATH` for each that is running, has failed, or is enabled. If a script
+# starts the binary, PATH is `-`. `unit_of PROGRAM` and `process_of PROGRAM` print a field of the first one.
 # Source: k3s, `install.sh`: the unit is `k3s`, `k3s-agent` or `k3s-NAME`. RKE2 has `rke2-server` and `rke2-agent`.
 . ./cluster/facts/processes.sh
 node_units() {
@@ -32,8 +32,8 @@ argument() {
   tr '\0' '\n' 2> /dev/null < "/proc/${1:-0}/cmdline" | sed -n -e "s/^--$2=//p" -e "/^--$2\$/{n;p;}" | tail -n 1
 }
 # `find_rancher` is true on a host of k3s or RKE2. It sets `rancher` to that name, and `rancher_data` to its directory.
-# Source: k3s, `cmd/k3s/main.go`, and RKE2, `pkg/bootstrap`: they unpack their programs to DIRECTORY/data/VERSION/bin.
-# k3s overwrites its arguments (`proctitle`), so these tell nothing.
+# Source: k3s, `cmd/k3s/main.go`, and RKE2, `pkg/bootstrap`: they unpack their binaries to DIRECTORY/data/VERSION/bin.
+# k3s overwrites its arguments (`proctitle`), so they are of no use.
 find_rancher() {
   rancher=$(node_units | awk '$1 == "k3s" || $1 == "rke2" { print $1; exit }') rancher_data=''
   [ -n "$rancher" ] || return 1

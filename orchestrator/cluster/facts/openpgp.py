@@ -1,4 +1,4 @@
-"""Public keys of OpenPGP, as package repositories have them. Neither this machine nor a host needs gpg. Pure.
+"""OpenPGP public keys of package repositories. Neither this machine nor a host needs gpg. Pure.
 
 Source: RFC 4880: packets (4.2), keys (5.5.2), signatures (5.2.3, 5.2.4), fingerprints (12.2), armor (6).
 """
@@ -30,7 +30,7 @@ class KeySignature:
     kind: int
     issuer: bytes  # the last eight bytes of a fingerprint
     created: int
-    lifetime_s: int  # of the key; 0 if it never ends
+    lifetime_s: int  # of the key; 0 if it never expires
     hash_algorithm: int
     signed: bytes  # what is hashed
     numbers: bytes  # the signature itself
@@ -66,18 +66,18 @@ class PgpKey:
 
     @property
     def newest(self) -> KeySignature | None:
-        """The key's own signature that says when it ends; None without one."""
+        """The self-signature that sets the key's expiry; None without one."""
         own = [s for s in self.own_signatures if s.kind in _CERTIFICATIONS]
         return max(own, key=lambda s: s.created, default=None)
 
     @property
     def ends(self) -> float:
-        """When the key ends, in seconds since the epoch; infinite if never."""
+        """When the key expires, in seconds since the epoch; infinite if never."""
         lifetime_s = self.newest.lifetime_s if self.newest else 0
         return int.from_bytes(self.body[1:5]) + lifetime_s if lifetime_s else math.inf
 
     def extends(self, copy: PgpKey) -> bool:
-        """Return whether this copy of a key ends later than another one, and does not undo what that says since."""
+        """Return whether this copy of a key expires later than another, and is not older than it."""
         signed, before = (key.newest.created if key.newest else 0 for key in (self, copy))
         return self.ends > copy.ends and signed >= before and not copy.revoked
 
@@ -89,7 +89,7 @@ def parse_keys(content: bytes) -> tuple[PgpKey, ...]:
         for packet in _packets(_dearmored(content)):
             if packet[0] == _KEY:
                 groups.append([])
-            # gpg notes in trust packets (12) what it has verified: from others, these must not be taken over.
+            # gpg records what it has verified in trust packets (12). They must not be copied from other sources.
             if packet[0] in (_SIGNATURE, _KEY, _USER, _SUBKEY, _ATTRIBUTE):
                 groups[-1].append(packet)
             elif packet[0] != 12:

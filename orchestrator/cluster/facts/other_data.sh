@@ -1,4 +1,4 @@
-# $1 the directory of etcd's present data; $2 the new one, or a manifest. Both may be names of one directory.
+# $1 etcd's current data directory; $2 the new one, or a manifest. Both may refer to the same directory.
 . ./cluster/facts/frame.sh; . ./cluster/facts/data_of.sh
 case $2 in *.yaml) then=$(data_of "$2") ;; *) then=$2 ;; esac
 # shellcheck disable=SC3013  # dash, bash and busybox have -ef

@@ -1,12 +1,12 @@
-# `own_api …` is kubectl for the host's own API server, whose URL is `api_url`. `cluster_api …` asks the server that the
-# kubeconfig `api_config` names. Source: kubeadm's admin.conf may have a load balancer.
+# `own_api …` is kubectl for the host's own API server, whose URL is `api_url`. `cluster_api …` uses the server in the
+# kubeconfig `api_config`. Source: kubeadm's admin.conf may point to a load balancer.
 . ./cluster/facts/node_programs.sh; . ./cluster/facts/kubeconfig.sh; . ./cluster/facts/services_unit.sh
 . ./cluster/facts/layout.sh
 address=$(sed -n 's/.*--advertise-address=//p' /etc/kubernetes/manifests/kube-apiserver.yaml 2> /dev/null) || true
 port=$(sed -n 's/.*--secure-port=//p' /etc/kubernetes/manifests/kube-apiserver.yaml 2> /dev/null) || true
 api_config=/etc/kubernetes/admin.conf api_name='' api_url=''
 api_client() { if command -v kubectl > /dev/null; then kubectl "$@"; else curl_api "$@"; fi; }
-# Hosts need no kubectl. This one takes `get --raw PATH`, and hands curl the key through a pipe.
+# Hosts do not need kubectl. This replacement supports `get --raw PATH`, and passes the key to curl through a pipe.
 curl_api() (
   url=$(kubeconfig_value "$api_config" server) to=:::
   for word; do case $word in --server=*) to=::${word#*//} ;; esac; done
@@ -21,8 +21,8 @@ curl_api() (
 if [ -n "$address" ]; then
   :
 elif find_rancher; then
-  # Source: k3s, `pkg/daemons/control/deps`: this file names the API server on loopback. A server without one passes
-  # requests on to the others there. RKE2 has kubectl outside of PATH.
+  # Source: k3s, `pkg/daemons/control/deps`: this file points to the API server on loopback. A server without one
+  # forwards requests to the others there. RKE2 keeps kubectl outside of PATH.
   api_config=$rancher_data/server/cred/admin.kubeconfig
   api_url=$(kubeconfig_value "$api_config" server)
   api_client() {
@@ -35,14 +35,14 @@ elif [ -n "$(unit_of kube-apiserver)" ]; then
   # Source: Kubernetes' default roles: the controller manager and the scheduler may list namespaces.
   for api_user in kube-controller-manager kube-scheduler; do
     [ -f "$api_config" ] || api_config=$(argument "$(process_of "$api_user")" kubeconfig)
-    # A restore starts them only when the API server answers.
+    # A restore starts them only once the API server responds.
     [ -f "$api_config" ] ||
       api_config=$(unit_words "$(unit_of "$api_user")" | flags_of "$api_user" | sed -n 's/^kubeconfig=//p' | tail -n 1)
   done
-  # The certificate need not have this address, but it has the name by which clients know the cluster.
+  # The certificate may lack this address, but it has the name that clients use for the cluster.
   api_name=$(kubeconfig_value "$api_config" server | sed -E 's#^https://\[?##; s#\]?(:[0-9]+)?/?$##')
   [ -f "$api_config" ] || api_client() {
-    echo "no kubeconfig to ask with: this host has no controller manager, and no /etc/kubernetes/admin.conf" >&2
+    echo "no kubeconfig found: this host has no controller manager, and no /etc/kubernetes/admin.conf" >&2
     return 1
   }
 fi

@@ -23,9 +23,9 @@ KUBERNETES = ("kubeadm", "kubelet", "kubectl")
 DEPENDENCIES = ("cri-tools", "kubernetes-cni")
 
 CHANGE_REPOSITORY = "https://kubernetes.io/docs/tasks/administer-cluster/kubeadm/change-package-repository/"
-#: The beginning of the paths of keys that apt trusts for all repositories without Signed-By.
+#: The path prefix of keys that apt trusts for all repositories without Signed-By.
 TRUSTED = "/etc/apt/trusted.gpg"
-SWITCHED_OFF = "names a repository of Kubernetes, but is disabled, or the repository no longer exists"
+SWITCHED_OFF = "lists a Kubernetes repository that is disabled or no longer exists"
 
 #: Source: dpkg-query(1), `db:Status-Status`: packages of which at most configuration files are left.
 _GONE = ("not-installed", "config-files")
@@ -42,7 +42,7 @@ class Package:
 
     name: str
     revision: str  # the package's version, such as `1.36.3-1.1`
-    held: bool  # updates leave the package alone: `apt-mark hold`, or dnf's excludes and version locks
+    held: bool  # updates skip the package: `apt-mark hold`, or dnf's excludes and version locks
     whole: bool  # the package is installed and configured completely
 
     @property
@@ -93,11 +93,11 @@ class AvailablePackages:
     #: Version -> package version of kubeadm, if all packages of `KUBERNETES` are offered.
     versions: Mapping[Version, str]
     error: str  # the error of apt or dnf, such as an invalid signature
-    #: The server answered that the repository does not exist: nothing of this minor was released there.
+    #: The server reported that the repository does not exist: this minor version was not released there.
     absent: bool = False
     #: Version -> the packages that are missing, if only some are offered.
     lacking: Mapping[Version, tuple[str, ...]] = field(default_factory=dict)
-    #: File with the key of the repository -> when that ends, unless it never does.
+    #: File with the repository's key -> when the key expires, unless it never does.
     keys: Mapping[str, float] = field(default_factory=dict)
     keyrings: Mapping[str, tuple[PgpKey, ...]] = field(default_factory=dict)  # file -> all keys that apt trusts by it
     published: tuple[PgpKey, ...] = ()  # the keys that the repository offers for download
@@ -117,7 +117,7 @@ def parse_offered(stdout: str, package: str = KUBERNETES[0]) -> Mapping[Version,
         fields = [field.strip() for field in line.split("|")]
         version = version_of(fields[1]) if len(fields) == 3 else None
         if version is None:
-            raise FactUnreadable(f"apt-cache madison printed {line[:80]!r}", remedy="run it by hand on that host")
+            raise FactUnreadable(f"apt-cache madison printed {line[:80]!r}", remedy="run it manually on that host")
         if fields[0] == package:
             offered.setdefault(version, fields[1])  # the newest is first
     return offered
@@ -128,12 +128,12 @@ def parse_available(answer: str) -> AvailablePackages:
     parts = sections(answer)
     update, listed = parts.get("update", []), parts.get("madison", [])
     if not update or not listed:
-        raise FactUnreadable("nothing was said about a repository", remedy="update the package lists on that host")
+        raise FactUnreadable("the host reported no package repository", remedy="update the package lists on that host")
     output = update[0].text.strip().splitlines()
     # `apt-get update` exits with 0 even if a repository is missing. Source: apt 2.6, seen; apt 3 writes whole words.
     errors = [line for line in output if line.startswith(_APT_FAILED) or _APT_WARNED.match(line)]
     if update[0].words != ("0",) and not errors:
-        errors = output[-1:] or [f"the update of the package lists ended with {' '.join(update[0].words) or 'no code'}"]
+        errors = output[-1:] or [f"updating the package lists failed with exit code {' '.join(update[0].words) or '?'}"]
     offered = {
         name: {replace(version, vendor=""): r for version, r in parse_offered(listed[0].text, name).items()}
         for name in KUBERNETES
@@ -156,7 +156,7 @@ def parse_available(answer: str) -> AvailablePackages:
 
 
 def key_ends(keyrings: Mapping[str, Sequence[PgpKey]], published: Sequence[PgpKey]) -> dict[str, float]:
-    """Return when the repository's key ends in each file. Without the published key, any of a Signed-By counts."""
+    """Return when the repository's key expires in each file. Without the published key, any Signed-By key counts."""
     fingerprints, ends = {key.fingerprint for key in published}, {}
     for path, keys in keyrings.items():
         own = [key for key in keys if key.fingerprint in fingerprints] or (() if path.startswith(TRUSTED) else keys)
@@ -167,12 +167,12 @@ def key_ends(keyrings: Mapping[str, Sequence[PgpKey]], published: Sequence[PgpKe
 def _why_nothing(source: RepositoryFile, line: str) -> str:
     if not source.used:
         return SWITCHED_OFF
-    what = "has nothing" if source.minors else "names no minor, and has nothing"
-    return f"{what} of {line}: {source.entries[0]}"
+    what = "has no packages" if source.minors else "names no minor version, and has no packages"
+    return f"{what} for {line}: {source.entries[0]}"
 
 
 def _is_absent(output: Sequence[str], errors: Sequence[str]) -> bool:
-    """Whether the server answered that the repository does not exist. A failing server tells nothing."""
+    """Whether the server reported that the repository does not exist. A failing server proves nothing."""
     # Source: apt 2.6, seen: after a 404 or 403, `E: The repository … does not have a Release file.`, with the reason
     # below `Err:`; if the server is not reached, `W: Failed to fetch …`.
     # Source: librepo, `downloader.c`: "Status code: 404 for URL".

@@ -13,7 +13,7 @@ from orchestrator.text import shorten, without_passwords
 
 #: The end of the log of each control plane component that has a manifest and no process.
 CRASHES = define("crashes", script(__file__, "crashes.sh"), 30.0)
-#: The most characters of a quoted line.
+#: The maximum length of a quoted line.
 QUOTED = 300
 
 #: Source: the CRI's log format is `TIME STREAM TAG MESSAGE`. Docker writes JSON with the message in `log`.
@@ -27,8 +27,8 @@ _LOGGED = re.compile(r'[IWEF]\d{4} |\{"level":')
 
 
 def crashes(parts: Sections) -> list[str]:
-    """Describe each section `crashed` of an answer by the last words of that component. Without a log, by nothing."""
-    quotes = ((section.words[0], _last_words(section.text)) for section in parts.get("crashed", ()))
+    """Describe each `crashed` section by the component's last log message. Skip those without a log."""
+    quotes = ((section.words[0], _last_message(section.text)) for section in parts.get("crashed", ()))
     return [f"{component} exited: {quote}" for component, quote in quotes if quote]
 
 
@@ -39,7 +39,7 @@ def unreadable_objects(parts: Sections) -> list[str]:
     return [_quoted(match[1])] if match else []
 
 
-def _last_words(log: str) -> str:
+def _last_message(log: str) -> str:
     """Return the last line of a log, or the error before it if only a stack trace or a usage text follows."""
     lines = _messages(log)
     entries = [line for line in lines if _ERROR.match(line) or _LOGGED.match(line)]

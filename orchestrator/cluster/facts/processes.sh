@@ -8,7 +8,7 @@
 # Source: kubelet, `pkg/kubelet/config/common.go`, `applyDefaults`: the UID of a static pod is an MD5 sum, 32 digits,
 # unless the manifest has a UID, like a copy of `kubectl get -o yaml`. The UID of any other pod is a UUID, with dashes.
 # Source: kubelet, `BuildPodLogsDirectory`: `NAMESPACE_NAME_UID`; the name of a static pod ends with the node's name. A
-# process without such a directory counts as the cluster's own, so that no data are moved while its etcd runs.
+# process without such a directory counts as the cluster's own, so that no data is moved while its etcd runs.
 programs() {
   find /proc/[0-9]*/exe -maxdepth 0 '(' -lname "*/$1" -o -lname "*/$1 (deleted)" ')' 2> /dev/null |
     sed 's#.*/\([0-9]*\)/exe$#\1#' | sort -n

@@ -1,4 +1,4 @@
-"""The queries that several features ask hosts. Pure.
+"""The host queries that several features share. Pure.
 
 A script writes only below a temporary directory of its own, which it removes.
 """
@@ -13,22 +13,22 @@ from orchestrator.shell import script
 #: program prints its version when it is started through /proc.
 #: Source: proc(5): the path of an executable that was replaced ends with ` (deleted)`.
 LOOK = define("look", script(__file__, "look.sh"), 30.0)
-#: Like LOOK, and also disks, certificates, images and settings, for the preflight.
+#: Like LOOK, plus disks, certificates, images and configuration, for the preflight checks.
 EXAMINE = define("examine", script(__file__, "examine.sh"), 60.0)
 #: The time on the host.
 CLOCK = define("clock", script(__file__, "clock.sh"), 30.0)
 #: Whether the host needs a reboot for its updates, and for which packages.
 #: Source: `/etc/kernel/postinst.d/unattended-upgrades` of Debian 12 writes `/run/reboot-required`, as update-notifier
 #: does on Ubuntu, for each kernel that is installed. Without either, the script looks for kernels that were installed
-#: since the boot. Versions would not do: a host that boots an older kernel on purpose would need a reboot for ever.
-#: dnf's `needs_restarting.py`: exit code 1 also stands for errors, so the text counts, too. needrestart 3.6,
+#: since the boot. Versions would not do: a host that boots an older kernel on purpose would need a reboot forever.
+#: dnf's `needs_restarting.py`: exit code 1 also means an error, so the text counts too. needrestart 3.6,
 #: README.batch.md: KSTA is 1 if the newest kernel runs, and 0 if it cannot tell; otherwise the age of kernels counts.
 REBOOT = define("reboot", script(__file__, "reboot.sh"), 60.0)
 
-#: Whether the host's own API server is ready and answers authorised reads for a number of seconds.
+#: Whether the host's own API server is ready and serves authorized reads for a number of seconds.
 API = define("api", script(__file__, "api.sh"), 60.0)
 #: The same for the cluster's endpoint, unless that is the host's own API server.
-#: Source: kubeadm's admin.conf has the controlPlaneEndpoint if there is one, mostly a load balancer.
+#: Source: kubeadm's admin.conf has the controlPlaneEndpoint if there is one, usually a load balancer.
 ENDPOINT = define("endpoint", script(__file__, "endpoint.sh"), 60.0)
 #: The hashes of the static pods that the kubelet should run, that the API has as mirror pods, and that run.
 #: Source: kubelet, `/pods`: the UID of a static pod is the hash of its manifest, also in its annotation
@@ -46,16 +46,16 @@ CONNECT = define("connect", script(__file__, "connect.sh"), 30.0)
 #: The deprecated APIs that clients requested from the host's own API server, from its metrics.
 REQUESTED = define("requested", script(__file__, "requested.sh"), 30.0)
 
-#: The backups that kubeadm made on a control plane, and the commands that run there now.
+#: The backups that kubeadm made on a control plane node, and the commands that are running there.
 #: Source: kubeadm 1.36 and 1.37: each upgrade moves the old manifests into a directory of its own. Before it replaces a
 #: stacked etcd, it copies the data directory of the member. `hosts.detached` describes the file `started`.
 KEPT = define("kept", script(__file__, "kept.sh"), 30.0)
 #: The differences between the host's manifests and those that the installed kubeadm would write.
 EDITED = define("edited", script(__file__, "edited.sh"), 60.0)
-#: CoreDNS and kube-proxy, and what an upgrade by the installed kubeadm would make of them; and why the API server
-#: refuses the Job by which kubeadm tests the cluster.
+#: CoreDNS and kube-proxy as they are, and as the installed kubeadm would upgrade them; and why the API server rejects
+#: the Job that kubeadm uses as a health check.
 ADDONS = define("addons", script(__file__, "addons.sh"), 60.0)
 
-#: Whether a new manifest of etcd would start the member on other data. Takes the directory of its present data, and the
-#: new directory or a manifest with it.
+#: Whether a new etcd manifest would start the member on different data. Takes the current data directory, and the new
+#: directory or a manifest that contains it.
 OTHER_DATA = define("other-data", script(__file__, "other_data.sh"), 30.0)

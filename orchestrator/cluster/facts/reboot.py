@@ -16,7 +16,7 @@ class RebootNeed:
     """Whether a host needs a reboot."""
 
     required: bool | None  # None if unknown
-    packages: tuple[str, ...] = ()  # the updated packages that need the reboot, if the host names them
+    packages: tuple[str, ...] = ()  # the updated packages that need the reboot, if the host lists them
     unknown: str = ""  # why it is not known, or ""
 
 

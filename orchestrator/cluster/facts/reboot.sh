@@ -10,13 +10,13 @@ if [ -e /run/reboot-required ]; then
   head required; sort -u /run/reboot-required.pkgs 2> /dev/null | body
 elif command -v update_engine_client > /dev/null; then
   # Source: Flatcar, "Update and reboot strategies": only update-engine installs anything, into the passive partition.
-  # Where its service is switched off, the client would wait for it.
+  # If its service is disabled, the client would wait for it.
   state=UPDATE_STATUS_IDLE
   ! systemctl is-active -q update-engine || state=$(timeout 20 update_engine_client -status 2> /dev/null)
   case $state in
     *UPDATE_STATUS_UPDATED_NEED_REBOOT*) head required ;;
     *UPDATE_STATUS_*) head current ;;
-    *) head unknown; echo "update_engine_client -status does not answer" | body ;;
+    *) head unknown; echo "update_engine_client -status did not respond" | body ;;
   esac
 elif command -v needs-restarting > /dev/null || dnf needs-restarting --help > /dev/null 2>&1; then
   said=$(LC_ALL=C needs_restarting -r 2>&1); rc=$?
@@ -32,5 +32,5 @@ elif [ -e /etc/kernel/postinst.d/unattended-upgrades ] || [ -e /etc/kernel/posti
 elif [ -n "$(kernels)" ]; then
   if [ -n "$(new_kernels)" ]; then head required; else head current; fi
 else
-  head unknown; echo "unattended-upgrades, needrestart or needs-restarting has to be installed" | body
+  head unknown; echo "install unattended-upgrades, needrestart or needs-restarting" | body
 fi

@@ -1,4 +1,4 @@
-"""Components that run as services of systemd: the query, its parser, and which host has what. Pure."""
+"""Components that run as systemd services: the query, its parser, and which host runs what. Pure."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ ETCD, API_SERVER, KUBELET, PROXY = "etcd", "kube-apiserver", "kubelet", "kube-pr
 CONTROLLER_MANAGER, SCHEDULER = "kube-controller-manager", "kube-scheduler"
 COMPONENTS = (ETCD, API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY)
 
-#: The services of a host. Takes `COMPONENT=UNIT` for units that are known; after `only`, no others are sought.
+#: The services of a host. Takes `COMPONENT=UNIT` for known units; after `only`, it searches for no others.
 #: The host replaces what may be a secret by `***`, because the answers of queries are recorded.
 SERVICES = define("services", script(__file__, "services.sh"), 90.0)
 
@@ -39,19 +39,19 @@ class SystemdService:
 
     component: str
     unit: str  # such as `etcd.service`
-    program: str = ""  # the component's program; the unit's, if nothing tells what that one starts
-    direct: bool = True  # the unit starts the program itself, not by a shell or a script
-    installed: Version | None = None  # the version of `program`; None if it is no program of the component
+    program: str = ""  # the component's binary; the unit's command if that is unknown
+    direct: bool = True  # the unit starts the binary directly, not through a shell or a script
+    installed: Version | None = None  # the version of `program`; None if it is not the component's binary
     running: Version | None = None  # the version of the process; None without one
     pid: int = 0  # 0 without a process
-    replaced: bool = False  # the process runs another file than `program` is now
+    replaced: bool = False  # `program` was replaced after the process started
     state: str = ""  # such as `active (running)` or `activating (auto-restart)`
     enabled: bool = True  # the unit starts at a boot
     restarts: int = 0  # how often systemd has restarted the unit by itself
     user: str = "root"
     group: str = ""
     directory: str = ""  # the working directory; "" for `/`
-    files: tuple[str, ...] = ()  # the unit's file, its drop-ins and its files of variables
+    files: tuple[str, ...] = ()  # the unit file, its drop-ins and its environment files
     needs_reload: bool = False  # the unit's files have changed since systemd read them
     flags: Mapping[str, str] = field(default_factory=dict)  # those of the process; without one, `next_flags`
     next_flags: Mapping[str, str] = field(default_factory=dict)  # those of the next start, as far as they are known
@@ -63,7 +63,7 @@ class SystemdService:
 
     @property
     def version(self) -> Version | None:
-        """The version of the process, or else of the program."""
+        """The version of the process, or else of the binary."""
         return self.running or self.installed
 
     @property
@@ -83,7 +83,7 @@ class HostServices:
     name: str  # the name for `ClusterReader.ask`: the node's, or else the host's own
     services: tuple[SystemdService, ...] = ()  # a component may have several, such as an etcd for events
     static_pods: frozenset[str] = frozenset()  # the components with a manifest of kubeadm
-    etcd_servers: tuple[str, ...] = ()  # `--etcd-servers` of the host's API server, be it a service or a static pod
+    etcd_servers: tuple[str, ...] = ()  # `--etcd-servers` of the host's API server, service or static pod
     hostname: str = ""
     addresses: tuple[str, ...] = ()
     machine: str = ""  # equal for two names of one machine
@@ -97,7 +97,7 @@ class HostServices:
         return min(found, key=lambda service: (not service.runs, not service.enabled), default=None)
 
     def has_address(self, address: str) -> bool:
-        """Return whether an address or a name in a URL of another host stands for this host."""
+        """Return whether an address or a name in another host's URL refers to this host."""
         names = (self.name.lower(), self.hostname.lower())
         short = parse_ip(address) is None and address.lower().partition(".")[0] in (n.partition(".")[0] for n in names)
         return not is_loopback(address) and (short or address in (*self.addresses, self.name))
@@ -108,9 +108,9 @@ class ClusterServices:
     """The services of a cluster, on nodes and on other hosts."""
 
     hosts: Mapping[str, HostServices] = field(default_factory=dict)
-    #: Name or address -> why the host did not answer, and the remedy.
+    #: Name or address -> why the host did not respond, and the hint.
     unreached: Mapping[str, tuple[str, str]] = field(default_factory=dict)
-    places: Mapping[str, Node] = field(default_factory=dict)  # host -> its Node, or how it is reached if it is none
+    places: Mapping[str, Node] = field(default_factory=dict)  # host -> its Node, or how to reach it if it has none
 
     def of(self, component: str) -> dict[str, SystemdService]:
         """Return host -> its service of a component."""
@@ -236,13 +236,13 @@ def parse_unit(text: str) -> tuple[str, str, str]:
     if match is None or match["component"] not in COMPONENTS:
         raise BadUsage(
             f'invalid unit "{text}": must be [HOST/]COMPONENT=UNIT, such as etcd=etcd-main.service',
-            remedy=f"components are {', '.join(COMPONENTS)}",
+            remedy=f"COMPONENT is one of: {', '.join(COMPONENTS)}",
         )
     return match["host"] or "", match["component"], match["unit"]
 
 
 def known_units(settings: Iterable[str], *names: str) -> tuple[str, ...]:
-    """Return the arguments of `SERVICES` for the host with these names. What names the host wins."""
+    """Return the arguments of `SERVICES` for the host with these names. Host-specific entries win."""
     units = sorted(map(parse_unit, settings), key=lambda unit: bool(unit[0]))
     chosen = {component: unit for host, component, unit in units if host in ("", *names)}
     return tuple(f"{component}={unit}" for component, unit in chosen.items())

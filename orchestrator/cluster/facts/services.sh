@@ -1,9 +1,9 @@
-# The components that are services of systemd on this host, also those that are stopped.
-# $@ `COMPONENT=UNIT` for units that are known; `COMPONENT=none` for none. After a first word `only`, nothing is sought.
+# The components that are systemd services on this host, including stopped ones.
+# $@ `COMPONENT=UNIT` for known units; `COMPONENT=none` for none. With `only` as the first word, nothing is searched.
 #
-# A unit is found by a process of the component, by its name, or by the program in its file.
+# A unit is found by a process of the component, by its name, or by the binary in its file.
 # Source: cgroups(7), systemd.service(5): the control group of a service's process is named after the unit.
-# A program is asked for its version only if it is no script: Kubespray's `etcd` may be one that starts a container.
+# Only binaries are asked for their version, because Kubespray's `etcd` may be a script that starts a container.
 . ./cluster/facts/frame.sh; . ./cluster/facts/processes.sh; . ./cluster/facts/services_unit.sh
 known=$*
 units_of() {

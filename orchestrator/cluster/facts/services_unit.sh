@@ -1,4 +1,4 @@
-# What systemd knows of a unit. The output of these functions may have secrets: it must not leave the host as it is.
+# What systemd knows about a unit. The output of these functions may contain secrets, so it must not leave the host.
 #
 # `property UNIT NAME` prints a property, `program_of UNIT` the program of ExecStart.
 # `unit_words UNIT` prints how the unit starts next, `process_words PID` how a process was started: a line
@@ -92,7 +92,7 @@ flags_of() {
     flag != "" { print flag "=" $0; flag = "" }
     END { flush() }'
 }
-# `without_secrets` hides in such lines what may be a secret, and passwords in URLs.
+# `without_secrets` masks possible secrets in such lines, and passwords in URLs.
 without_secrets() {
   awk '{
     name = tolower(substr($0, 1, index($0, "=") - 1))

@@ -1,5 +1,5 @@
-# Creates the temporary directory `$dir`, and removes it at the end. Programs can run there: `/var/tmp` may be mounted
-# noexec; `/var/lib` cannot be, as dpkg runs scripts there.
+# Creates the temporary directory `$dir`, and removes it on exit. Binaries can run there: `/var/tmp` may be mounted
+# noexec, but `/var/lib` cannot be, because dpkg runs scripts there.
 . ./at_exit.sh
 dir=
 at_exit '[ -z "$dir" ] || rm -rf -- "$dir"'
@@ -9,4 +9,4 @@ for place in /var/tmp /var/lib; do
   if "$dir/try" 2> /dev/null; then break; fi
   rm -rf -- "$dir"; dir=
 done
-[ -n "$dir" ] || { echo "neither /var/tmp nor /var/lib takes a program that can be run: full, or noexec" >&2; exit 1; }
+[ -n "$dir" ] || { echo "cannot run binaries from /var/tmp or /var/lib: both are full or mounted noexec" >&2; exit 1; }

@@ -1,4 +1,4 @@
-"""The services of a host that are Kubernetes, whatever installed them: the question, and its answer. Pure."""
+"""The systemd services that make up Kubernetes on a host, whatever installed them: the query and its parser. Pure."""
 
 from __future__ import annotations
 
@@ -8,26 +8,26 @@ from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.kube.versions import Version, parse
 from orchestrator.shell import script
 
-#: The units that start programs of Kubernetes, etcd, k3s or RKE2, and the static pods of RKE2 that do not run.
+#: The units that start Kubernetes, etcd, k3s or RKE2 binaries, and the RKE2 static pods that are not running.
 UNITS = define("units", script(__file__, "units.sh"), 30.0)
 
-#: The programs of a control plane. Servers of k3s and RKE2 have the program of their agents: their labels tell them.
+#: The control plane binaries. k3s and RKE2 servers run the same binary as agents, so only labels identify them.
 _CONTROL_PLANE = frozenset({"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"})
 
 
 @dataclass(frozen=True, slots=True)
 class NodeUnit:
-    """A service of systemd that runs, has failed, or is enabled."""
+    """A systemd service that is running, has failed, or is enabled."""
 
     program: str  # such as `kube-apiserver` or `k3s`
     name: str
-    state: str  # as `systemctl is-active` has it
+    state: str  # as `systemctl is-active` prints it
     version: Version | None = None  # of its process, if that is a component of Kubernetes
 
 
 @dataclass(frozen=True, slots=True)
 class NodeUnits:
-    """What systemd runs of Kubernetes on a host."""
+    """The parts of Kubernetes that systemd runs on a host."""
 
     units: tuple[NodeUnit, ...] = ()
     stopped_pods: tuple[str, ...] = ()  # components of RKE2 that have a manifest and no process
@@ -39,11 +39,11 @@ class NodeUnits:
 
     @property
     def replace_static_pods(self) -> bool:
-        """The host has services in the place of kubeadm's static pods."""
+        """The host runs services instead of kubeadm's static pods."""
         return self.control_plane or any(unit.program in ("k3s", "rke2") for unit in self.units)
 
     def problems(self, node: str, wanted: Version | None) -> list[str]:
-        """Return what does not run, and components of the control plane that have another version than `wanted`."""
+        """Return what is not running, and the control plane components whose version is not `wanted`."""
         problems = [f"{unit.name} of {node} is {unit.state}" for unit in self.units if unit.state != "active"]
         problems += [
             f"{unit.name} of {node} is {unit.version}, not {wanted}"

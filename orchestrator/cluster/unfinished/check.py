@@ -1,4 +1,4 @@
-"""Read the unfinished states of a cluster, and refuse a command that may not run in them."""
+"""Read a cluster's unfinished states, and refuse a command that cannot run in them."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import os
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
+from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished import facts, table
 from orchestrator.cluster.unfinished.facts import Unfinished, UnfinishedState
@@ -15,13 +16,12 @@ from orchestrator.engine.plan import Params
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.model import Node
 
-#: The states that refuse nothing, separated by commas: for an emergency in which a state cannot be ended.
+#: A comma-separated list of states to ignore, for an emergency in which a state cannot be resolved.
 IGNORE_VARIABLE = "ORCHESTRATOR_IGNORE_STATES"
-HELP = "if that is not possible: orchestrator help states"
 
 
 def read_states(reader: ClusterReader, hosts: Iterable[str], nodes: Iterable[Node] = ()) -> tuple[Unfinished, ...]:
-    """Return the states that these hosts and Node objects show, in the order in which they have to be ended.
+    """Return the states that these hosts and Node objects show, in the order in which they must be resolved.
 
     This needs no API. A host that cannot be read shows nothing: each command has its own rules for such hosts.
     """
@@ -40,36 +40,37 @@ def refuse_unfinished(
 ) -> None:
     """Raise Refused if the table does not let `command` run now. Call it before other checks, also in a dry run.
 
-    `hosts` are those that the command needs anyway, `nodes` the API's list if there is one. The command reports the
-    states `as_findings` itself, under names that scripts and `--accept` know.
+    `hosts` are those that the command needs anyway, and `nodes` is the API's list, if any. The command itself reports
+    the states in `as_findings`, under names that scripts and `--accept` use.
     """
     ignored = {*as_findings, *_ignored_states()}
     found = [each for each in read_states(reader, hosts, nodes) if each.state not in ignored]
     if blockers := table.blocking(command, found):
-        first = table.to_end_first(blockers[0], found)
+        first = table.to_resolve_first(blockers[0], found)
         listed = [each for each in found if each in blockers or each.state is first.state]
         lines = [f"`{command}` cannot run now; nothing was changed", *(f"  {each}" for each in listed)]
-        raise Refused("\n".join(lines), remedy=way_out(listed))
+        raise Refused("\n".join(lines), remedy=remedy_for(listed))
 
 
-def way_out(found: Sequence[Unfinished]) -> str:
-    """Return the commands that end the first of these states, as the remedy of an error."""
+def remedy_for(found: Sequence[Unfinished]) -> str:
+    """Return the commands that resolve the first of these states, as an error's hint."""
     remedies = (remedy for each in found if each.state is found[0].state for remedy in each.remedies)
-    return "\n".join([*remedies, HELP])
+    return "\n".join([*remedies, f"if that is not possible: {suggest.orchestrator('help states')}"])
 
 
 def _ignored_states() -> set[UnfinishedState]:
     named = os.environ.get(IGNORE_VARIABLE, "").replace(",", " ").split()
     if unknown := [name for name in named if name not in tuple(UnfinishedState)]:
-        raise BadUsage(f'invalid {IGNORE_VARIABLE} "{unknown[0]}"', remedy=f"use some of: {', '.join(UnfinishedState)}")
+        remedy = f"use one or more of: {', '.join(UnfinishedState)}"
+        raise BadUsage(f'invalid {IGNORE_VARIABLE} "{unknown[0]}"', remedy=remedy)
     return {UnfinishedState(name) for name in named}
 
 
 def _with_run_to_resume(found: Unfinished) -> Unfinished:
-    """Name the run that last worked on a plan. That is its release, if one began and did not finish."""
+    """Find the run that last worked on a plan. That is its undo, if one started and did not finish."""
     if not found.run:
         return found
     for run in runs.journals():
         if not run.ended and any(step.read(Params).params.plan == found.run for step in run.plan.steps()):
             return replace(facts.restoring(run.run), nodes=found.nodes)
-    return replace(found, text=f"{found.text}; its journal is with the user and on the machine that started it")
+    return replace(found, text=f"{found.text}; only the user and machine that started it have its journal")

@@ -1,4 +1,4 @@
-"""The unfinished states, how hosts and the API show them, and the commands that end them. Pure."""
+"""The unfinished states, how hosts and the API show them, and the commands that resolve them. Pure."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import Trial, running_trial
 from orchestrator.cluster.facts.kubeadm import parse_manifest
 from orchestrator.cluster.facts.sections import Sections, define, sections
@@ -22,7 +23,6 @@ END_TRIAL = (
     "orchestrator upgrade finish      # keep the new version",
     "orchestrator upgrade rollback    # go back, and keep all data",
 )
-_START = ("orchestrator cluster start",)
 _MANIFESTS = "/etc/kubernetes/manifests"
 #: All stops share this plan name in the drop-ins that keep units down.
 _STOP_PLAN = "cluster-stop"
@@ -31,7 +31,7 @@ _MOVED = re.compile(r"/orchestrator-([^/\s]+)/([^/\s]+)\.yaml$", re.MULTILINE)
 
 
 class UnfinishedState(StrEnum):
-    """An unfinished state. If a cluster is in several, they have to be ended in this order.
+    """An unfinished state. If a cluster is in several, they must be resolved in this order.
 
     The values are in JSON documents, and never change.
     """
@@ -50,7 +50,7 @@ class Unfinished:
 
     state: UnfinishedState
     text: str  # what is unfinished, without the nodes
-    remedies: tuple[str, ...]  # each of these commands ends the state
+    remedies: tuple[str, ...]  # each of these commands resolves the state
     nodes: tuple[str, ...] = ()  # where it was seen; () if that is not known
     run: str = ""  # the run that has to be resumed, if any
 
@@ -58,17 +58,21 @@ class Unfinished:
         return f"{self.text} ({names(self.nodes, 3)})" if self.nodes else self.text
 
 
+def _start_cluster() -> tuple[str, ...]:
+    return (str(suggest.orchestrator("cluster start")),)
+
+
 def stopped() -> Unfinished:
     """Return the state in which `cluster stop` keeps kubelets and services down."""
-    return Unfinished(UnfinishedState.STOPPED, "the cluster is stopped", _START)
+    return Unfinished(UnfinishedState.STOPPED, "the cluster is stopped", _start_cluster())
 
 
 def restoring(run: str) -> Unfinished:
     """Return the state in which a restore, a rebuild or a member replacement has stopped components."""
     text = f"run {run} stopped control plane components and has not finished"
-    remedies = [f"orchestrator resume {run}"]
-    if run.startswith(("restore-", "rebuild-")):  # with a bad snapshot, only the release can finish
-        remedies.append(f"orchestrator release {run}")
+    remedies = [str(suggest.orchestrator("resume", run))]
+    if run.startswith(("restore-", "rebuild-")):  # with a bad snapshot, only an undo can finish
+        remedies.append(str(suggest.orchestrator("undo", run)))
     return Unfinished(UnfinishedState.RESTORING, text, tuple(remedies), run=run)
 
 
@@ -85,13 +89,17 @@ def stray_manifest(node: str, component: str, path: str, *, only_manifest: bool)
 def replacing_ca() -> Unfinished:
     """Return the state in which the old and the new CAs are both trusted."""
     text = "a CA replacement has not finished, and the old CAs may still be trusted"
-    return Unfinished(UnfinishedState.REPLACING_CA, text, ("orchestrator certificates replace-ca",))
+    return Unfinished(UnfinishedState.REPLACING_CA, text, (str(suggest.orchestrator("certificates replace-ca")),))
 
 
 def on_trial(trial: Trial) -> Unfinished:
     """Return the state in which the control plane emulates the previous minor version."""
     text = f"an upgrade is on trial, and the control plane emulates {minor(trial.emulated)}"
-    return Unfinished(UnfinishedState.TRIAL, text, END_TRIAL)
+    remedies = (
+        f"{suggest.orchestrator('upgrade finish')}    # keep the new version",
+        f"{suggest.orchestrator('upgrade rollback')}    # roll back, and keep all data",
+    )
+    return Unfinished(UnfinishedState.TRIAL, text, remedies)
 
 
 def states_of_host(node: str, answer: str) -> tuple[Unfinished, ...]:
@@ -100,7 +108,7 @@ def states_of_host(node: str, answer: str) -> tuple[Unfinished, ...]:
     manifests = [manifest for section in parts.get("manifest", ()) if (manifest := parse_manifest(section))]
     in_place = {manifest.name for manifest in manifests}
     plans = set(_HOLD.findall(parts.text("holds")))
-    # Somebody may have copied a manifest back by hand. The run's copy then stops nothing.
+    # Someone may have copied a manifest back manually. The run's copy then stops nothing.
     plans |= {plan for plan, component in _MOVED.findall(parts.text("moved")) if component not in in_place}
     found = [stopped() if plan == _STOP_PLAN else restoring(plan) for plan in sorted(plans)]
     found += _stray_manifests(node, parts, in_place)
@@ -119,23 +127,23 @@ def _stray_manifests(node: str, parts: Sections, in_place: set[str]) -> Iterator
 
 
 def states_of_nodes(nodes: Iterable[Node]) -> tuple[Unfinished, ...]:
-    """Return what Node objects show: a stop or a start that ended halfway.
+    """Return what Node objects show: a stop or a start that did not finish.
 
-    Nodes that are not Ready do not count. `cluster start --without` leaves their taint, and they may never return.
+    Nodes that are not Ready do not count. `cluster start --skip-node` leaves their taint, and they may never return.
     """
     tainted = tuple(n.name for n in nodes if n.ready and any(taint.key == CLUSTER_STOPPED for taint in n.taints))
     text = "a cluster stop or start has not finished, and nodes accept no pods"
-    return (Unfinished(UnfinishedState.PARTLY_STOPPED, text, _START, tainted),) if tainted else ()
+    return (Unfinished(UnfinishedState.PARTLY_STOPPED, text, _start_cluster(), tainted),) if tainted else ()
 
 
 def states_of_controller_managers(flags: Iterable[Mapping[str, str]]) -> tuple[Unfinished, ...]:
-    """Return what the mirror pods of controller managers show: they sign with a file of their own between two CAs."""
+    """Return what controller managers' mirror pods show: during a CA replacement, they sign with a separate file."""
     signers = (each.get("--cluster-signing-cert-file", "") for each in flags)
     return (replacing_ca(),) if any(signer.endswith("/ca-signer.crt") for signer in signers) else ()
 
 
 def merge(found: Iterable[Unfinished]) -> tuple[Unfinished, ...]:
-    """Join what was seen on several nodes, and sort it in the order in which the states have to be ended."""
+    """Merge what was seen on several nodes, and sort the states in the order in which they must be resolved."""
     nodes: dict[Unfinished, set[str]] = {}
     for each in found:
         nodes.setdefault(replace(each, nodes=()), set()).update(each.nodes)

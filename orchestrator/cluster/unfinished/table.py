@@ -1,4 +1,7 @@
-"""Which command may run in which unfinished state. Pure. `docs/reference/states.md` has the same table, with the reasons."""
+"""Which command may run in which unfinished state. Pure.
+
+`docs/reference/states.md` has the same table.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +30,8 @@ REFUSED_IN: Mapping[str, frozenset[UnfinishedState]] = {
     "cluster start": frozenset({UnfinishedState.RESTORING}),
 }
 
-#: Command -> the states that it ends.
-ENDS: Mapping[str, frozenset[UnfinishedState]] = {
+#: Command -> the states that it resolves.
+RESOLVES: Mapping[str, frozenset[UnfinishedState]] = {
     "cluster start": frozenset({UnfinishedState.STOPPED, UnfinishedState.PARTLY_STOPPED}),
     "certificates replace-ca": frozenset({UnfinishedState.REPLACING_CA}),
     "upgrade finish": frozenset({UnfinishedState.TRIAL}),
@@ -39,21 +42,21 @@ ENDS: Mapping[str, frozenset[UnfinishedState]] = {
 def blocking(command: str, found: Sequence[Unfinished]) -> tuple[Unfinished, ...]:
     """Return the states that keep a command from running. `found` is sorted as by `facts.merge`.
 
-    A command that ends one of the states is only blocked by earlier ones. So the first state can always be ended, and
-    no two commands refuse each other.
+    A command that resolves one of the states is only blocked by earlier ones. So the first state can always be
+    resolved, and no two commands block each other.
     """
     blockers = []
     for each in found:
-        if each.state in ENDS.get(command, ()):
+        if each.state in RESOLVES.get(command, ()):
             break
         if each.state in REFUSED_IN[command]:
             blockers.append(each)
     return tuple(blockers)
 
 
-def to_end_first(blocker: Unfinished, found: Sequence[Unfinished]) -> Unfinished:
-    """Return `blocker`, or the earlier state that keeps it from being ended."""
-    for command, states in ENDS.items():
+def to_resolve_first(blocker: Unfinished, found: Sequence[Unfinished]) -> Unfinished:
+    """Return `blocker`, or the earlier state that keeps it from being resolved."""
+    for command, states in RESOLVES.items():
         if blocker.state in states and (earlier := blocking(command, found)):
-            return to_end_first(earlier[0], found)
+            return to_resolve_first(earlier[0], found)
     return blocker

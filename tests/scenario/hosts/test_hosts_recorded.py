@@ -58,7 +58,7 @@ def test_a_command_is_an_event_and_a_file_that_only_its_owner_reads(host, tmp_pa
 def test_what_runs_after_a_run_is_no_part_of_it(tmp_path):
     machines = NodeHosts(lambda node: local(name=node.name), SystemClock(), tmp_path / "kept")
     machines.add_nodes([Node.at("node-1", "198.18.0.11")])
-    writer, written = WriteClient(None, SystemClock(), Recorder(), machines=machines), []
+    writer, written = WriteClient(SimpleNamespace(), SystemClock(), Recorder(), machines=machines), []
     journal = SimpleNamespace(run="run-1", command=lambda **fields: written.append(fields["argv"]))
 
     with suppress(ZeroDivisionError), writer.recording(tmp_path / "run-1", journal, Recorder()):

@@ -97,13 +97,13 @@ def test_remedies_lead_out_of_every_combination_of_states(command):
         found = facts.merge(EXAMPLES[state] for state in present)
 
         while blockers := table.blocking(command, found):
-            first = table.to_end_first(blockers[0], found)
+            first = table.to_resolve_first(blockers[0], found)
             for remedy in first.remedies:
                 suggested = remedy.partition("#")[0].removeprefix("orchestrator ").strip()
                 if first.state in (UnfinishedState.RESTORING, UnfinishedState.STRAY_MANIFEST):
                     assert suggested not in table.REFUSED_IN
                 else:
-                    assert first.state in table.ENDS[suggested]
+                    assert first.state in table.RESOLVES[suggested]
                     assert table.blocking(suggested, found) == (), (present, suggested)
             found = tuple(each for each in found if each is not first)
 
@@ -111,7 +111,7 @@ def test_remedies_lead_out_of_every_combination_of_states(command):
 def test_state_that_blocks_nothing_does_not_have_to_be_ended_first():
     found = facts.merge(EXAMPLES[state] for state in (UnfinishedState.REPLACING_CA, UnfinishedState.PARTLY_STOPPED))
 
-    assert table.to_end_first(table.blocking("reboot", found)[0], found).state is UnfinishedState.PARTLY_STOPPED
+    assert table.to_resolve_first(table.blocking("reboot", found)[0], found).state is UnfinishedState.PARTLY_STOPPED
 
 
 def test_expired_cas_can_be_replaced_before_a_start_has_finished():
@@ -122,7 +122,7 @@ def test_expired_cas_can_be_replaced_before_a_start_has_finished():
 
 def test_documented_table_has_every_pair_of_command_and_state():
     def cell(command, state):
-        if state in table.ENDS.get(command, ()):
+        if state in table.RESOLVES.get(command, ()):
             return "ends it"
         return "no" if table.blocking(command, [EXAMPLES[state]]) else "yes"
 
