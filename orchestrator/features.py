@@ -20,8 +20,7 @@ if TYPE_CHECKING:
 Tools: TypeAlias = "runner.Tools"
 Actions: TypeAlias = "tuple[runner.Action[Any, Any], ...]"
 
-#: The directories of the features, in the order of `orchestrator --help`. Those within others have only commands of
-#: groups.
+#: The directories of the features, in the order of the help. Nested ones only have subcommands.
 DIRECTORIES = (
     "status",
     "forecast",
@@ -60,7 +59,7 @@ class Command(NamedTuple):
 
     name: str  # as it is typed, such as `etcd backup`
     summary: str
-    function: str = ""  # "" for a group that does nothing alone
+    function: str = ""  # "" for a group that only has subcommands
     group: bool = False
     hidden: bool = False  # an old name, which still works
 
@@ -88,24 +87,24 @@ class Rule:
 class Run(NamedTuple):
     """What is special about the runs of one kind."""
 
-    undo: str = "drain.plan:undo"  # (run, plan, past) -> the plan that undoes a run so far; "" if none can
-    maintenance: bool = False  # takes nodes out of service one after another, so applications are watched
-    undoes_hosts: bool = False  # the release of such maintenance also puts back what was installed on hosts
+    undo: str = "drain.plan:undo"  # (run, plan, previous) -> the plan that undoes the run; "" if there is none
+    maintenance: bool = False  # takes nodes out of service one after another, so workloads are watched
+    undoes_hosts: bool = False  # undoing such maintenance also reverts what was installed on hosts
     knows_all_nodes: bool = False  # such a run recorded the hosts of all nodes
-    changes_authority: bool = False  # the run gives the kubeconfig another certificate authority than it began with
+    changes_authority: bool = False  # the run replaces the CA in the kubeconfig
     shows_progress: bool = True  # False if its steps are commands, which show their own
-    look: str = ""  # (app, plan) -> what stops the run before its first step, after it has said what else it found
-    question: str = ""  # what follows the title where the plan has to be confirmed
-    way_back: str = ""  # (plan, past, error) -> one more remedy for a run that failed, or ""
-    resume: str = ""  # (app, run, resume) -> the outcome of `resume(run)`, with what the feature does around it
+    look: str = ""  # (app, plan) -> decisions that can block the run before its first step; it also reports warnings
+    question: str = ""  # follows the title in a confirmation that has no summary
+    way_back: str = ""  # (plan, previous, error) -> a hint on how to roll back a failed run, or ""
+    resume: str = ""  # (app, run, resume) -> the outcome of `resume(run)`, plus the feature's own handling
     #: (app, outcome, shown) -> what a run adds to its result when it was resumed: as JSON, as text, and the exit code.
-    #: `shown` tells whether somebody reads it.
+    #: `shown` is False if the result is not printed.
     result: str = ""
-    released: str = ""  # (app, outcome) -> the result of a release, as one word and as text
+    released: str = ""  # (app, outcome) -> the result of an undo: the JSON outcome, and the text
 
     @property
     def keeps_versions(self) -> bool:
-        """A release only puts nodes back into service. What the run installed stays."""
+        """Whether an undo only returns nodes to service, and keeps what the run installed."""
         return self.maintenance and not self.undoes_hosts
 
 
@@ -115,17 +114,17 @@ class Feature:
 
     commands: tuple[Command, ...] = ()
     permissions: Mapping[str, tuple[Rule, ...]] = field(default_factory=dict)  # first word of a command -> its needs
-    #: Kind of step -> how people read it. Never change a kind: it is in journals on users' disks.
+    #: Kind of step -> its label. Never change a kind: it is in journals on users' disks.
     steps: Mapping[str, str] = field(default_factory=dict)
-    doing: Mapping[str, str] = field(default_factory=dict)  # the same before the name of a node, such as `draining`
-    marked: frozenset[str] = frozenset()  # steps that are read with the mark of their id, such as `restart etcd`
-    quick: frozenset[str] = frozenset()  # steps whose start is not shown, because they end at once
+    doing: Mapping[str, str] = field(default_factory=dict)  # the label before a node's name, such as `draining`
+    marked: frozenset[str] = frozenset()  # steps whose label includes the mark in their ID, such as `restart etcd`
+    quick: frozenset[str] = frozenset()  # instant steps: a run of only these prints no duration
     actions: Callable[[Tools], Actions] | None = None  # creates the actions of these steps
     runs: Mapping[str, Run] = field(default_factory=dict)  # kind of run -> what is special about it
 
 
 def features(*, nested: bool = True) -> Iterator[Feature]:
-    """Import and yield the declarations of features one by one; without `nested`, not those of groups' commands."""
+    """Import and yield the declarations of features one by one; without `nested`, skip the nested ones."""
     for directory in DIRECTORIES:
         if nested or "." not in directory:
             yield import_module(f"orchestrator.{directory}.feature").FEATURE

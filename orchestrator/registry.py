@@ -12,7 +12,7 @@ from orchestrator.features import features
 
 
 class _Actions(Mapping[str, "Action[Any, Any]"]):
-    """The actions of one process by name. A feature's are created together, when the first of them is used."""
+    """The actions of one process by name. A feature's actions are created together, when the first of them is used."""
 
     def __init__(self, tools: Tools) -> None:
         self._tools = tools

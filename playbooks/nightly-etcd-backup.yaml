@@ -1,4 +1,4 @@
-# Backs etcd up and keeps a week, a month and a year of snapshots.
+# Back up etcd; keep 7 daily, 4 weekly and 12 monthly snapshots.
 #
 #   orchestrator schedule install nightly-etcd-backup --at 'daily 03:00' -e backups=s3://backups/prod
 name: Nightly backup of etcd

@@ -1,4 +1,4 @@
-# Updates the packages of all hosts, and reboots those that need it: one node first, the others when that went well.
+# Update OS packages on all nodes and reboot if needed, starting with a canary.
 #
 #   orchestrator play os-upgrade --dry-run
 #   orchestrator schedule install os-upgrade --at 'sun 02:00' -e packages=security

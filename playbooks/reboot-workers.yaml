@@ -1,4 +1,4 @@
-# Reboots the workers that need it, for example after unattended upgrades.
+# Reboot the workers that need it, for example after unattended upgrades.
 #
 #   orchestrator play reboot-workers --dry-run
 name: Reboot workers

@@ -1,7 +1,7 @@
-"""Tell GitHub Actions how a command ended: the error as an annotation, and the report of the run as a job summary.
+"""Report a command's result to GitHub Actions: the error as an annotation, and the report of the run as a job summary.
 
 Source: actions/runner. `ActionCommand.cs` has the escaping, `ScriptHandler.cs` also reads commands from stderr, and
-`FileCommandManager.cs` refuses summaries of more than 1 MiB.
+`FileCommandManager.cs` rejects summaries of more than 1 MiB.
 """
 
 from __future__ import annotations
@@ -11,26 +11,27 @@ import os
 import sys
 from pathlib import Path
 
+from orchestrator import suggest
 from orchestrator.cli.output import warn
 from orchestrator.engine import runs
 from orchestrator.errors import Interrupted, Paused
 from orchestrator.text import without_passwords
 
-#: Names the file of the summary. Nothing is told without it.
+#: The variable with the summary's path. Nothing is reported without it.
 SUMMARY = "GITHUB_STEP_SUMMARY"
 MOST_BYTES = 1 << 20
 
 
 def tell_of_end(run: str, exit_code: int, error: str) -> None:
-    """Tell of the end of a command. `run` is "" if no run began, and `error` if nothing went wrong."""
+    """Report the result of a command. `run` is "" if no run began, and `error` if nothing went wrong."""
     if error and exit_code not in (Interrupted.exit_code, Paused.exit_code):
         annotate(error)
-    if run and not runs.playbook_step()[0]:  # the report of a playbook has the runs of its commands
+    if run and not runs.playbook_step()[0]:  # a playbook's report includes the runs of its commands
         from orchestrator.runs.saved import save  # noqa: PLC0415  not for commands without a run
 
         report = save(run)
         if not report or not add_summary(Path(report).read_bytes()):
-            warn(f"warning: {SUMMARY} has no room for the report: `orchestrator runs show {run}` shows it")
+            warn(f"warning: the report does not fit in {SUMMARY}. To read it: {suggest.orchestrator('runs show', run)}")
 
 
 def annotate(error: str) -> None:
@@ -45,12 +46,12 @@ def escaped(text: str) -> str:
 
 
 def add_summary(report: bytes) -> bool:
-    """Add a report to the summary. Return False if it would be refused for its size; then it stays as it is."""
+    """Add a report to the summary. Return False, and add nothing, if the summary would be too large."""
     try:
         with Path(os.environ[SUMMARY]).open("ab") as file:
             fits = file.tell() + len(report) + 1 <= MOST_BYTES
             file.write(report + b"\n" if fits else b"")
     except OSError as err:
-        warn(f"warning: {SUMMARY} cannot be written: {err.strerror}")
+        warn(f"warning: cannot write {SUMMARY}: {err.strerror}")
         return True
     return fits

@@ -21,7 +21,7 @@ MetricsFile = Annotated[
 
 
 def check_output_file(path: Path, flag: str = "--metrics-file") -> None:
-    """Refuse a path that cannot be written, before the command begins. A device such as /dev/null would be replaced."""
+    """Reject a path that cannot be written before the command starts. A device such as /dev/null would be replaced."""
     try:
         tempfile.TemporaryFile(dir=path.parent).close()
         why = "" if path.is_file() or not path.exists() else "not a regular file"
@@ -30,5 +30,5 @@ def check_output_file(path: Path, flag: str = "--metrics-file") -> None:
     if why:
         raise BadUsage(
             f'invalid {flag} "{path}": {why}',
-            remedy=f"name a file in a directory that you can write to: ls -ld {shlex.quote(str(path.parent))}",
+            remedy=f"use a file in a directory that you can write to; check `ls -ld {shlex.quote(str(path.parent))}`",
         )

@@ -1,4 +1,4 @@
-"""Run the operator's own line after a run: the setting `on-end`."""
+"""Run the user's `on-end` hook after a run."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from orchestrator.playbook.steps import ON_END, environment
 from orchestrator.text import without_passwords
 
 LIMIT_S = 30.0
-#: An error may name hundreds of pods, and a longer environment is refused by Linux.
+#: An error can list hundreds of pods, and Linux limits the size of the environment.
 _MOST_CHARACTERS = 4000
-#: Exit code -> outcome; all others are `failed`. 141: only the reader of the result was gone.
+#: Exit code -> outcome; all others are `failed`. 141 only means that stdout was closed.
 _OUTCOMES = {0: "ok", 141: "ok", Paused.exit_code: "paused", Interrupted.exit_code: "stopped"}
 
 
 def tell_of_end(app: App, run: Journal, settings: Mapping[str, Any], exit_code: int, error: str) -> None:
-    """Run the line with the result of a run in its environment, if there is a line.
+    """Run the hook, if there is one, with the run's result in its environment.
 
     `settings` has the values of the settings file. The environment variable wins over them.
     """
@@ -43,15 +43,15 @@ def tell_of_end(app: App, run: Journal, settings: Mapping[str, Any], exit_code: 
         "ORCHESTRATOR_CLUSTER": choice.context or choice.cluster or app.session.server,
     }
     if problem := run_line(script, env):
-        warn(f"warning: on-end {problem}; the run and its exit code stay as they are")
+        warn(f"warning: the on-end hook {problem}; the run and its exit code are not affected")
 
 
 def run_line(script: str, env: Mapping[str, str], limit_s: float = LIMIT_S) -> str:
-    """Run a line of the shell, and end it after `limit_s`. Return what went wrong, or "".
+    """Run a shell command, and kill it after `limit_s`. Return what went wrong, or "".
 
-    The line has a session of its own, so that Ctrl-C, which may have ended the run, does not end the message about it.
+    The command gets its own session, so that the Ctrl-C that stopped the run does not also kill the notification.
     """
-    with stopping(lambda _: notice(f"on-end still runs, for at most {limit_s:g} s")):
+    with stopping(lambda _: notice(f"the on-end hook is still running; it times out after {limit_s:g}s")):
         try:
             program: ChildProcess[bytes] = ChildProcess(
                 [*SHELL_LINES, script], env=env, stdin=subprocess.DEVNULL, stdout=sys.stderr, start_new_session=True
@@ -63,5 +63,5 @@ def run_line(script: str, env: Mapping[str, str], limit_s: float = LIMIT_S) -> s
                 code = program.wait(limit_s)
             except subprocess.TimeoutExpired:
                 os.killpg(program.pid, signal.SIGKILL)
-                return f"was ended after {limit_s:g} s"
-    return f"ended with exit code {code}" if code else ""
+                return f"timed out after {limit_s:g}s"
+    return f"exited with code {code}" if code else ""

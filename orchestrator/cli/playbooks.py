@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
+from orchestrator import suggest
 from orchestrator.cli.command_line import root_command
 from orchestrator.cli.main import usage_mistake
 from orchestrator.errors import BadUsage, Refused
@@ -14,15 +14,15 @@ from orchestrator.playbook.commands import words_of
 from orchestrator.playbook.file import NAME, Playbook, parse
 from orchestrator.yaml_file import read_text
 
-#: Where the playbooks of the package are: in a wheel, and in a checkout.
+#: Where the built-in playbooks are: in a wheel, and in a checkout.
 SHIPPED = (Path(__file__).parents[1] / "playbooks", Path(__file__).parents[2] / "playbooks")
-#: Names that every cluster has unless somebody chose another. Source: kubeadm's `DefaultClusterName`, whose context is
+#: Default names that many clusters share. Source: kubeadm's `DefaultClusterName`, whose context is
 #: `kubernetes-admin@kubernetes`; kubespray's `cluster_name`.
-_NAMES_OF_ALL = ("kubernetes", "cluster.local")
+_DEFAULT_NAMES = ("kubernetes", "cluster.local")
 
 
 def shipped() -> dict[str, Path]:
-    """Return the playbooks that come with the program, by name."""
+    """Return the built-in playbooks, by name."""
     return {path.stem: path for directory in SHIPPED for path in sorted(directory.glob("*.yaml"))}
 
 
@@ -37,8 +37,12 @@ def playbook_path(name: str) -> Path:
     if found.is_file() or name not in shipped():
         if found.is_file() or found.suffix in (".yaml", ".yml") or len(found.parts) > 1:
             return found
-        raise BadUsage(f"there is no playbook `{name}`", remedy="name a file, or one of those: orchestrator play")
+        raise BadUsage(f'playbook "{name}" not found', remedy=_list_hint())
     return shipped()[name]
+
+
+def _list_hint() -> str:
+    return f"pass the path of a file, or list the built-in playbooks: {suggest.orchestrator('play')}"
 
 
 def given_variables(given: Sequence[str]) -> dict[str, str]:
@@ -46,11 +50,11 @@ def given_variables(given: Sequence[str]) -> dict[str, str]:
     pairs = [text.partition("=") for text in given]
     for name, equals, _ in pairs:
         if not equals and NAME.fullmatch(name):
-            raise BadUsage(f"--var {name} has no value", remedy=f"--var {name}=VALUE")
+            raise BadUsage(f"--var {name} has no value", remedy=f"use --var {name}=VALUE")
         if not NAME.fullmatch(name.strip()):
             raise BadUsage(
                 f'invalid --var "{name}": must be NAME=VALUE',
-                remedy="repeat it for each variable: -e version=1.37 -e node=node-1",
+                remedy="repeat the flag for each variable: -e version=1.37 -e node=node-1",
             )
     return {name.strip(): value for name, _, value in pairs}
 
@@ -58,37 +62,37 @@ def given_variables(given: Sequence[str]) -> dict[str, str]:
 def read_playbook(path: Path, given: dict[str, str]) -> tuple[Playbook, dict[int, tuple[str, ...]]]:
     """Read and check a playbook. Return it with the command line of each step, by its number.
 
-    An error names each mistake with its line.
+    The error lists each mistake with its line.
     """
-    text = read_text(path, kind="playbook", remedy="orchestrator play lists playbooks")
+    text = read_text(path, kind="playbook", remedy=_list_hint())
     playbook, mistakes = parse(text, given)
     words: dict[int, tuple[str, ...]] = {}
     root = root_command()
-    for number, task in enumerate(playbook.tasks, start=1):  # several steps can stand in one line
+    for number, task in enumerate(playbook.tasks, start=1):  # several steps can share a line
         if task.command:
             words[number], wrong = words_of(task, root)
             refused = "" if wrong else usage_mistake(words[number])
             mistakes += [*wrong, *([(task.line, refused)] if refused else [])]
     if mistakes:
         lines = [f"{path}:{line + 1}: {what}" for line, what in sorted(set(mistakes))]
-        raise BadUsage("\n".join(lines), remedy="orchestrator help playbooks")
+        raise BadUsage("\n".join(lines), remedy=f"for the format, see: {suggest.orchestrator('help playbooks')}")
     return playbook, words
 
 
 def check_cluster(choice: Choice, playbook: Playbook, path: Path) -> None:
-    """Refuse a playbook that is for another cluster. A name that any cluster can have is refused, too."""
+    """Refuse a playbook that is for another cluster. A default name that any cluster can have is also refused."""
     address = choice.server.server if choice.server else ""
     names = dict.fromkeys(name for name in (choice.context, choice.cluster, address) if name)
-    if playbook.cluster.removeprefix("kubernetes-admin@") in _NAMES_OF_ALL:
-        better = f"write `cluster: {address}`, its address, or " if address else ""
-        rename = f"kubectl config rename-context {shlex.quote(choice.context or playbook.cluster)} NAME"
+    if playbook.cluster.removeprefix("kubernetes-admin@") in _DEFAULT_NAMES:
+        better = f"use the address (`cluster: {address}`), or " if address else ""
+        rename = suggest.kubectl("config rename-context", choice.context or playbook.cluster, "NAME")
         raise Refused(
-            f"{path}: `cluster: {playbook.cluster}` protects no cluster: installers give this name to all of them",
-            remedy=f"{better}give the context a name of its own, and use that: {rename}",
+            f"{path}: `cluster: {playbook.cluster}` does not identify a cluster: it is an installer's default name",
+            remedy=f"{better}give the context a unique name and use that: {rename}",
         )
     if playbook.cluster and playbook.cluster not in names:
         raise Refused(
-            f"{path} is for the cluster {playbook.cluster}; this one is {' or '.join(names) or 'that of this pod'}",
+            f"{path} is for cluster {playbook.cluster}, but this is {' or '.join(names) or 'the cluster of this pod'}",
             remedy="use the context of that cluster",
             with_flags=("--context", playbook.cluster),
         )

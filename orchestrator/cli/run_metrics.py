@@ -21,9 +21,9 @@ KEY = "run_metrics"
 
 
 def begin(path: Path | None, common: Common, **labels: str) -> dict[str, Any]:
-    """Have the result of this command written to a metrics file when the command ends.
+    """Arrange for this command's result to be written to a metrics file when it exits.
 
-    Return the metadata by which `resume` finds the file.
+    Return the metadata with which `resume` finds the file.
     """
     if path is None:
         return {}
@@ -48,7 +48,7 @@ def write(line: command_line.CommandLine, exit_code: int) -> None:
         previous = path.read_text(encoding="utf-8", errors="replace") if path.exists() else ""
         replace_file(path, prometheus.merge(previous, new).encode(), 0o644)
     except OSError as err:
-        warn(f"warning: {path} cannot be written: {err.strerror}; the run and its exit code stay as they are")
+        warn(f"warning: cannot write {path}: {err.strerror}; the run and its exit code are not affected")
 
 
 def render(labels: Mapping[str, str], *, ended: float, duration_s: float, exit_code: int) -> str:
@@ -56,7 +56,7 @@ def render(labels: Mapping[str, str], *, ended: float, duration_s: float, exit_c
     labels = dict(sorted(labels.items()))
     metrics = (
         ("timestamp_seconds", "When the last run ended.", ended),
-        ("success", "1 if the last run ended well.", exit_code == 0),
+        ("success", "1 if the last run succeeded.", exit_code == 0),
         ("duration_seconds", "How long the last run took.", duration_s),
         ("exit_code", "The exit code of the last run.", exit_code),
     )

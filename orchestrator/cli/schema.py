@@ -20,7 +20,7 @@ class StepShape(Shape):
     #: `node.cordon`, `node.uncordon`, `node.drain`, `node.restore_scheduling`, `node.end_moves`, `node.return`,
     #: `node.wait_for_jobs`, `node.withdraw_requests`.
     #: Backups: `etcd.snapshot`, `etcd.drill`, `etcd.recovery`, `etcd.store`, `etcd.retain`, `etcd.complete`,
-    #: `etcd.unstage`, `etcd.supersede`. Care for etcd: `etcd.compact`, `etcd.defragment`, `etcd.disarm`. Restores:
+    #: `etcd.unstage`, `etcd.supersede`. etcd maintenance: `etcd.compact`, `etcd.defragment`, `etcd.disarm`. Restores:
     #: `restore.collect`, `restore.stage`, `restore.stop`, `restore.swap`, `restore.start`, `restore.quorum`,
     #: `restore.kept`, `restore.fetch`, `restore.raise`, `restore.back`, `restore.forget`, `restore.datadir`,
     #: `restore.version`, `restore.compare`.
@@ -35,7 +35,7 @@ class StepShape(Shape):
     #: `kubeadm.upgrade`, `kubeadm.rollback`, `kubeadm.settings`, `kubelet.upgrade`, `cluster.note`, `cluster.gate`,
     #: `run.pause`, `files.stage`, `service.switch`, `hook.run`, `host.tidy`, `replace.create`, `replace.destroy`.
     #: With kube-proxy on loopback also: `kubeadm.proxy_server`.
-    #: Trials also: `kubeadm.emulate`. Releases of rollbacks also: `kubeadm.reinstate`.
+    #: Trials also: `kubeadm.emulate`. Undoing a rollback: `kubeadm.reinstate`.
     #: Updates and reboots of hosts also: `system.fetch`, `system.install`, `system.update`, `system.check`,
     #: `system.reboot`, `cluster.soak`. Playbooks: `playbook.command`, `playbook.shell`, `playbook.release`. Restored
     #: resources: `resources.apply`, `resources.finish`, `resources.discard`.
@@ -47,7 +47,7 @@ class StepShape(Shape):
     action: str
     node: str  # The node of the step.
     decision: str  # `needed`, or `done` if there is nothing to do.
-    why: str  # The reason of the decision.
+    why: str  # The reason for the decision.
 
 
 class RunResult(Document):
@@ -55,22 +55,22 @@ class RunResult(Document):
 
     These are `cordon`, `uncordon`, `drain`, `upgrade apply`, `upgrade rollback`, `os-upgrade`, `reboot`, `etcd defrag`,
     `etcd disarm`, `etcd restore`, `resources restore`, `node lost`, `node found`, `cluster stop`, `cluster start`,
-    `resume` and `release`. In a dry run, it is also the result of `etcd backup`. `upgrade finish` has that of
-    `upgrade apply`.
+    `resume` and `undo`. In a dry run, it is also the result of `etcd backup`. `upgrade finish` has the same
+    result as `upgrade apply`.
     """
 
-    #: The id of the run. Null if none was started: in a dry run, or if there was nothing to do. `release` is a run of
+    #: The id of the run. Null if none was started: in a dry run, or if there was nothing to do. `undo` starts a run of
     #: its own.
     run: str | None
     #: `cordon`, `uncordon`, `drain`, `upgrade`, `rollback`, `os-upgrade`, `reboot`, `backup`, `defrag`, `disarm`,
-    #: `restore`, `rebuild` (of `etcd restore --onto`), `resources-restore`, `node-add`, `node-remove`, `node-lost`,
-    #: `node-found`, `cluster-stop`, `cluster-start`, `certificates-renew`, `certificates-replace-ca` or `release`. For
-    #: `resume`, this is the command that began the run.
+    #: `restore`, `rebuild` (for `etcd restore --onto`), `resources-restore`, `node-add`, `node-remove`, `node-lost`,
+    #: `node-found`, `cluster-stop`, `cluster-start`, `certificates-renew`, `certificates-replace-ca` or `release` (for
+    #: `undo`). For `resume`, this is the command that started the run.
     command: str
-    #: `cordoned`, `uncordoned`, `drained`, `upgraded`, `rolled back`, `updated` (of `os-upgrade`), `rebooted`, `backed
-    #: up`, `defragmented`, `cared for` (of `etcd disarm`), `restored`, `restored in part` (of `resources restore`),
-    #: `confirmed` (of `etcd restore --confirm`), `rebuilt` (of `etcd restore --onto`), `added`, `removed`, `evacuated`
-    #: (of `node lost`) or `returned` (of `node found`). After `release`, it is `as it was found`, `ended` for a
+    #: `cordoned`, `uncordoned`, `drained`, `upgraded`, `rolled back`, `updated` (for `os-upgrade`), `rebooted`, `backed
+    #: up`, `defragmented`, `cared for` (for `etcd disarm`), `restored`, `restored in part` (for `resources restore`),
+    #: `confirmed` (for `etcd cleanup`), `rebuilt` (for `etcd restore --onto`), `added`, `removed`, `evacuated`
+    #: (for `node lost`) or `returned` (for `node found`). After `undo`, it is `as it was found`, `ended` for a
     #: `resources restore`, or `not released` if the run's changes stay and nothing was undone. After `resume`, it is
     #: `finished`. If a dry run found something to do, it is `needed`.
     #: `cluster` has `stopped` and `started`, `certificates` has `renewed` and `switched to the new authorities`.
@@ -78,14 +78,13 @@ class RunResult(Document):
     dry_run: str | None = None  # `none`, `client` or `server`. `resume` leaves it out.
     #: All steps, with what was decided before the first one began. `resume` leaves it out.
     steps: list[StepShape] | None = None
-    #: Of `etcd restore`, and of a `resume` that finished one. Others leave it out.
+    #: Only for `etcd restore`, and for a `resume` that finished one.
     restore: RestoreReportShape | None = None
-    lost: LostNodeShape | None = None  # Of `node lost`. Others leave it out.
-    #: Of `cluster stop` and `cluster start`, and of a `resume` that finished a start. Others leave it out.
+    lost: LostNodeShape | None = None  # Only for `node lost`.
+    #: Only for `cluster stop` and `cluster start`, and for a `resume` that finished a start.
     applications: list[PowerApplicationShape] | None = None
-    hosts: list[HostUpdatesShape] | None = None  # Of `os-upgrade` and `reboot`. Others leave it out.
-    #: Of `os-upgrade` and `reboot`: what would not work on the hosts after a boot, and who works there. Others leave it
-    #: out.
+    hosts: list[HostUpdatesShape] | None = None  # Only for `os-upgrade` and `reboot`.
+    #: Only for `os-upgrade` and `reboot`: what would fail on the hosts after a reboot, and who is logged in.
     findings: list[UpgradeFinding] | None = None
-    #: Of `resources restore`, and of a `resume` that finished one. Others leave it out.
+    #: Only for `resources restore`, and for a `resume` that finished one.
     resources: list[RestoredObject] | None = None

@@ -1,1 +1,1 @@
-"""Plans, the runner that carries them out, and the record of what it did. Knows nothing of Kubernetes."""
+"""Plans, the runner that carries them out, and the record of what it did. Independent of Kubernetes."""

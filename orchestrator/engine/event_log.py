@@ -16,16 +16,16 @@ from orchestrator.engine.events import Event, Sink
 from orchestrator.engine.json_lines import JsonLines
 
 FILE = "events.jsonl"
-#: Later events are left out. Those of `runs.recorder` may take as much again: without them, it would seem that
-#: applications never came back.
+#: Later events are left out. Events of `runs.recorder` may use as much again: without them, workloads would
+#: never seem to recover.
 MOST_BYTES = 2 << 20
-#: What a step waits for is saved when it changes, and else after this time.
+#: What a step waits for is saved when it changes, and otherwise after this time.
 REPEAT_S = 60.0
 _NUMBER = re.compile(r"\d+")
 
 
 class EventLog:
-    """A sink that saves a run's events, and hands them on. A file that cannot be written must not stop the run.
+    """A sink that saves a run's events, and passes them on. A file that cannot be written must not stop the run.
 
     Each line is as with `--log-format json`. Events of the level `debug` are left out: the journal has the commands.
     """
@@ -39,7 +39,7 @@ class EventLog:
         self._waits: dict[tuple[str, object], tuple[float, object]] = {}
 
     def emit(self, event: Event) -> None:
-        """Hand the event on, and save it."""
+        """Pass the event on, and save it."""
         self._sink.emit(event)
         if event.level == "debug":
             return
@@ -49,8 +49,8 @@ class EventLog:
                 lines.emit(event)
 
     def _repeats(self, event: Event, at: float) -> bool:
-        """Return whether a step still waits for the same, and that was saved a moment ago."""
-        if not tells_of_waits(event.name):
+        """Return whether a step is still waiting for the same thing, and that was saved a moment ago."""
+        if not is_wait(event.name):
             return False
         step = (event.name, event.fields.get("step"))
         subject = [(each["subject"], each.get("causes")) for each in waits(event.name, event.fields)]
@@ -83,13 +83,13 @@ class _BoundedFile:
         """Do nothing: there is no buffer."""
 
 
-def tells_of_waits(name: str) -> bool:
-    """Return whether events of this name tell what a step waits for."""
+def is_wait(name: str) -> bool:
+    """Return whether events of this name say what a step is waiting for."""
     return name == "drain.progress" or name.endswith(".waiting")
 
 
 def waits(name: str, fields: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Return what a step waits for, as an event tells it.
+    """Return what a step is waiting for, according to an event.
 
     Each has `why`, `budget`, `pods`, `count` and `for_s`, and a `subject`, which stays the same while the numbers in
     `why` change.
@@ -103,7 +103,7 @@ def waits(name: str, fields: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 
 def _with_causes(wait: Mapping[str, Any]) -> str:
-    """Return why pods wait, with all that Kubernetes says about it."""
+    """Return why pods wait, with the causes that Kubernetes reports."""
     return "; ".join([wait["why"], *(f"{cause['of']}: {cause['says']}" for cause in wait.get("causes", ()))])
 
 

@@ -23,11 +23,11 @@ STATE = "/var/lib/orchestrator"
 
 @dataclass(frozen=True, slots=True)
 class Completed:
-    """The result of a command that ended, with any exit status."""
+    """The result of a command that exited, with any exit status."""
 
     argv: tuple[str, ...]
-    rc: int  # the exit status; 128 plus the signal's number if a signal ended the command
-    stdout: bytes  # standard output; empty if it went to a file; of a detached command the first and the last MiB
+    rc: int  # the exit status; 128 plus the signal's number if a signal killed the command
+    stdout: bytes  # standard output; empty if it went to a file; for a detached command, the first and the last MiB
     stderr: bytes  # the last MiB of standard error
     took_s: float  # how long the command took, including the connection
     log: str = ""  # the file with all output; "" if the command was not recorded
@@ -88,7 +88,7 @@ class ProtocolError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class FileAttributes:
-    """A file or directory, as SFTP describes it. None stands for what the server leaves out."""
+    """A file or directory, as SFTP describes it. None means that the server left the value out."""
 
     name: str
     size_bytes: int | None
@@ -128,8 +128,8 @@ class RunOptions(TypedDict, total=False):
     stdin: bytes | Path  # standard input; a Path is streamed
     sudo: bool  # run as root, which is the default, not as the user who logs in
     repeatable: bool  # the command can run twice, so it is repeated if the connection breaks
-    private: bool  # the output has secrets, and is not recorded
-    stdout_to: Path | None  # a local file for standard output; it is created anew, readable by this user only
+    private: bool  # the output contains secrets, and is not recorded
+    stdout_to: Path | None  # a local file for standard output; it is recreated, readable by this user only
     on_line: Callable[[str], None] | None  # called with each line of both streams
 
 
@@ -141,9 +141,9 @@ class Host(Protocol):
         """The node's name."""
 
     def run(self, argv: Sequence[str], **options: Unpack[RunOptions]) -> Completed:
-        """Run a command and wait for its end. For a shell, use `["sh", "-c", …]`.
+        """Run a command and wait for it to exit. For a shell, use `["sh", "-c", …]`.
 
-        `argv` must not have secrets: other users of the host can read the arguments.
+        `argv` must not contain secrets: other users of the host can read the arguments.
 
         Raises:
             CommandTimedOut: The command was killed after its timeout.
@@ -201,10 +201,10 @@ def check_result(host: Host, done: Completed, *, remedy: str = "") -> Completed:
     """Return `done`, or raise CommandFailed if its exit status is not 0."""
     if done.rc == 0:
         return done
-    # A URL that is cut off in its password would no longer be recognised as one.
+    # A URL that is cut off in its password would no longer be recognized as one.
     output = without_passwords((done.stderr.strip() or done.stdout.strip())[-4096:].decode(errors="replace"))
     raise CommandFailed(
-        f"{host.name}: {describe_command(done.argv)} ended with {done.rc}: {output[-256:] or 'no output'}",
-        remedy=remedy or f"run the command on {host.name}, fix the problem, and repeat",
+        f"{host.name}: {describe_command(done.argv)} exited with code {done.rc}: {output[-256:] or 'no output'}",
+        remedy=remedy or f"run the command on {host.name}, fix the problem, and try again",
         rc=done.rc,
     )

@@ -1,4 +1,4 @@
-"""The journal of one run: a file with one JSON record a line, which makes the run resumable.
+"""The journal of one run: a file with one JSON record per line, which makes the run resumable.
 
 `runner.execute` writes each record before the change that the record announces, and `fsync`s it. After a crash at any
 point the journal therefore says which steps may have changed something. The records are, by their `kind`:
@@ -11,7 +11,7 @@ point the journal therefore says which steps may have changed something. The rec
     released                           a later run has undone this one
 
 The directory of a run also has a file `lock`. The process that works on the run holds a lock on that file. If the
-process is killed, the lock lasts until its programs have ended. The events of the run are in `events.jsonl`; see
+process is killed, the lock lasts until its child processes have exited. The events of the run are in `events.jsonl`; see
 `event_log.py`.
 """
 
@@ -28,6 +28,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
 
+from orchestrator import suggest
 from orchestrator import child_process
 from orchestrator.engine.plan import Facts, Past, Plan
 from orchestrator.errors import BadUsage, FactUnreadable, Locked, OrchestratorError, Refused, describe_error
@@ -70,7 +71,7 @@ class Contents:
 
     @property
     def ended(self) -> bool:
-        """There is nothing to resume."""
+        """Whether there is nothing to resume."""
         return self.last in ("ended", "released")
 
     @property
@@ -91,11 +92,11 @@ def records(directory: Path) -> list[Record]:
         data = (directory / FILE).read_bytes()
     except OSError as err:
         raise BadUsage(
-            f"run {directory.name} has no journal: {err.strerror}", remedy="see `orchestrator runs`"
+            f"run {directory.name} has no journal: {err.strerror}", remedy=f"to list the runs: {suggest.orchestrator('runs')}"
         ) from err
     if b"\n" not in data:
         raise BadUsage(
-            f"run {directory.name} ended before its plan was written: no step was started", remedy="start a new run"
+            f"run {directory.name} stopped before its plan was written; no step was started", remedy="start a new run"
         )
     with _damage_explained(directory):
         return [json.loads(line) for line in data.split(b"\n")[:-1]]
@@ -109,7 +110,7 @@ def _damage_explained(directory: Path) -> Iterator[None]:
     except (ValueError, KeyError, IndexError, TypeError) as err:
         raise FactUnreadable(
             f"the journal of run {directory.name} is damaged: {type(err).__name__}: {err}",
-            remedy="check the cluster with `orchestrator status`, and start a new run",
+            remedy=f"check the cluster with `{suggest.orchestrator('status')}`, and start a new run",
         ) from err
 
 
@@ -172,7 +173,7 @@ class Journal:
         self._wall = wall
         self._write = write
         self._mutex = threading.Lock()
-        self._past: dict[str, Facts] = {}
+        self._previous: dict[str, Facts] = {}
         self._done: set[str] = set()
         self._lock = _lock(directory)
         try:
@@ -224,7 +225,7 @@ class Journal:
                 journal._remove_incomplete_line()
             contents = read(directory)
             journal.run, journal.plan, journal.meta = contents.run, contents.plan, contents.meta
-            journal._past, journal._done = dict(contents.previous), set(contents.done)
+            journal._previous, journal._done = dict(contents.previous), set(contents.done)
         except BaseException:
             journal.close()
             raise
@@ -247,7 +248,7 @@ class Journal:
     def previous(self) -> Past:
         """Step id -> facts before this run first applied the step, as decoded from JSON."""
         with self._mutex:
-            return dict(self._past)
+            return dict(self._previous)
 
     @property
     def done(self) -> frozenset[str]:
@@ -258,11 +259,11 @@ class Journal:
     def started(self, step: str, before: Facts) -> None:
         """Record that a step is about to change something. Only the first facts of each step are kept."""
         with self._mutex:
-            if step in self._past:
+            if step in self._previous:
                 return
         record = self.mark("started", step=step, before=dict(before))
         with self._mutex:
-            self._past[step] = record["before"]
+            self._previous[step] = record["before"]
 
     def finished(self, step: str, outcome: str) -> None:
         """Record that a step reached its goal; `outcome` is `changed` or `skipped`."""
@@ -316,12 +317,12 @@ def locked(directory: Path) -> bool | None:
 
 
 def wait_until_free(directory: Path) -> None:
-    """Wait until the programs of a killed run have ended. Raise Locked if a process works on the run."""
+    """Wait until the child processes of a killed run have exited. Raise Locked if a process works on the run."""
     child_process.unlock(_lock(directory))
 
 
 def _lock(directory: Path) -> int:
-    """Lock the run, and return the file descriptor. The kernel releases the lock when the process ends in any way."""
+    """Lock the run, and return the file descriptor. The kernel releases the lock however the process exits."""
     fd = os.open(directory / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     began = time.monotonic()
     while True:
@@ -339,13 +340,13 @@ def _lock(directory: Path) -> int:
             return fd
     os.close(fd)
     raise Locked(
-        f"process {pid or 'unknown'} works on run {directory.name}",
-        remedy=f"wait for the process (see `orchestrator runs`), or stop it: `kill {pid or 'unknown'}`",
+        f"process {pid or 'unknown'} is still working on run {directory.name}",
+        remedy=f"wait for it to finish, or stop it: `kill {pid or 'PID'}`",
     )
 
 
 def _was_killed(pid: str) -> bool:
-    """Return whether the process that locked a run is gone. Its programs still have the lock."""
+    """Return whether the process that locked a run is gone. Its child processes still hold the lock."""
     try:
         os.kill(int(pid), 0)
     except ProcessLookupError:
@@ -362,7 +363,6 @@ def _writable(run: str) -> Iterator[None]:
         yield
     except OSError as err:
         raise Refused(
-            f"the journal of run {run} cannot be written ({err.strerror}): no further change was started",
-            remedy=f"free disk space or fix the permissions of {err.filename or 'the runs directory'}, then "
-            f"`orchestrator resume {run}`",
+            f"cannot write the journal of run {run}: {err.strerror}; no further change was started",
+            remedy=f"free disk space or fix the permissions of {err.filename or 'the runs directory'}, then resume the run",
         ) from err

@@ -1,4 +1,4 @@
-"""Events for programs, one JSON object a line: on stderr, and in the file of a run. Configures structlog."""
+"""Events for programs, one JSON object per line: on stderr, and in the file of a run. Configures structlog."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from orchestrator.engine.events import Event
 
 
 class LineStream(Protocol):
-    """What structlog needs of a text file. Each line comes in one call of `write`."""
+    """What structlog needs from a text file. Each line comes in one call of `write`."""
 
     def write(self, line: str, /) -> object:
         """Write a line."""

@@ -1,6 +1,6 @@
 """The run lock of a cluster: a lease that one run at a time takes, renews, watches and deletes.
 
-The lease is a Lease object of the Kubernetes API (`kube/lease.py`) or a file on a control plane
+The lease is a Lease object of the Kubernetes API (`kube/lease.py`) or a file on a control plane node
 (`cluster/node_lock.py`).
 """
 
@@ -12,6 +12,8 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Protocol, Self
 
+from orchestrator.text import elapsed
+from orchestrator import suggest
 from orchestrator.engine import retry
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.events import Event, Sink
@@ -25,7 +27,7 @@ MARGIN_S = 2.0
 #: After a renewal, the next step needs no renewal for this long. Runs that are shorter neither renew nor watch.
 CONFIRMED_S = 1.0
 
-DELETED = "somebody deleted its lease"
+DELETED = "somebody deleted the Lease"
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,17 +46,18 @@ class LeaseRecord:
 def locked(record: LeaseRecord, user: str) -> Locked:
     """Return the error for `user`, who wants to start a run while another run holds the lease."""
     since = datetime.fromtimestamp(record.acquired, UTC)
-    run = record.run or "without a name"
+    run = record.run or "UNKNOWN"
+    resume = suggest.orchestrator("resume", run)
     if record.holder == user:
         whose = "your"
-        remedy = f"wait for the run (see `orchestrator runs`); if it was killed, `orchestrator resume {run}`"
+        remedy = f"wait for the run to finish. If it was killed, continue it: {resume}"
     else:
         whose = f"{record.holder}'s"
         remedy = (
-            f"wait for the run, or ask {record.holder}; if it was killed, {record.holder} can continue it with "
-            f"`orchestrator resume {run}`, and its lock expires {record.duration_s} s later"
+            f"wait for the run to finish, or ask {record.holder}. If it was killed, its lock expires after "
+            f"{record.duration_s}s, and {record.holder} can continue it with `{resume}`"
         )
-    return Locked(f"{whose} run {run} holds the cluster, since {since:%Y-%m-%d %H:%M:%S} UTC", remedy=remedy)
+    return Locked(f"{whose} run {run} holds the cluster's lock (since {since:%Y-%m-%d %H:%M:%S} UTC)", remedy=remedy)
 
 
 class LeaseStore(Protocol):
@@ -95,12 +98,12 @@ class Lease:
     duration_s: int = DURATION_S  # the lease expires this long after a renewal
     renew_s: float = RENEW_S
     start_thread: Callable[[Callable[[], None]], None] = in_thread
-    #: Waits for an event, for so many seconds, and returns whether the event was set.
+    #: Waits up to that many seconds for an event, and returns whether the event was set.
     wait: Callable[[threading.Event, float], bool] = threading.Event.wait
-    #: The run takes the cluster's data back to an earlier state, and the lease with them. A lease from before the run
-    #: is therefore no other run's, and is replaced.
+    #: The run reverts the cluster's data to an earlier state, including the lease. A lease from before the run
+    #: therefore does not belong to another run, and is replaced.
     turns_back: bool = False
-    #: Returns whether the process of a run is known to have ended. Its lease is taken at once.
+    #: Returns whether the process of a run is known to have exited. Its lease is taken over immediately.
     unattended: Callable[[str], bool] = lambda _: False
     _record: LeaseRecord = field(init=False)
 
@@ -138,8 +141,8 @@ class Lease:
             self._renew_or_lose(deadline, clock or self.clock)
         if self._why_lost:
             lost = LeaseLost(
-                f"run {self.run} no longer holds the cluster: {self._why_lost}; no further change was started",
-                remedy=f"orchestrator resume {self.run}    # refused while another run holds the cluster",
+                f"run {self.run} lost the cluster's lock: {self._why_lost}; no further change was started",
+                remedy="resume the run once no other run holds the lock",
             )
             lost.unanswered = self._unanswered
             raise lost
@@ -161,14 +164,14 @@ class Lease:
         try:
             retry.call(retry.LEASE_PROVE, attempt, clock=clock, deadline=deadline)
         except ApiError as err:
-            self._lose(f"it could not be renewed for {self._unconfirmed_s():.0f} s: {err}", unanswered=True)
+            self._lose(f"it could not be renewed for {elapsed(self._unconfirmed_s())}: {err}", unanswered=True)
 
     @property
     def _valid_until(self) -> float:
         return self._confirmed + self._valid_s
 
     def _unconfirmed_s(self) -> float:
-        """Return the seconds since the last successful renewal was sent, by the clock that shows more."""
+        """Return the seconds since the last successful renewal was sent, by whichever clock advanced more."""
         # Source: Linux clock_gettime(2): CLOCK_MONOTONIC stands still while the machine is suspended.
         return max(self.clock.now() - self._confirmed, self.clock.wall() - self._confirmed_wall)
 
@@ -233,7 +236,7 @@ class Lease:
 
     def _keep(self) -> None:
         """Renew the lease until it is released or lost, and watch for other runs in between."""
-        # Without an answer, this goes on as long as the run: kubeadm waits up to 5 minutes for an API server that it
+        # Without a response, this continues until the run ends: kubeadm waits up to 5 minutes for an API server that it
         # replaced. `guard` limits the wait before the next change.
         if self.wait(self._released, CONFIRMED_S):
             return

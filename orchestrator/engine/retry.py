@@ -10,6 +10,7 @@ from typing import TypeVar
 
 import tenacity
 
+from orchestrator.text import elapsed
 from orchestrator.engine.clock import Clock
 from orchestrator.errors import OrchestratorError
 
@@ -27,27 +28,27 @@ class Policy:
     give_up_s: float  # from the first attempt to the last; infinity leaves the end to the deadline
 
 
-# A control plane restarts in 20 to 40 s, and an operator waits a minute for an answer. Attempts are at most 2 s apart:
+# An API server restarts in 20 to 40 s, and an operator will wait a minute for it. Attempts are at most 2 s apart:
 # often enough to notice the restart soon, and rarely enough that a hundred clients do not overload the server.
 API_READ = Policy("api-read", 0.2, 2, 2, 60)
-# A change names the version of the object, so a repeated change cannot take effect twice.
+# A change includes the version of the object, so a repeated change cannot take effect twice.
 API_WRITE = Policy("api-write", 0.2, 2, 2, 60)
-# Ends before a lease of 15 s expires that was due for renewal after 5 s.
+# Gives up before a 15 s lease expires whose renewal was due after 5 s.
 LEASE_RENEW = Policy("lease-renew", 0.2, 2, 1, 7)
-# For a lease that may have expired. The API server of a single control plane is down for up to 70 s when it restarts.
+# For a lease that may have expired. A cluster's only API server is down for up to 70 s when it restarts.
 LEASE_PROVE = Policy("lease-prove", 0.2, 2, 2, 90)
 # At the end of a run. A lease that is not deleted expires.
 LEASE_GIVE_BACK = Policy("lease-give-back", 0.2, 2, 1, 2)
 # Wait for the effect of a step, until the step's deadline.
 SETTLE = Policy("settle", 0.2, 2, 5, math.inf)
-# A host that is up answers within seconds. Steps that reboot a host wait for it themselves.
+# A host that is up responds within seconds. Steps that reboot a host wait for it themselves.
 HOST_CONNECT = Policy("host-connect", 0.5, 2, 2, 30)
 # A detached command continues while the network is down, so wait until the command's deadline.
 HOST_AWAY = Policy("host-away", 0.5, 2, 5, math.inf)
 
-#: Pauses are random between this part and the whole, so that clients do not retry in step.
+#: Pauses are random between this fraction and their full length, so that clients do not retry in lockstep.
 LEAST_PART = 0.5
-#: A pause that the server asked for is never shortened, and prolonged by up to this part.
+#: A pause that the server asked for is never shortened, and extended by up to this fraction.
 RETRY_AFTER_EXCESS = 0.1
 
 
@@ -60,7 +61,7 @@ def call(
     scheduled: Callable[[OrchestratorError, float], None] | None = None,
     until: Callable[[T], bool] = lambda _: True,
 ) -> T:
-    """Call `work`, and repeat the call after errors with `retryable`, and until the result fulfils `until`.
+    """Call `work`, and repeat the call after errors with `retryable`, and until the result satisfies `until`.
 
     No attempt starts after `deadline`, which is on `clock.now()`. When time is up, the last result is returned, good or
     not. `scheduled` is called with the error and the pause before each retry.
@@ -79,7 +80,7 @@ def call(
         return pause_s if _error(state) else max(0.0, min(pause_s, end - clock.now()))
 
     def is_last(state: tenacity.RetryCallState) -> bool:
-        """After an error, no attempt may start after the end. After a result, one last look is allowed."""
+        """After an error, no attempt may start after the end. After a result, one last check is allowed."""
         return clock.now() + (state.upcoming_sleep if _error(state) else 0.0) >= end
 
     def report(state: tenacity.RetryCallState) -> None:
@@ -99,7 +100,7 @@ def call(
         return retrying(attempt)
     except OrchestratorError as err:
         if attempts > 1:
-            err.add_note(f"tried {attempts} times in {clock.now() - began:.0f} s")
+            err.add_note(f"tried {attempts} times in {elapsed(clock.now() - began)}")
         raise
 
 

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
+from orchestrator import suggest
 from orchestrator.engine import journal
 from orchestrator.engine.journal import Contents, Journal
 from orchestrator.engine.plan import Plan
@@ -24,7 +25,7 @@ from orchestrator.text import names
 # Keys of a run's metadata.
 #: The machine that started or last resumed the run.
 MACHINE = "machine"
-#: SHA-256 of the CA certificates in the run's kubeconfig: clusters can have the same URL, one after another.
+#: SHA-256 of the CA certificates in the run's kubeconfig: a new cluster can reuse the URL of an old one.
 AUTHORITY = "authority"
 #: Node -> its address and provider id.
 HOSTS = "hosts"
@@ -36,10 +37,10 @@ PLAYBOOK = "playbook"
 
 #: Tells a command that it is a step of a playbook, whose run holds the cluster's lock: the run's id.
 PLAYBOOK_RUN = "ORCHESTRATOR_PLAYBOOK_RUN"
-#: And which step: the name of the playbook's plan and the step's id.
+#: The step: the name of the playbook's plan, and the step's ID.
 PLAYBOOK_STEP = "ORCHESTRATOR_PLAYBOOK_STEP"
 
-#: How many runs that are over are kept.
+#: How many completed runs are kept.
 KEPT = 200
 
 
@@ -51,13 +52,13 @@ class RunSummary:
     state: str  # running, stopped, failed, finished, released or damaged
     started: float  # the last change of the directory, if the run is damaged
     title: str
-    over: bool = False  # nothing to resume or release: the run ended, or started no step
+    over: bool = False  # nothing to resume or undo: the run ended, or started no step
     playbook: str = ""  # the run of the playbook that started the run
     step: str = ""  # the name of the playbook's plan, and the step's id there
 
     @property
     def open(self) -> bool:
-        """The run is running, or can be resumed."""
+        """Whether the run is running, or can be resumed."""
         return self.state in ("running", "stopped", "failed") and not self.over
 
 
@@ -67,7 +68,7 @@ def root() -> Path:
 
 
 def snapshots() -> Path:
-    """Return the default directory for snapshots of etcd."""
+    """Return the default directory for etcd snapshots."""
     return root().parent / "snapshots"
 
 
@@ -126,7 +127,7 @@ def _directories() -> tuple[Path, ...]:
 
 
 def _summary(path: Path) -> RunSummary | None:
-    """Summarise the run in a directory; None if the directory was removed in the meantime."""
+    """Summarize the run in a directory; None if the directory was removed in the meantime."""
     try:
         running = journal.locked(path)
         contents = journal.read(path)
@@ -136,7 +137,7 @@ def _summary(path: Path) -> RunSummary | None:
         except FileNotFoundError:
             return None
         if not running and journal.empty(path):
-            return RunSummary(path.name, "stopped", changed, "ended before its plan was written", over=True)
+            return RunSummary(path.name, "stopped", changed, "stopped before its plan was written", over=True)
         return RunSummary(path.name, "running" if running else "damaged", changed, "")
     state = "running" if running else contents.state
     over = not running and (contents.ended or not contents.previous)
@@ -167,11 +168,11 @@ def durations(kind: str) -> Iterator[tuple[Plan, Mapping[str, float]]]:
 
 
 def resolve(name: str) -> str:
-    """Return the id of the run that an operator named by its id, the beginning of its id, or `last`."""
+    """Return the id of the run that an operator named by its ID, a prefix of its ID, or `last`."""
     ids = [run.id for run in listing()]
     if not ids:
-        remedy = "use the machine and the user that started the run: `orchestrator runs` lists it there"
-        raise BadUsage(f"there is no run {name!r}: none was started from here", remedy=remedy)
+        remedy = "use the machine and the user account that started the run"
+        raise BadUsage(f'run "{name}" not found: this user has no runs on this machine', remedy=remedy)
     if name == "last":
         return ids[0]
     if name in ids:
@@ -180,16 +181,16 @@ def resolve(name: str) -> str:
     if len(matches) == 1:
         return matches[0]
     if matches:
-        raise BadUsage(f"{len(matches)} runs begin with {name!r}", remedy=f"one of: {names(matches, 5)}")
+        raise BadUsage(f'"{name}" matches {len(matches)} runs', remedy=f"use one of: {names(matches, 5)}")
     similar = difflib.get_close_matches(name, ids, n=1)
-    hint = f"did you mean {similar[0]}? " if similar else ""
-    raise BadUsage(f"there is no run {name!r}", remedy=f"{hint}`orchestrator runs` lists them")
+    hint = f"did you mean {similar[0]}?" if similar else f"to list the runs: {suggest.orchestrator('runs')}"
+    raise BadUsage(f'run "{name}" not found', remedy=hint)
 
 
 def last(*, releases: bool = True) -> RunSummary | None:
-    """Return the run that an operator means by `last`: the newest open run, else the newest that is no release.
+    """Return the run that an operator means by `last`: the newest open run, else the newest that is not an undo.
 
-    With `releases`, the open run can be a release.
+    With `releases`, the open run can be an undo.
     """
     runs = listing()
     open_runs = {run.id for run in runs if run.open}
@@ -205,19 +206,19 @@ def unfinished(plan: Plan) -> str:
 
 
 def playbook_step() -> tuple[str, str]:
-    """Return the run of the playbook that this process is a step of, and the step; two empty texts without one."""
+    """Return the run of the playbook that this process is a step of, and the step; two empty strings otherwise."""
     return os.environ.get(PLAYBOOK_RUN, ""), os.environ.get(PLAYBOOK_STEP, "")
 
 
 def active_run(server: str) -> str:
-    """Return the id of another run that is running on the cluster with this URL, or "". A playbook's is no other."""
+    """Return the id of another run that is running on this cluster, or "". The enclosing playbook does not count."""
     playbook, _ = playbook_step()
     runs = (run.run for run in journals() if run.meta.get("server") == server and run.run != playbook)
     return next((run for run in runs if journal.locked(directory(run))), "")
 
 
 def open_journal(run: str, wall: Callable[[], float]) -> Journal:
-    """Open the journal of a run to resume or release the run, once the programs of a killed process have ended.
+    """Open the journal of a run to resume or undo it, once the children of a killed process have exited.
 
     Raise Locked if a process works on the run, or on a command of this playbook.
     """
@@ -231,17 +232,17 @@ def open_journal(run: str, wall: Callable[[], float]) -> Journal:
 
 
 def _wait_for_commands(run: str) -> None:
-    """Wait until the programs of a playbook's killed commands have ended. Raise Locked if a process works on one."""
+    """Wait until the children of a playbook's killed commands have exited. Raise Locked if a command still runs."""
     for command in listing():
         if command.playbook == run and command.state == "running":
             journal.wait_until_free(directory(command.id))
 
 
 def owner_process_dead(run: str) -> bool:
-    """Return whether a run was started on this machine by this user, and its processes have certainly ended.
+    """Return whether a run was started on this machine by this user, and its processes have certainly exited.
 
     Several machines can share a home directory. It then has the runs of all of them, but their file locks may not be
-    visible here. `run` comes from a lock, and can be any text. Waits for the programs of a process that was killed.
+    visible here. `run` comes from a lock, and can be any text. Waits for the children of a process that was killed.
     """
     path = next((path for path in _directories() if path.name == run), None)
     try:
@@ -255,6 +256,6 @@ def owner_process_dead(run: str) -> bool:
 
 
 def retain(kept: int = KEPT) -> None:
-    """Remove the oldest runs that are over, except the newest `kept`. Other runs are never removed."""
+    """Remove completed runs, except the newest `kept`. Other runs are never removed."""
     for run in [run for run in listing() if run.over][kept:]:
         shutil.rmtree(directory(run.id), ignore_errors=True)

@@ -42,7 +42,7 @@ def stopping(log: Callable[[Stop], None]) -> Iterator[Stop]:
     """Turn signals into requests to stop, and call `log` after each, to tell the operator what happens next.
 
     `log` runs in the signal handler, so it must not take a lock. SIGHUP stays ignored if this process was started with
-    it ignored, as by `nohup`. SIGINT is always handled, though background jobs of scripts ignore it.
+    it ignored, as by `nohup`. SIGINT is always handled, although background jobs of scripts ignore it.
 
     In a command of a playbook, any number of SIGTERM is one request: the playbook passes SIGTERM on, and systemd sends
     it to both. Source: systemd.kill(5), KillMode.

@@ -1,4 +1,4 @@
-"""Maintenance windows: hours in which work on a node may start and has to end, such as `sat,sun 22:00-04:00 UTC`."""
+"""Maintenance windows: hours in which work on a node may start and must finish, such as `sat,sun 22:00-04:00 UTC`."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta, tzinfo
 from zoneinfo import ZoneInfo, available_timezones
 
+from orchestrator.text import elapsed
 from orchestrator.errors import BadUsage
 
 DAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
@@ -27,10 +28,10 @@ EXAMPLE = "sat,sun 22:00-04:00 Europe/Berlin"
 
 @dataclass(frozen=True, slots=True)
 class Window:
-    """Hours that return each week."""
+    """Hours that recur each week."""
 
     days: frozenset[int]  # on which it opens; 0 is Monday
-    opens: time  # in `zone`, as `closes`; a window that closes earlier than it opens ends on the next day
+    opens: time  # in `zone`, like `closes`; a window that closes earlier than it opens ends on the next day
     closes: time
     zone: tzinfo | None  # None for the local time of this process, as the C library knows it
 
@@ -48,15 +49,15 @@ class Window:
         if end is not None and now + needed_s <= end:
             return ""
         opens = self.moment(self.opens_at(now))
-        why = "is closed" if end is None else f"closes in {(end - now) / 60:.0f} min, {node} takes {needed_s / 60:.0f}"
-        return f"the window {self} {why}; it opens {opens:%a %Y-%m-%d %H:%M %Z}"
+        why = "is closed" if end is None else f"closes in {elapsed(end - now)}, but {node} needs {elapsed(needed_s)}"
+        return f"the maintenance window {self} {why}; it opens again on {opens:%a %Y-%m-%d %H:%M %Z}"
 
     def moment(self, at: float) -> datetime:
-        """Return a time in seconds since the epoch by the clock of the window."""
+        """Return a time in seconds since the epoch in the window's time zone."""
         return datetime.fromtimestamp(at, self.zone) if self.zone else datetime.fromtimestamp(at).astimezone()
 
-    def left_out(self, now: float) -> datetime | None:
-        """Return the next opening in a year whose time the clocks leave out, as the time that it is then instead."""
+    def next_skipped(self, now: float) -> datetime | None:
+        """Return the next opening within a year that daylight saving time skips, as the local time it becomes."""
         today = self.moment(now).date()
         days = (today + timedelta(days=n) for n in range(366))
         openings = (self.moment(self._at(day, self.opens)) for day in days if day.weekday() in self.days)
@@ -64,8 +65,8 @@ class Window:
 
     def _around(self, now: float) -> Iterator[tuple[float, float]]:
         """Yield the windows from yesterday's on, for nine days, each with its beginning and end."""
-        # Source: Python's documentation, `datetime.timestamp`: a time that a change of the clocks leaves out is taken
-        # as if the clocks had not been changed yet; of a time that comes twice, the first one is taken.
+        # Source: Python's documentation, `datetime.timestamp`: a time that daylight saving time skips is read with the
+        # old offset. For a time that occurs twice, the first occurrence is used.
         today = self.moment(now).date()
         for day in (today + timedelta(days=n) for n in range(-1, 9)):
             if day.weekday() in self.days:
@@ -82,14 +83,14 @@ class Window:
 
 
 def parse(text: str) -> Window:
-    """Read a window. Without days it opens daily; without a time zone, the local one counts."""
+    """Parse a window. Without days it opens daily; without a time zone, the local one is used."""
     plain = " ".join(text.translate(_PLAIN).split())
     hours = _HOURS.search(plain.lower())
     if not hours:
-        raise _wrong(text, "it has no hours, such as 22:00-04:00")
+        raise _invalid(text, "the hours are missing, such as 22:00-04:00")
     opens, closes = (_time(text, *hours.groups()[at : at + 3]) for at in (0, 3))
     if opens == closes and hours[4] != "24":
-        raise _wrong(text, "it closes when it opens")
+        raise _invalid(text, "it opens and closes at the same time")
     days = _days(text, plain[: hours.start()])
     return Window(days, opens, closes, _zone(text, plain[hours.end() :].strip(" ()")))
 
@@ -98,10 +99,10 @@ def _time(text: str, hour: str, minute: str | None, half: str | None) -> time:
     value = int(hour)
     if half:
         if not 1 <= value <= 12:
-            raise _wrong(text, f"there is no {hour}{half}")
+            raise _invalid(text, f"{hour}{half} is not a valid time")
         value = value % 12 + (12 if half == "pm" else 0)
     if value > 24 or int(minute or 0) > 59 or (value == 24 and int(minute or 0)):
-        raise _wrong(text, f"there is no hour {hour}:{minute or '00'}")
+        raise _invalid(text, f"{hour}:{minute or '00'} is not a valid time")
     return time(value % 24, int(minute or 0))
 
 
@@ -123,7 +124,7 @@ def _day(text: str, name: str) -> int:
     full = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
     known = next((n for n, day in enumerate(full) if len(name) > 1 and day.startswith(name.rstrip(".s") or name)), None)
     if known is None:
-        raise _wrong(text, f"`{name}` is no day: use {', '.join(DAYS)}")
+        raise _invalid(text, f"`{name}` is not a day: use {', '.join(DAYS)}")
     return known
 
 
@@ -138,18 +139,18 @@ def _zone(text: str, name: str) -> tzinfo | None:
         cities = {zone.rpartition("/")[2]: known for zone, known in zones.items()}
         close = difflib.get_close_matches(wanted.rpartition("/")[2], cities, n=1, cutoff=0.75)
         meant = f": did you mean {cities[close[0]]}?" if close else ", such as Europe/Berlin"
-        raise _wrong(text, f"`{name}` is no time zone{meant}")
+        raise _invalid(text, f"`{name}` is not a time zone{meant}")
     return ZoneInfo(zones[wanted])
 
 
 def _local_zone() -> tzinfo | None:
     """Return the zone that the variable `TZ` names. The C library knows its other forms, and the machine's own zone."""
-    # Source: POSIX, "Other Environment Variables". A slim container may have no files of zones; Python's package has.
+    # Source: POSIX, "Other Environment Variables". A slim container may have no time zone files; the tzdata package does.
     try:
         return ZoneInfo(os.environ["TZ"].removeprefix(":"))
     except (KeyError, ValueError, OSError):
         return None
 
 
-def _wrong(text: str, why: str) -> BadUsage:
+def _invalid(text: str, why: str) -> BadUsage:
     return BadUsage(f'invalid window "{text}": {why}', remedy=f'for example "{EXAMPLE}"')

@@ -1,4 +1,4 @@
-"""What people and programs are shown."""
+"""Output for people and for programs."""
 
 #: The versioned shape of every result; see `docs/reference/output.md`.
 API_VERSION = "kube-orchestrator.io/v1"

@@ -23,7 +23,7 @@ def iso(at: float | None) -> str | None:
 
 
 def build(kind: type[S], *sources: object, **fields: Any) -> S:
-    """Build a document. Each field that is not given is the attribute of this name of the first source that has it.
+    """Build a document. A field that is not given is taken from the first source with an attribute of that name.
 
     Facts within a field become parts of the document in the same way.
     """

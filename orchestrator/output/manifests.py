@@ -1,6 +1,6 @@
 """Kubernetes objects as YAML and JSON.
 
-Source: kubectl reads YAML 1.1 (sigs.k8s.io/yaml 1.6), where `yes` is a boolean, and numbers as Go has them: `1e3`.
+Source: kubectl reads YAML 1.1 (sigs.k8s.io/yaml 1.6), where `yes` is a boolean, and parses numbers as Go does: `1e3`.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Any
 
-#: A text that needs no quotes. Numbers and dates never begin with a letter.
+#: A string that needs no quotes. Numbers and dates never begin with a letter.
 _PLAIN = re.compile(
     r"(?!(?:y|n|yes|no|on|off|true|false|null)\Z)[a-z_/](?:[\w./@+=,;-]|:(?=[\w/])| (?=[\w./@+=]))*", re.IGNORECASE
 )
-#: Characters that YAML does not allow, or takes as the end of a line. Source: YAML 1.1, 5.1 and 5.4.
+#: Characters that YAML does not allow, or treats as a line break. Source: YAML 1.1, 5.1 and 5.4.
 _SPECIAL = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff\ufeff\ufffe\uffff]")
 _LINE_WITH_TEXT = re.compile(r"\n(?=[^\n])")
 #: A longer key needs a question mark. Source: YAML 1.1, 9.3.1: 1024 characters.
@@ -59,7 +59,7 @@ def _write(out: list[str], value: Any, margin: str, *, item: bool = False) -> No
             _write(out, entry, margin, item=True)
             start = margin
     else:
-        text = json.dumps(value)  # YAML 1.1 wants a dot in numbers with an exponent
+        text = json.dumps(value)  # YAML 1.1 requires a dot in numbers with an exponent
         out.append(" " + (text.replace("e", ".0e") if isinstance(value, float) and "." not in text else text))
 
 
@@ -76,7 +76,7 @@ def _key(key: str) -> str:
 
 
 def _text(text: str, margin: str) -> str:
-    """Format a text: as it is, as a block of lines, or in quotes."""
+    """Format a string: plain, as a literal block, or quoted."""
     if "\n" not in text:
         return text if _PLAIN.fullmatch(text) else _quoted(text)
     if _SPECIAL.search(text) or not text.strip("\n"):

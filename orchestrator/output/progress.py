@@ -75,10 +75,10 @@ class Progress:
             return self._with_started(node, fields, now)
         if event.name in STEP_ENDS:
             return self._with_ended(node, failed=event.name == "step.failed")
-        step = self.running.get(node)
-        if step is None:
-            return self
-        restarting = self.restarting_api
+        return self._with_update(node, event, now) if node in self.running else self
+
+    def _with_update(self, node: str, event: Event, now: float) -> Progress:
+        step, fields, restarting = self.running[node], event.fields, self.restarting_api
         if event.name in _WAITS:
             step = replace(step, why=str(fields.get("why", "")))
         elif event.name == "drain.progress":

@@ -1,8 +1,8 @@
 """Format metrics for Prometheus.
 
-Source: Prometheus, "Exposition formats", text format 0.0.4: `HELP` and `TYPE` stand once before all lines of a metric,
+Source: Prometheus, "Exposition formats", text format 0.0.4: `HELP` and `TYPE` appear once before all lines of a metric,
 the file ends with a line feed, and backslash, quote and line feed are escaped in labels. node_exporter's README,
-"Textfile Collector": it reads `*.prom` at any moment, and refuses timestamps and duplicate series.
+"Textfile Collector": it reads `*.prom` at any moment, and rejects timestamps and duplicate series.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def gauge(name: str, text: str, samples: Iterable[tuple[Mapping[str, str], float
 def merge(previous: str, new: str, *, without: Collection[str] = ()) -> str:
     """Add metrics to the text of a file. The same metrics with the same labels are replaced, all others stay.
 
-    Damaged lines of `previous` are left out, and the metrics `without`, which are written with their labels.
+    Damaged lines of `previous` are dropped, and so are the series in `without` (names with their labels).
     """
     metrics: dict[str, dict[str, str]] = {}
     for text, dropped in ((previous, without), (new, ())):
@@ -56,7 +56,7 @@ def merge(previous: str, new: str, *, without: Collection[str] = ()) -> str:
 
 def escaped(value: str) -> str:
     """Return the value of a label as it is written."""
-    # Python keeps bytes of a path that are not UTF-8 as lone surrogates, which Prometheus refuses.
+    # Python keeps bytes of a path that are not UTF-8 as lone surrogates, which Prometheus rejects.
     valid = value.encode("utf-8", "replace").decode()
     return valid.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
 

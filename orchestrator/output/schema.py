@@ -1,9 +1,10 @@
-"""The documents that `-o json` and `-o yaml` print: version 1. Each stands in the `schema.py` of its feature.
+"""The documents that `-o json` and `-o yaml` print: version 1. Each is defined in the `schema.py` of its feature.
 
-The comment beside a field explains it to users: `make docs` writes it to `docs/reference/output.md` and the JSON Schema.
+The comment next to a field is its documentation: `make docs` writes it to `docs/reference/output.md` and the JSON
+Schema.
 
 Within a version, fields are added. They are never renamed or removed, and never get another meaning. Times are RFC 3339
-in UTC. Null stands for "not known" or "does not apply", never for "no".
+in UTC. Null means "unknown" or "does not apply", never "no".
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Run the steps of a playbook that are for failures, such as a message to the team."""
+"""Run a playbook's failure steps (`when: failed` or `always`), such as a message to the team."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ KINDS = ("failed", "always")
 
 
 def run(plan: Plan, failed: str, error: str, *, quiet: bool) -> list[str]:
-    """Run these steps, each to its end. Return what went wrong with them.
+    """Run each failure step to completion. Return a line for each one that failed.
 
     With `quiet`, the output of a step is only shown if the step fails, too.
     """
@@ -37,5 +37,5 @@ def run(plan: Plan, failed: str, error: str, *, quiet: bool) -> list[str]:
             with program_output(quiet=quiet) as output:
                 child_process.run(argv, env=env, **output).check_returncode()
         except subprocess.CalledProcessError as err:
-            wrong.append(f"{params.name} ended with exit code {err.returncode}")
+            wrong.append(f"{params.name} exited with code {err.returncode}")
     return wrong

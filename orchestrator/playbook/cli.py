@@ -12,6 +12,7 @@ from typing import Annotated
 
 import typer
 
+from orchestrator import suggest
 from orchestrator import child_process
 from orchestrator.child_process import own_command
 from orchestrator.cli import perform, playbooks, run_metrics
@@ -43,17 +44,24 @@ from orchestrator.playbook.plan import play as plan_of
 from orchestrator.playbook.schema import schema
 from orchestrator.playbook.steps import CommandParams
 
-_WHEN = {"ok": "", "always": ", also after a failure", "failed": ", only after a failure"}
-#: Exit codes of a dry run that may go on.
+_WHEN = {"ok": "", "always": ", even after a failure", "failed": ", only after a failure"}
+#: Exit codes of a dry run that found no problem.
 _FINE = (0, WORK_NEEDED)
 
 
-@command("orchestrator play", "orchestrator play rolling-upgrade -e version=1.37 --dry-run", changes=True, window=True)
+@command(
+    "orchestrator play",
+    "orchestrator play rolling-upgrade -e version=1.37 --dry-run",
+    "orchestrator play ./night.yaml --yes --wait 1h",
+    changes=True,
+    window=True,
+    exits={4: "Paused, for example by the maintenance window", 11: "A step failed"},
+)
 def play(
     playbook: Annotated[
         str | None,
         typer.Argument(
-            metavar="PLAYBOOK", help="A file, or the name of a playbook.", autocompletion=playbooks.complete_playbooks
+            metavar="PLAYBOOK", help="A file, or the name of a built-in playbook.", autocompletion=playbooks.complete_playbooks
         ),
     ] = None,
     *,
@@ -68,7 +76,7 @@ def play(
         typer.Option(
             "--wait",
             metavar="DURATION",
-            help="Wait while another run holds the cluster.",
+            help="Wait this long if another run holds the cluster's lock.",
             parser=lambda text: duration(text, "--wait"),
         ),
     ] = None,
@@ -76,16 +84,16 @@ def play(
     quiet: Quiet = False,
     common: Common,
 ) -> None:
-    """Run several commands as one: a playbook lists them. Without a playbook, list those that are there.
+    """Run the commands in a playbook as one run. Without a playbook, list the built-in ones.
 
-    All steps are checked and shown before the first one starts. If the run stops, `resume` goes on inside the step.
+    Every step gets a dry run before the first one starts. If the run stops, `resume` continues inside the step.
     """
     if show_schema:
         write(f"{json.dumps(schema(root_command()), indent=1)}\n")
         return
     if playbook is None:
         rows = ((name, _summary(path)) for name, path in playbooks.shipped().items())
-        write("\n".join(columns(("PLAYBOOK", "WHAT"), rows)) + "\n")
+        write("\n".join(columns(("PLAYBOOK", "DESCRIPTION"), rows)) + "\n")
         return
     path = playbooks.playbook_path(playbook)
     metadata = run_metrics.begin(metrics_file, common, command="play", playbook=path.stem)
@@ -98,29 +106,30 @@ def play(
     title = f"play {known.name or path.stem}"
     plan = plan_of(known, commands, name=runs.plan_name("play", app.clock.wall()), title=title)
     if app.settings.dry_run is not DryRun.NONE:
-        _rehearse(path, known, commands, quiet=False)
+        _dry_run_steps(path, known, commands, quiet=False)
         raise typer.Exit(WORK_NEEDED)
-    short = f"{title} on {_place(app)}: {count(len(known.tasks), 'step')}{_warning(commands.values())}\n"
+    steps = count(len(known.tasks), "step")
+    summary = f"Cluster {_place(app)}: {title} ({steps}{_warning(commands.values())})"
     deadline = app.clock.now() + (wait or 0.0)
     while True:
         if wait:
             wait_for_others(app, deadline)
-        _rehearse(path, known, commands, quiet=quiet)
+        _dry_run_steps(path, known, commands, quiet=quiet)
         try:
-            perform.carry_out(app, plan, common.output, "finished", short=short, metadata=metadata)
+            perform.carry_out(app, plan, common.output, "finished", summary=summary, metadata=metadata)
         except OrchestratorError as err:
-            if isinstance(err, Locked) and app.clock.now() < deadline:  # another one that waited was faster
+            if isinstance(err, Locked) and app.clock.now() < deadline:  # another waiting run was faster
                 app.begun = None
                 continue
-            tell_of_failure(app, plan, err, quiet=quiet)
+            handle_failure(app, plan, err, quiet=quiet)
             raise
         return
 
 
 def wait_for_others(app: App, deadline: float) -> None:
-    """Wait while another run holds the cluster, such as another schedule of the same hour. Raise Locked in the end.
+    """Wait while another run holds the lock, such as another schedule at the same hour. Raise Locked at `deadline`.
 
-    That run may restart the only API server, or reboot its host. Without another run, a silent API server is an error.
+    That run may restart the only API server, or reboot its host. Without another run, an unreachable API is an error.
     """
     pause_s, held = 0.5, False
     while True:
@@ -136,8 +145,8 @@ def wait_for_others(app: App, deadline: float) -> None:
         pause_s = min(30.0, 2 * pause_s)
 
 
-def tell_of_failure(app: App, plan: Plan, err: OrchestratorError, *, quiet: bool) -> None:
-    """Run the steps that are for failures, if a playbook failed, and note which nodes it leaves out of service."""
+def handle_failure(app: App, plan: Plan, err: OrchestratorError, *, quiet: bool) -> None:
+    """Run the failure steps if a playbook failed, and note which nodes it leaves out of service."""
     if err.run and not isinstance(err, Interrupted):
         for failed in after_failure.run(plan, err.run, str(err), quiet=quiet):
             err.add_note(failed)
@@ -145,39 +154,40 @@ def tell_of_failure(app: App, plan: Plan, err: OrchestratorError, *, quiet: bool
         err.add_note(f"still cordoned: {cordoned}")
 
 
-def resume(app: App, run: str, go_on: Callable[[str], RunOutcome]) -> RunOutcome:
-    """Resume the run of a playbook with `go_on`. If it fails again, do what `play` does."""
+def resume(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOutcome:
+    """Resume the run of a playbook with `resume_run`. If it fails again, do what `play` does."""
     try:
-        return go_on(run)
+        return resume_run(run)
     except OrchestratorError as err:
         if app.origin:
-            tell_of_failure(app, app.origin.plan, err, quiet=app.settings.quiet)
+            handle_failure(app, app.origin.plan, err, quiet=app.settings.quiet)
         raise
 
 
 def released(app: App, outcome: RunOutcome) -> tuple[str, str]:
-    """Return the result of the release of a playbook, as a word and as text."""
+    """Return the result of undoing a playbook: the JSON outcome, and the text."""
     done = "as it was found"
     if not outcome.previews:
         return done, ""
     would = "would be" if perform.suffix(app) else "was"
     idle = all(isinstance(p.decision, Done) for p in outcome.previews)
-    undone = "nothing" if idle else outcome.previews[0].step.node
+    undone = "Nothing" if idle else outcome.previews[0].step.node
     what = f"{undone} {would} undone{'' if idle else '; installed packages stay'}"
     cordoned = cordoned_by_commands(app, outcome.plan.of_run)
-    lines = [f"{what}. Still cordoned:", *cordoned] if cordoned else [f"{what}. The others stay as they are"]
+    lines = [f"{what}. Still cordoned:", *cordoned] if cordoned else [f"{what}. Finished steps are not reverted."]
     return done, "\n  ".join(lines)
 
 
 def cordoned_by_commands(app: App, playbook: str) -> list[str]:
-    """Name the nodes that commands of a playbook's run keep out of service, with what takes each back."""
+    """List the nodes that a playbook's commands left cordoned, each with the command that uncordons it."""
     commands = {run.id: run for run in runs.listing() if run.playbook == playbook}
     cordoned = []
     with suppress(ApiError):
         for node in app.reader.nodes():
             command = commands.get(node.cordon.run) if node.cordon and node.unschedulable else None
             if command:
-                cordoned.append(f"{node.name}: orchestrator release {playbook if command.open else command.id}")
+                undo = suggest.orchestrator("undo", playbook if command.open else command.id)
+                cordoned.append(f"{node.name}: {undo}")
     return cordoned
 
 
@@ -191,12 +201,12 @@ def _place(app: App) -> str:
 
 
 def _warning(commands: Iterable[CommandParams]) -> str:
-    """Say what the commands do to hosts. The plan with the details has left the screen when the question comes."""
+    """Say what the commands do to hosts. The dry runs have scrolled away by the time of the question."""
     names = {" ".join(command.words[:2]) for command in commands}
     firsts = {name.partition(" ")[0] for name in names}
     risks = {
         "hosts may reboot": firsts & {"reboot", "os-upgrade"},
-        "control planes restart": names & {"upgrade apply", "upgrade finish", "upgrade rollback", "etcd restore"},
+        "the control plane restarts": names & {"upgrade apply", "upgrade finish", "upgrade rollback", "etcd restore"},
         "nodes are drained": firsts & {"drain", "reboot", "os-upgrade"}
         or names & {"upgrade apply", "upgrade finish", "node remove"},
     }
@@ -210,19 +220,21 @@ def _command(app: App, playbook: Playbook, task: Task, words: tuple[str, ...]) -
     flags = {"--kubeconfig": settings.kubeconfig, "--context": settings.context, "--owner": settings.owner}
     flags["--window"] = settings.window
     connection = [f"{flag}={value}" for flag, value in flags.items() if value and flag in known]
+    switches = {"--ssh": settings.ssh, "--verbose": settings.verbose}
+    connection += [flag for flag, given in switches.items() if given and flag in known]
     return CommandParams(
         name=task.name,
         when=task.when,
         variables=dict(playbook.variables),
         words=words,
-        connection=(*connection, *(["--ssh"] if settings.ssh and "--ssh" in known else [])),
+        connection=tuple(connection),
         asks="--yes" in known,
         can_be_quiet="--quiet" in known,
         turns_back=words[:2] in (("etcd", "restore"), ("etcd", "rebuild")),
     )
 
 
-def _rehearse(path: Path, playbook: Playbook, commands: Mapping[int, CommandParams], *, quiet: bool) -> None:
+def _dry_run_steps(path: Path, playbook: Playbook, commands: Mapping[int, CommandParams], *, quiet: bool) -> None:
     """Show what each command would do, before the first one starts. With `quiet`, show only what would be refused."""
     log, wrong = discard if quiet else say, []
     for number, task in enumerate(playbook.tasks, start=1):
@@ -236,8 +248,8 @@ def _rehearse(path: Path, playbook: Playbook, commands: Mapping[int, CommandPara
                     env = {**os.environ, STEP_PLACE: f"{path}:{task.line + 1}"}
                     code = child_process.run(argv, env=env, **output).returncode
                     if code not in _FINE:
-                        raise CommandFailed(f"{task.name}: its dry run ended with exit code {code}", remedy="")
+                        raise CommandFailed(f"{task.name}: its dry run exited with code {code}", remedy="")
             except CommandFailed as err:
                 wrong.append(str(err))
     if wrong:
-        raise Refused("\n".join(wrong), remedy="the lines above say why; nothing was changed")
+        raise Refused("\n".join(wrong), remedy="see the output above; nothing was changed")

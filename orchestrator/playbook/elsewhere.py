@@ -1,4 +1,4 @@
-"""Recognize what people know from playbooks of Ansible and workflows of GitHub, and say what it is called here."""
+"""Recognize Ansible and GitHub Actions syntax, and say what to write instead."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Container, Iterator
 
 _WORDS = {
     "hosts": "`cluster` names the cluster, and nodes are arguments of a command",
-    "serial": "use `max-unavailable` of `upgrade apply`",
+    "serial": "use the `max-unavailable` key of `upgrade apply`",
     "if": "use `when`, with ok, failed or always",
     "shell": "use `run`",
     "command": "use `run`",
@@ -17,12 +17,12 @@ _WORDS = {
     "env": "use `vars`",
     "environment": "use `vars`",
     "with": "flags are keys below the command",
-    "uses": "use a command of this program, such as `etcd backup`",
-    "on": "cron or a CI job starts a playbook",
-    "ignore_errors": "end the line of `run` with `|| true`",
-    "continue-on-error": "end the line of `run` with `|| true`",
+    "uses": "use one of orchestrator's commands, such as `etcd backup`",
+    "on": "start the playbook from a schedule or a CI job",
+    "ignore_errors": "end the `run` command with `|| true`",
+    "continue-on-error": "end the `run` command with `|| true`",
 }
-#: `{{ name }}`, `{{ name | filter }}` and `${{ inputs.name }}`. Go templates, which kubectl and docker take, are not
+#: `{{ name }}`, `{{ name | filter }}` and `${{ inputs.name }}`. Go templates, which kubectl and docker accept, are not
 #: among them: their fields begin with a dot, and their functions have arguments after a space.
 _VARIABLE = re.compile(r"(\$?)\{\{-?\s*((?:\w+\.)*)([A-Za-z_]\w*)\s*(?:[|\[][^}]*)?-?\}\}")
 #: Source: Go, text/template, "Actions".
@@ -44,4 +44,4 @@ def foreign_variables(text: str, form: str, only: Container[str] | None = None) 
         name = name if dollar else (path.partition(".")[0] or name)
         if name not in _GO_WORDS and (only is None or name in only):
             whose = "GitHub's" if dollar else "Ansible's"
-            yield f"`{match[0]}` is {whose} syntax; here it is `{form.replace('NAME', name)}`"
+            yield f"`{match[0]}` is {whose} syntax; here, write `{form.replace('NAME', name)}`"

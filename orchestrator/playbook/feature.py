@@ -10,9 +10,9 @@ def _actions(tools: Tools) -> Actions:
 
 
 FEATURE = Feature(
-    commands=(Command("play", "Run a playbook: several commands as one", "playbook.cli:play"),),
-    steps={"playbook.command": "run", "playbook.shell": "run", "playbook.release": "release"},
-    doing={"playbook.command": "running", "playbook.shell": "running", "playbook.release": "releasing"},
+    commands=(Command("play", "Run several commands from a playbook", "playbook.cli:play"),),
+    steps={"playbook.command": "run", "playbook.shell": "run", "playbook.release": "undo"},
+    doing={"playbook.command": "running", "playbook.shell": "running", "playbook.release": "undoing"},
     actions=_actions,
     runs={
         "play": Run(

@@ -1,6 +1,6 @@
 """Read a playbook: a list of steps, each a command of this program with its flags as keys.
 
-Values stay text, as they stand in the file: the flag gives them their type. So `1.30` is a version, `22:00` a time, and
+Values stay text, exactly as written: the flag gives them their type. So `1.30` is a version, `22:00` a time, and
 `no` a country.
 """
 
@@ -40,17 +40,17 @@ class Task:
     """A step of a playbook."""
 
     line: int  # its first line, counted from 0
-    name: str  # what people are shown; the command without one
-    command: str = ""  # such as `etcd backup`; "" for a line for the shell
+    name: str  # the step's label; by default its command
+    command: str = ""  # such as `etcd backup`; "" for a `run` step
     #: Key -> its values; "" has what is given without a key.
     flags: Mapping[str, tuple[Text, ...]] = field(default_factory=dict)
-    shell: str = ""  # a line for the shell of this machine
+    shell: str = ""  # the script of a `run` step
     when: str = "ok"
 
 
 @dataclass(frozen=True, slots=True)
 class Playbook:
-    """A playbook, variables filled in."""
+    """A playbook, with its variables filled in."""
 
     name: str
     cluster: str
@@ -78,24 +78,24 @@ class _Reader:
         self._variables: dict[str, str] = {}
 
     def playbook(self, root: yaml.Node | None, given: Mapping[str, str]) -> Playbook:
-        if isinstance(root, yaml.SequenceNode) and _is_of_ansible(root):
-            self._wrong(root, "this is a playbook of Ansible; here `steps` lists commands of this program")
+        if isinstance(root, yaml.SequenceNode) and _is_ansible(root):
+            self._report(root, "this is an Ansible playbook; here, `steps` lists orchestrator's commands")
             return Playbook("", "", "", {}, ())
-        keys = self._mapping(root, "a playbook has keys, such as `steps:`")
+        keys = self._mapping(root, "a playbook must be a mapping with keys such as `steps:`")
         self._unknown(keys, _TOP)
-        for name, node in self._mapping(keys.get("vars"), "`vars` has a line `NAME: VALUE` for each").items():
+        for name, node in self._mapping(keys.get("vars"), "`vars` must have a line `NAME: VALUE` for each variable").items():
             if not NAME.fullmatch(name):
-                self._wrong(node, f"`{name}` cannot name a variable: use letters, digits and _")
+                self._report(node, f"`{name}` is not a valid variable name: use letters, digits and _")
             self._variables[name] = given[name] if name in given else self._text(node)
             if not self._variables[name]:
-                self._wrong(node, f"`{name}` has no value: give it with -e {name}=VALUE")
+                self._report(node, f"`{name}` has no value: set it with -e {name}=VALUE")
                 self._variables[name] = f"${{{name}}}"  # the steps that use it are not refused for the same reason
         for name in given:
             if name not in self._variables:
-                self.mistakes.append((0, f"it has no variable `{name}`{near(name, self._variables)}"))
+                self.mistakes.append((0, f"the playbook has no variable `{name}`{near(name, self._variables)}"))
         steps = keys.get("steps")
         if not isinstance(steps, yaml.SequenceNode) or not steps.value:
-            self._wrong(steps or root, "`steps` is missing: a list of commands, each after a dash")
+            self._report(steps or root, "`steps` is missing: it must be a list of commands")
             items = []
         else:
             items = steps.value
@@ -105,40 +105,40 @@ class _Reader:
             if window:
                 parse_window(window)
         except BadUsage as err:
-            self._wrong(keys["window"], str(err))
+            self._report(keys["window"], str(err))
         return Playbook(name, cluster, window, self._variables, tasks)
 
     def _task(self, node: yaml.Node) -> Task | None:
         if isinstance(node, yaml.ScalarNode):  # `- status`
             command = " ".join(self._text(node).split())
             return Task(node.start_mark.line, command, command)
-        keys = self._mapping(node, "a step is a command, such as `- drain: node-1`")
+        keys = self._mapping(node, "a step must be a command, such as `- drain: node-1`")
         when = self._text(keys["when"]).lower() if "when" in keys else "ok"
         if when not in WHEN:
-            self._wrong(keys["when"], f"`when: {when}` must be one of {', '.join(WHEN)}")
+            self._report(keys["when"], f"`when: {when}` must be one of {', '.join(WHEN)}")
         commands = [name for name in keys if name not in _STEP]
         name = self._text(keys["name"]) if "name" in keys else ""
         line = node.start_mark.line
         if "run" in keys:
             for extra in commands:
-                self._wrong(keys[extra], f"`{extra}` beside `run`: a step is one command{elsewhere(extra)}")
+                self._report(keys[extra], f"`{extra}` cannot be combined with `run`: a step has one command{elsewhere(extra)}")
             shell = str(keys["run"].value) if isinstance(keys["run"], yaml.ScalarNode) else ""
             if isinstance(keys["run"], yaml.SequenceNode):
-                self._wrong(keys["run"], "`run` is one text: write several lines below `run: |`")
+                self._report(keys["run"], "`run` must be a string: write several lines below `run: |`")
             elif not shell.strip():
-                self._wrong(keys["run"], "`run` has no command")
+                self._report(keys["run"], "`run` has no command")
             # Other names in braces belong to the templates of kubectl, docker and the like.
             for why in foreign_variables(shell, "$NAME", self._variables):
-                self._wrong(keys["run"], why)
+                self._report(keys["run"], why)
             return Task(line, name or shell.strip().partition("\n")[0][:60], shell=shell, when=when)
         if len(commands) > 1 and not keys[commands[0]].value:
-            self._wrong(keys[commands[1]], f"indent `{commands[1]}`: it belongs below `{commands[0]}`")
+            self._report(keys[commands[1]], f"indent `{commands[1]}`: it belongs below `{commands[0]}`")
             return None
         if len(commands) != 1:
             what = (
-                f"a step has one command, this one has {', '.join(commands)}" if commands else "a step has no command"
+                f"a step must have one command, but this one has {', '.join(commands)}" if commands else "this step has no command"
             )
-            self._wrong(node, f"{what}{''.join(map(elsewhere, commands))}")
+            self._report(node, f"{what}{''.join(map(elsewhere, commands))}")
             return None
         command = " ".join(commands[0].split())
         return Task(line, name or command, command, self._flags(keys[commands[0]]), when=when)
@@ -154,12 +154,12 @@ class _Reader:
         return tuple(Text(self._text(item), item.start_mark.line) for item in items)
 
     def _text(self, node: yaml.Node) -> str:
-        """Return a value as it stands in the file, variables filled in."""
+        """Return a value as written, with its variables filled in."""
         text = str(node.value) if isinstance(node, yaml.ScalarNode) else _braces(node)
         if not text and not isinstance(node, yaml.ScalarNode):
-            self._wrong(node, "one value belongs here")
+            self._report(node, "expected a single value")
         if text[:1] == "$" and text[1:] in self._variables:
-            self._wrong(node, f"`{text}` is for lines of `run`; here it is `${{{text[1:]}}}`")
+            self._report(node, f"`{text}` only works in `run`; here, write `${{{text[1:]}}}`")
         if foreign := list(foreign_variables(text, "${NAME}")):
             self.mistakes += [(node.start_mark.line, why) for why in foreign]
             return "".join(text.split())
@@ -167,7 +167,7 @@ class _Reader:
         def value(match: re.Match[str]) -> str:
             name = match[1].strip()
             if name not in self._variables:
-                self._wrong(node, f"there is no variable `{name}`{near(name, self._variables)}")
+                self._report(node, f"unknown variable `{name}`{near(name, self._variables)}")
             return self._variables.get(name, "")
 
         return _VARIABLE.sub(value, text)
@@ -176,7 +176,7 @@ class _Reader:
         if node is None or (isinstance(node, yaml.ScalarNode) and not node.value):
             return {}
         if not isinstance(node, yaml.MappingNode):
-            self._wrong(node, form)
+            self._report(node, form)
             return {}
         return {str(key.value).strip(): value for key, value in node.value}
 
@@ -184,19 +184,19 @@ class _Reader:
         for name, node in keys.items():
             if name not in known:
                 hint = elsewhere(name) or near(name, known) or f": use {', '.join(known)}"
-                self._wrong(node, f"a playbook has no `{name}`{hint}")
+                self._report(node, f"unknown key `{name}`{hint}")
 
-    def _wrong(self, node: yaml.Node | None, why: str) -> None:
+    def _report(self, node: yaml.Node | None, why: str) -> None:
         self.mistakes.append((node.start_mark.line if node else 0, why))
 
 
-def _is_of_ansible(plays: yaml.SequenceNode) -> bool:
+def _is_ansible(plays: yaml.SequenceNode) -> bool:
     keys = {str(key.value) for play in plays.value if isinstance(play, yaml.MappingNode) for key, _ in play.value}
     return bool(keys & {"hosts", "tasks", "import_playbook"})
 
 
 def _braces(node: yaml.Node) -> str:
-    """Return `{{ name }}` without quotes, which YAML takes for two mappings, as a text; "" for anything else."""
+    """Return `{{ name }}` without quotes, which YAML parses as two mappings, as a string; "" for anything else."""
     inner = node.value[0][0] if isinstance(node, yaml.MappingNode) and node.value else None
     if not isinstance(inner, yaml.MappingNode) or not inner.value:
         return ""
@@ -204,6 +204,6 @@ def _braces(node: yaml.Node) -> str:
 
 
 def near(name: str, known: Iterable[str]) -> str:
-    """Suggest the known name that is most like a misspelt one; "" if none is."""
+    """Suggest the known name that is most like a misspelled one; "" if none is."""
     close = difflib.get_close_matches(name.lower(), list(known), n=1)
     return f": did you mean `{close[0]}`?" if close else ""

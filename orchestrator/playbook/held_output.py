@@ -1,4 +1,4 @@
-"""Hold the output of a program back until it has failed: `--quiet` for programs of every kind."""
+"""Show a program's output only if it fails: `--quiet` for any program."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 
 @contextlib.contextmanager
 def program_output(*, quiet: bool) -> Iterator[Mapping[str, Any]]:
-    """Return where a program writes to, as arguments of `subprocess`: stderr, for stdout is for results.
+    """Return where a program writes to, as `subprocess` arguments: stderr, because stdout is for results.
 
     With `quiet`, the program writes to a file, which is shown only if the block ends with an error.
     """

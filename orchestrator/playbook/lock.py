@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from orchestrator import suggest
 from orchestrator.engine.lease import LeaseRecord, LeaseStore
 from orchestrator.errors import ApiConflict, Locked
 
@@ -24,14 +25,14 @@ class PlaybookLock:
         """Return the record if the playbook holds the lock, or raise Locked."""
         if not self._held():
             raise Locked(
-                f"the playbook's run {self._run} does not hold the cluster", remedy=f"orchestrator resume {self._run}"
+                f"the playbook's run {self._run} does not hold the cluster's lock", remedy=suggest.orchestrator("resume", self._run)
             )
         return record
 
     def replace(self, record: LeaseRecord) -> LeaseRecord:
         """Return the record if the playbook still holds the lock."""
         if not self._held():
-            raise ApiConflict(f"{self._run} lost the cluster", remedy=f"orchestrator resume {self._run}")
+            raise ApiConflict(f"run {self._run} lost the cluster's lock", remedy=suggest.orchestrator("resume", self._run))
         return record
 
     def _held(self) -> bool:
@@ -42,5 +43,5 @@ class PlaybookLock:
         """Leave the lock to the playbook."""
 
     def watch(self, since: LeaseRecord, timeout_s: float) -> Iterator[LeaseRecord | None]:
-        """Yield nothing: each renewal looks at the lock."""
+        """Yield nothing: each renewal reads the lock."""
         return iter(())

@@ -1,4 +1,4 @@
-"""The plan of a playbook: one step after another; and the plan that undoes it."""
+"""The plan of a playbook, and the plan that undoes it."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ KIND = "play"
 
 
 def play(playbook: Playbook, commands: Mapping[int, CommandParams], *, name: str, title: str) -> Plan:
-    """Plan one step after another. `commands` has their commands by the number of the step, from 1."""
+    """Plan one step after another. `commands` maps the number of a step, from 1, to its command."""
     build = PlanBuilder(plan=name)
     for number, task in enumerate(playbook.tasks, start=1):
-        # A step of a plan has a node; ids have it between slashes.
+        # The name takes the place of a node, which step IDs put between slashes.
         place = f"step {number} ({task.name.replace('/', '_')})"
         if task.shell:
             variables = dict(playbook.variables)
@@ -26,7 +26,7 @@ def play(playbook: Playbook, commands: Mapping[int, CommandParams], *, name: str
 
 
 def undo(run: str, plan: Plan, previous: Past) -> Plan:
-    """Undo the command that was under way."""
+    """Undo the command that was running."""
     build = PlanBuilder(of_run=run)
     begun = [step for step in plan.steps_of(CommandParams) if step.id in previous]
     if begun:

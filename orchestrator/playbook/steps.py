@@ -1,4 +1,4 @@
-"""The steps of a playbook: commands of this program, and lines for the shell."""
+"""The steps of a playbook: orchestrator's own commands, and shell scripts."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from orchestrator import suggest
 from orchestrator.child_process import SHELL_LINES, ChildProcess, own_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine import runs
@@ -18,9 +19,9 @@ from orchestrator.playbook.held_output import program_output
 from orchestrator.runs.saved import save
 from orchestrator.steps.release import would_stay_open
 
-#: Seconds between two looks at a command that runs.
+#: Seconds between two checks on a running command.
 _POLL_S = 0.2
-#: The setting `on-end`. Commands that a run starts do not have it: it is for the whole run.
+#: The setting `on-end`. Commands that a run starts do not inherit it: it runs once for the whole run.
 ON_END = "ORCHESTRATOR_ON_END"
 
 
@@ -30,7 +31,7 @@ class TaskParams(Params, frozen=True):
     CONFIRMED = True
     ON_NODE = False
 
-    name: str  # what people are shown
+    name: str  # the step's label
     when: str  # `ok`, `failed` or `always`
     variables: dict[str, str]  # those of the playbook, for the environment
 
@@ -46,7 +47,7 @@ class CommandParams(TaskParams, frozen=True):
     can_be_quiet: bool = False  # it has `--quiet`
 
     def line(self, *flags: str) -> list[str]:
-        """Return the command line with more flags, which stand before the arguments."""
+        """Return the command line with more flags, which go before the arguments."""
         at = self.words.index("--") if "--" in self.words else len(self.words)
         return [*self.words[:at], *self.connection, *flags, *self.words[at:]]
 
@@ -57,7 +58,7 @@ class CommandParams(TaskParams, frozen=True):
 
 
 class ShellParams(TaskParams, frozen=True):
-    """A line for the shell of this machine."""
+    """A shell script for this machine."""
 
     ACTION = "playbook.shell"
 
@@ -65,7 +66,7 @@ class ShellParams(TaskParams, frozen=True):
 
 
 class _Task:
-    """What both kinds of steps have in common: a program that runs here, and is over or not.
+    """What both kinds of steps have in common: a program that runs on this machine.
 
     With `quiet`, the program's output is only shown if it fails.
     """
@@ -83,7 +84,7 @@ class _Task:
         return Needed(step.params.name)
 
     def _run_here(self, argv: Sequence[str], step: Step[Any], run: StepContext, what: str) -> None:
-        """Run a program with this terminal. A request to stop reaches it by the terminal, or is passed on."""
+        """Run a program with this terminal. A request to stop reaches it through the terminal, or is passed on."""
         own = {runs.PLAYBOOK_RUN: run.run, runs.PLAYBOOK_STEP: f"{step.params.plan} {step.id}"}
         reads_report = isinstance(step.params, ShellParams)
         env = {**environment(step.params.variables, "ok", run=run.run, reads_report=reads_report), **own}
@@ -106,19 +107,19 @@ class PlayCommand(_Task):
         run.guard()
         words = step.params.unattended(quiet=self._quiet)
         if facts["open"]:
-            # The run has its other flags, such as its owner and window. `resume` takes none of them.
+            # The run recorded its other flags, such as its owner and window. `resume` accepts none of them.
             cluster = [flag for flag in step.params.connection if flag.startswith(("--kubeconfig=", "--context="))]
             words = ["resume", facts["open"], *cluster, *(["--quiet"] if self._quiet else [])]
-        self._run_here(own_command(*words), step, run, f"orchestrator {step.params.words[0]}")
+        self._run_here(own_command(*words), step, run, step.params.name)
 
 
 class RunShell(_Task):
-    """Run a line of the shell here. After a crash in the middle of it, it runs again."""
+    """Run a shell script on this machine. After a crash in the middle of it, it runs again."""
 
     params = ShellParams
 
     def probe(self, reader: ClusterReader, step: Step[ShellParams]) -> Facts:
-        """Read nothing: only the line knows what it changes."""
+        """Read nothing: only the script knows what it changes."""
         return {"finished": False}
 
     def apply(self, writer: ClusterWriter, step: Step[ShellParams], facts: Facts, run: StepContext) -> None:
@@ -136,7 +137,7 @@ class ReleaseParams(Params, frozen=True):
 
 
 class ReleaseCommand:
-    """Undo what the run of a step changed, if that run was under way."""
+    """Undo what the run of a step changed, if that run is unfinished."""
 
     params = ReleaseParams
 
@@ -149,16 +150,19 @@ class ReleaseCommand:
     def decide(self, facts: Facts, step: Step[ReleaseParams], previous: Past) -> Decision:
         """Done when no run is open."""
         if facts.get("stays"):
-            why = f"`release` cannot take back what run {facts['open']} changed; nothing was undone"
-            resume = f"orchestrator resume {step.params.of_run}"
-            return Blocked(why, f"{resume}\nor give it up: orchestrator release {facts['open']} --abandon, then repeat")
-        return Needed(f"release {facts['open']}") if facts["open"] else Done("no command was under way")
+            resume = suggest.orchestrator("resume", step.params.of_run)
+            abandon = suggest.orchestrator("undo", facts["open"], "--abandon")
+            return Blocked(
+                f"the changes of run {facts['open']} cannot be reverted; nothing was undone",
+                f"to continue: {resume}\nto give up, run `{abandon}`, then undo the playbook again",
+            )
+        return Needed(f"undo {facts['open']}") if facts["open"] else Done("no command was running")
 
     def apply(self, writer: ClusterWriter, step: Step[ReleaseParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        argv = own_command("release", facts["open"], "--yes", "--abandon")  # even if somebody has undone it by hand
+        argv = own_command("undo", facts["open"], "--yes", "--abandon")  # even if somebody has undone it by hand
         code = _wait(argv, {**os.environ, ON_END: "", runs.PLAYBOOK_RUN: run.run}, run, {"stdout": sys.stderr})
-        check_exit(code, f"release {facts['open']}", run)
+        check_exit(code, f"undoing {facts['open']}", run)
 
 
 def run_of(plan: str, step: str) -> runs.RunSummary | None:
@@ -169,24 +173,24 @@ def run_of(plan: str, step: str) -> runs.RunSummary | None:
 def environment(
     variables: Mapping[str, str], outcome: str, *, run: str, error: str = "", reads_report: bool = True
 ) -> dict[str, str]:
-    """Return the environment of a program that a run starts here, or that is told how the run ended.
+    """Return the environment of a program that a run starts here, or of the `on-end` hook.
 
-    `outcome` tells how the run is going, or how it ended. With `reads_report`, the report is written, too.
+    `outcome` is the run's result so far. With `reads_report`, the report is also written.
     """
-    told = {"ORCHESTRATOR_RUN": run, "ORCHESTRATOR_OUTCOME": outcome, "ORCHESTRATOR_ERROR": error}
-    return {**os.environ, **variables, **told, "ORCHESTRATOR_REPORT": save(run) if reads_report else "", ON_END: ""}
+    result = {"ORCHESTRATOR_RUN": run, "ORCHESTRATOR_OUTCOME": outcome, "ORCHESTRATOR_ERROR": error}
+    return {**os.environ, **variables, **result, "ORCHESTRATOR_REPORT": save(run) if reads_report else "", ON_END: ""}
 
 
 def check_exit(code: int, what: str, run: StepContext) -> None:
-    """Raise the error that the exit code of a program stands for."""
+    """Raise the error that corresponds to a program's exit code."""
     if code == Paused.exit_code:
-        raise Paused(f"{what} pauses as requested", remedy=f"orchestrator resume {run.run}")
+        raise Paused(f"{what} paused", remedy="resume the playbook when you are ready")
     if run.stopping() and code:
-        raise Interrupted(f"{what} was stopped", remedy=f"orchestrator resume {run.run}")
+        raise Interrupted(f"{what} was stopped", remedy="resume the playbook when you are ready")
     if code:
         raise CommandFailed(
-            f"{what} ended with exit code {code}; the lines above say why",
-            remedy=f"correct that, then `orchestrator resume {run.run}`",
+            f"{what} exited with code {code}; see its output above",
+            remedy="fix the cause, then resume the playbook",
         )
 
 

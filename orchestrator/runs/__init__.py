@@ -1,1 +1,1 @@
-"""Reports on runs: `runs show`."""
+"""List, report on, resume and undo runs."""

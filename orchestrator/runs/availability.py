@@ -1,4 +1,4 @@
-"""Tell from the events of a run which applications fell below their replicas or their budget. Pure.
+"""Derive from a run's events which workloads dropped below their replica count or their PDB. Pure.
 
 `runs.recorder` emits them, and `events.jsonl` in the directory of the run has them.
 """
@@ -14,9 +14,9 @@ from orchestrator.runs.schema import RunShortage
 
 
 def availability(events: Iterable[Mapping[str, Any]]) -> tuple[RunShortage, ...]:
-    """Return what was below its replicas or its budget, the worst first.
+    """Return what was below its replica count or its PDB, worst first.
 
-    Time in which nobody watched does not count: while the API server did not answer, and while a run was stopped.
+    Gaps in the watch do not count: while the API server was down, and while the run was stopped.
     """
     rows = [subject.row(*key) for key, subject in _followed(events).subjects.items()]
     return tuple(sorted(rows, key=lambda row: (row.before, row.lowest > 0, -row.below_s, row.name, row.kind)))
@@ -29,8 +29,8 @@ def unwatched_s(events: Iterable[Mapping[str, Any]]) -> float | None:
 
 
 @dataclass(slots=True)
-class _Spell:
-    """The time in which something was below what it wants."""
+class _Period:
+    """A period with fewer Ready pods than desired."""
 
     lowest: int
     wanted: int
@@ -39,22 +39,22 @@ class _Spell:
 
 @dataclass(slots=True)
 class _Subject:
-    """An application or a budget that was below what it wants."""
+    """A workload or PDB that had fewer Ready pods than desired."""
 
     budget: str = ""
     below: bool = False  # it still is, as far as is known
     #: How many were ready when the run began, if these were too few; None once all were ready.
     at_first: int | None = None
-    #: What was so before the run (True), and what came during the run (False).
-    spells: dict[bool, _Spell] = field(default_factory=dict)
-    now: _Spell | None = None  # the current spell; None while nobody watches
+    #: The shortage from before the run (True), and the one that began during the run (False).
+    periods: dict[bool, _Period] = field(default_factory=dict)
+    now: _Period | None = None  # the current period; None during a gap in the watch
     since: float = 0.0
 
     def see(self, numbers: Mapping[str, Any], at: float) -> None:
         self.pause(at)
         ready, wanted = numbers["ready"], numbers["wanted"]
         before = self.at_first is not None and ready >= self.at_first
-        self.now = self.spells.setdefault(before, _Spell(ready, wanted))
+        self.now = self.periods.setdefault(before, _Period(ready, wanted))
         if ready < self.now.lowest:
             self.now.lowest, self.now.wanted = ready, wanted
         self.below, self.since, self.budget = True, at, numbers["budget"] or self.budget
@@ -69,21 +69,21 @@ class _Subject:
         self.below, self.at_first = False, None
 
     def row(self, kind: str, name: str) -> RunShortage:
-        before = False not in self.spells
-        spell = self.spells[before]
+        before = False not in self.periods
+        period = self.periods[before]
         return RunShortage(
             kind=kind,
             name=name,
-            lowest=spell.lowest,
-            wanted=spell.wanted,
-            below_s=round(spell.below_s, 3),
+            lowest=period.lowest,
+            wanted=period.wanted,
+            below_s=round(period.below_s, 3),
             before=before,
             budget=self.budget,
         )
 
 
 class _Followed:
-    """What the events told so far."""
+    """The state after the events so far."""
 
     def __init__(self) -> None:
         self.subjects: dict[tuple[str, str], _Subject] = {}
@@ -95,7 +95,7 @@ class _Followed:
 
     def follow(self, event: Mapping[str, Any]) -> None:
         at = datetime.fromisoformat(event["at"]).timestamp()
-        if event["event"] == "availability.started":  # the process before was killed, or ended before
+        if event["event"] == "availability.started":  # the previous process was killed, or exited
             self.pause(self.at)
             self._unseen, self._unwatched = set(event["kinds"]), set(event["kinds"])
         elif self._unwatched:
@@ -119,19 +119,19 @@ class _Followed:
                 pass
 
     def pause(self, at: float, kind: str = "") -> None:
-        """Stop the time of a kind, or of all."""
+        """Stop the timers of one kind, or of all kinds."""
         for (each, _), subject in self.subjects.items():
             if kind in ("", each):
                 subject.pause(at)
 
     def _watched(self, kind: str, below: Iterable[Mapping[str, Any]], at: float) -> None:
-        """Take the list of all that are below. What it does not have is well again."""
+        """Apply a complete list of shortages. Anything that is not in it has recovered."""
         self.ever = True
-        told = {each["name"]: each for each in below}
+        listed = {each["name"]: each for each in below}
         for (each, name), subject in self.subjects.items():
-            if each == kind and name not in told:
+            if each == kind and name not in listed:
                 subject.recover(at)
-        for name, numbers in told.items():
+        for name, numbers in listed.items():
             subject = self._subject(kind, name)
             if kind in self._unseen and not subject.below:
                 subject.at_first = numbers["ready"]
@@ -144,7 +144,7 @@ class _Followed:
 
 
 def _with_moving_pods(events: Iterable[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:
-    """Add the pods that serve though they have left their ReplicaSets: their Deployments do not count them."""
+    """Add the pods that still serve although they have left their ReplicaSets: their Deployments do not count them."""
     moving: dict[str, str] = {}  # pod -> its Deployment
     replaced: set[str] = set()  # moving pods whose replacements serve, which their Deployments may not report yet
     low: dict[str, Mapping[str, Any]] = {}  # Deployment -> its own numbers, while these are too low

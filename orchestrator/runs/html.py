@@ -9,15 +9,16 @@ from collections.abc import Iterator
 from html import escape
 from importlib.resources import files
 
+from orchestrator.engine.plan import display_title
 from orchestrator.output.text import count
 from orchestrator.runs import words
 from orchestrator.runs.schema import RunCommand, RunDetails, RunNode, RunStep
 
 _POLICY = "default-src 'none'; style-src 'unsafe-inline'"
-#: Of runs with more nodes, only those are unfolded that are not well.
+#: With more nodes than this, only those with a problem or a running step are expanded.
 OPEN_NODES = 10
-_NOT_WELL = ("failed", "stopped", "running")
-#: Narrower bars could not be seen.
+_EXPANDED_STATES = ("failed", "stopped", "running")
+#: Narrower bars would be invisible.
 _LEAST_PERCENT = 0.4
 
 
@@ -28,19 +29,19 @@ def render(run: RunDetails) -> str:
         '<!doctype html>\n<html lang="en">\n<head>\n<meta charset="utf-8">\n'
         f'<meta http-equiv="Content-Security-Policy" content="{_POLICY}">\n'
         '<meta name="viewport" content="width=device-width, initial-scale=1">\n'
-        f"<title>{escape(run.title)}: {run.state}</title>\n<style>\n{style}</style>\n</head>\n<body>\n<main>\n"
+        f"<title>{escape(display_title(run.title))}: {words.state(run.state)}</title>\n<style>\n{style}</style>\n</head>\n<body>\n<main>\n"
     )
     return head + "\n".join(_run(run, level=1)) + "\n</main>\n</body>\n</html>\n"
 
 
 def _run(run: RunDetails, level: int) -> Iterator[str]:
-    title = f'{escape(run.title)} <span class="state {run.state}">{run.state}</span>'
+    title = f'{escape(display_title(run.title))} <span class="state {run.state}">{words.state(run.state)}</span>'
     yield f"<section>\n<h{level}>{title}</h{level}>"
     yield from _failure(run)
     yield '<dl class="facts">'
     yield from (f"<div><dt>{label}</dt><dd>{escape(value)}</dd></div>" for label, value in words.facts(run))
     yield "</dl>"
-    yield from _time_line(run)
+    yield from _timeline(run)
     yield from _shortages(run)
     for node in run.nodes:
         yield from _node(run, node)
@@ -64,8 +65,8 @@ def _failure(run: RunDetails) -> Iterator[str]:
     yield "</div>"
 
 
-def _time_line(run: RunDetails) -> Iterator[str]:
-    """Yield a row for each node, with a bar for each step. The tables below have the same for screen readers."""
+def _timeline(run: RunDetails) -> Iterator[str]:
+    """Yield a row for each node, with a bar for each step. The tables below repeat this for screen readers."""
     steps = [step for node in run.nodes for step in node.steps if step.start_s is not None]
     whole_s = run.took_s or max((_end(step) for step in steps), default=0.0)
     if not steps or not whole_s:
@@ -93,11 +94,11 @@ def _bar(step: RunStep, whole_s: float) -> str:
 
 
 def _shortages(run: RunDetails) -> Iterator[str]:
-    """Yield a table of the applications that fell below their replicas."""
+    """Yield a table of the workloads that had too few Ready pods."""
     if not run.availability:
         return
     opened = " open" if len(run.availability) <= words.SHORTAGES else ""
-    yield f"<details{opened}>\n<summary>below their replicas: {len(run.availability)}</summary>"
+    yield f"<details{opened}>\n<summary>too few Ready pods: {len(run.availability)}</summary>"
     yield "<table>\n<thead><tr><th>lowest</th><th>below for</th><th>kind</th><th>name</th></tr></thead>\n<tbody>"
     for row in run.availability:
         *cells, name, notes = map(escape, words.shortage(row))
@@ -109,7 +110,7 @@ def _shortages(run: RunDetails) -> Iterator[str]:
 def _node(run: RunDetails, node: RunNode) -> Iterator[str]:
     known = words.versions(node)
     versions = f" <small>{escape(known)}</small>" if known else ""
-    opened = " open" if len(run.nodes) <= OPEN_NODES or any(step.state in _NOT_WELL for step in node.steps) else ""
+    opened = " open" if len(run.nodes) <= OPEN_NODES or any(step.state in _EXPANDED_STATES for step in node.steps) else ""
     yield f"<details{opened}>\n<summary>{escape(node.name)}{versions}</summary>"
     yield "<table>\n<thead><tr><th>started</th><th>took</th><th>state</th><th>step</th></tr></thead>\n<tbody>"
     for step in node.steps:
@@ -132,7 +133,7 @@ def _node(run: RunDetails, node: RunNode) -> Iterator[str]:
 
 
 def _commands(run: RunDetails, host: str, label: str = "") -> Iterator[str]:
-    """Yield the commands on a host, folded."""
+    """Yield the commands on a host, collapsed."""
     commands = [ran for ran in run.commands if ran.host == host]
     if commands:
         yield f"<details>\n<summary>{escape(label)}{count(len(commands), 'command')}</summary>"

@@ -17,7 +17,7 @@ _LEFT_OUT = {
     "skipped": "nothing to do",
     "pending": "not started",
     "running": "still running",
-    "stopped": "stopped before its end",
+    "stopped": "stopped before it finished",
 }
 
 
@@ -38,7 +38,7 @@ def render(run: RunDetails) -> str:
     )
     properties = ET.SubElement(suite, "properties")
     for label, value in words.facts(run):
-        ET.SubElement(properties, "property", name=label, value=value)
+        ET.SubElement(properties, "property", name=label, value=run.state if label == "state" else value)
     suite.extend(cases)
     if short := "\n".join(_shortages(run)):
         ET.SubElement(suite, "system-out").text = short
@@ -57,7 +57,7 @@ def _number(cases: list[ET.Element]) -> None:
 
 
 def _shortages(run: RunDetails) -> Iterator[str]:
-    """Yield a line for each application that fell below its replicas, also in the runs of a playbook's commands."""
+    """Yield a line for each workload that had too few Ready pods, including in the runs of a playbook's commands."""
     rows, more = words.shortages(run.availability or ())
     yield from (f"{kind} {name}: {lowest} for {took}" for lowest, took, kind, name in rows)
     if more:

@@ -1,4 +1,4 @@
-"""A report as Markdown, for tickets and CI summaries. Texts of the run stay text, whatever characters they have.
+"""A report as Markdown, for tickets and CI summaries. Text from the run is escaped, whatever characters it contains.
 
 Source: GitHub Flavored Markdown Spec 0.29, "Backslash escapes": any ASCII punctuation character may be escaped; "Fenced
 code blocks": they end at a fence at least as long as the first one; "Tables": a `|` in a cell has to be escaped.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Sequence
 
+from orchestrator.engine.plan import display_title
 from orchestrator.runs import words
 from orchestrator.runs.schema import RunDetails
 
@@ -26,7 +27,7 @@ def render(run: RunDetails) -> str:
 def escaped(text: str) -> str:
     """Return text for a line or a table cell.
 
-    Addresses and users are code, which chats show as it is, too. They show the backslashes of escaped text.
+    URLs and user names become code spans, because chat tools would show the backslashes of escaped text.
     """
     line = " ".join(text.split())
     if _ADDRESS.search(line) and not re.search("[`|]", line):
@@ -41,7 +42,7 @@ def block(text: str) -> str:
 
 
 def _lines(run: RunDetails, heading: str) -> Iterator[str]:
-    yield from (f"{heading} {escaped(run.title)}: {run.state}", "")
+    yield from (f"{heading} {escaped(display_title(run.title))}: {words.state(run.state)}", "")
     if run.error:
         yield from (block(run.error), "")
     for label, line in words.remedies(run):

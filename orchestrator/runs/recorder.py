@@ -1,4 +1,4 @@
-"""Record which applications fall below their replicas or their budget, while something else is done.
+"""Record which workloads drop below their replica count or their PDB during a run.
 
 with AvailabilityRecorder(session, EventLog(directory, sink, clock)):
     ...
@@ -22,16 +22,16 @@ from orchestrator.kube.session import Session
 from orchestrator.kube.watch import Change, Changed, Gap, Listed
 from orchestrator.kube.wire import BudgetObject
 
-#: Applications are told of with their budgets, so the list of budgets is awaited for so long.
+#: Events include a workload's PDB, so wait this long for the list of PDBs.
 BUDGETS_S = 5.0
 
 
 class AvailabilityRecorder:
-    """Emits an event when an application or a budget falls below what it wants, and when it is back.
+    """Emits an event when a workload or PDB drops below its desired number of pods, and when it recovers.
 
     A context manager. It lists and watches each kind once, in threads of its own. It never raises an error and is never
-    waited for: without an answer or a permission, its events tell that nobody watches. For `availability`, the events
-    need a time, as `EventLog` gives it.
+    waited for: without a response or a permission, its events report a gap in the watch. For `availability`, the events
+    need a timestamp, which `EventLog` adds.
     """
 
     def __init__(self, session: Session, sink: Sink) -> None:
@@ -59,7 +59,7 @@ class AvailabilityRecorder:
         self._watches.close()
 
     def _follow(self, kind: str, changes: Iterator[Change[Any]]) -> None:
-        """Read the changes of a kind to their end."""
+        """Read all changes of a kind."""
         try:
             for change in changes:
                 if kind == BUDGET:
@@ -75,7 +75,7 @@ class AvailabilityRecorder:
         with self._lock:
             if isinstance(change, Listed):
                 self._budgets = {budget.key: budget for budget in (obj.fact() for obj in change.objects)}
-            elif isinstance(change, Changed):  # a deleted budget covers no pod
+            elif isinstance(change, Changed):  # a deleted PDB covers no pod
                 budget = change.object.fact()
                 self._budgets[budget.key] = replace(budget, selector=None) if change.deleted else budget
         self._budgets_known.set()
@@ -119,7 +119,7 @@ class AvailabilityRecorder:
             self._sink.emit(Event("availability.back", {"kind": kind, "name": now.key}))
 
     def _budget(self, kind: str, now: Replicas) -> str:
-        """Return the name of the budget that covers an application; "" without one."""
+        """Return the name of the PDB that covers a workload; "" without one."""
         if kind == BUDGET:
             return ""
         mine = [b for b in self._budgets.values() if b.namespace == now.namespace]

@@ -23,7 +23,7 @@ from orchestrator.runs.availability import availability, unwatched_s
 from orchestrator.runs.schema import RunCommand, RunDetails, RunInterruption, RunNode, RunStep, RunVersion, RunWait
 from orchestrator.text import without_passwords
 
-#: How much of a command's output a report has: the end.
+#: How much of a command's output a report keeps, from the end.
 OUTPUT_CHARACTERS = 4000
 #: Shorter waits are left out.
 WAIT_S = 1.0
@@ -37,7 +37,7 @@ COMPONENTS = {
 _ENDS = ("ended", "failed", "stopped")
 #: Source: ECMA-48, 5.4, control sequences, such as colours.
 _COLOURS = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
-#: Source: XML 1.0, 2.2, "Char": these characters are in no document, however they are escaped.
+#: Source: XML 1.0, 2.2, "Char": these characters are not allowed in a document, even if escaped.
 _CONTROLS = re.compile("[^\t\n\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]|[\x7f-\x9f]")
 
 
@@ -53,7 +53,7 @@ def load(run: str) -> RunDetails:
     if not playbook:  # a playbook's command has no runs below it, and the list reads every journal
         found.runs = [load(each.id) for each in reversed(runs.listing()) if each.playbook == run]
     causes = [f"{each.title}: {each.error}" for each in found.runs if each.state == "failed"]
-    if found.error:  # that of a playbook only names the command that failed
+    if found.error:  # a playbook's error only names the command that failed
         found.error = "\n".join([*causes, found.error])
     return msgspec.convert(printable(msgspec.to_builtins(found)), RunDetails)
 
@@ -61,7 +61,7 @@ def load(run: str) -> RunDetails:
 def build(
     contents: Contents, records: Sequence[Record], events: Sequence[Mapping[str, Any]], *, running: bool
 ) -> RunDetails:
-    """Return what the records and events tell about a run. Pure.
+    """Return what the records and events say about a run. Pure.
 
     The output of a command is the name of its file, in the run's directory.
     """
@@ -115,7 +115,7 @@ def _interruptions(records: Sequence[Record]) -> Iterator[RunInterruption]:
 
 
 class _Steps:
-    """The steps of a run, as far as its records and events tell."""
+    """The steps of a run, according to its records and events."""
 
     def __init__(
         self, contents: Contents, records: Sequence[Record], events: Iterable[Mapping[str, Any]], *, running: bool
@@ -139,7 +139,7 @@ class _Steps:
         for event in self._events:
             if event["event"] == "step.failed":
                 self._errors.setdefault(event["step"], (_seconds(event["at"]), event["why"]))
-        # Of steps that decide about later ones: see `only_if`. Others say only that their goal is reached.
+        # Only for steps that decide about later ones: see `only_if`. The others just say that they are done.
         self._results = {
             event["step"]: event["why"]
             for event in self._events
@@ -168,7 +168,7 @@ class _Steps:
             state = "pending"
         else:
             state = "running" if self._running else "stopped"
-        # Not the lines for the shell: they can have secrets, such as URLs.
+        # Shell scripts are left out: they can contain secrets, for example in URLs.
         words = ["orchestrator", *step.params["words"]] if "words" in step.params else step.params.get("argv", ())
         return RunStep(
             id=step.id,
@@ -211,23 +211,23 @@ class _Steps:
 
 
 def waits(events: Iterable[Mapping[str, Any]], started: float) -> list[RunWait]:
-    """Return what a step waited for, by its events. A wait ends when the step no longer tells of it.
+    """Return what a step waited for, from its events. A wait ends when the step no longer reports it.
 
-    If the process ended during a wait, the wait ends when it was last told of.
+    If the process died during a wait, the wait ends when it was last reported.
     """
     found: list[RunWait] = []
     now: dict[str, RunWait] = {}
     for event in events:
         at = _seconds(event["at"]) - started
-        told = event_log.waits(event["event"], event) if event_log.tells_of_waits(event["event"]) else []
+        reported = event_log.waits(event["event"], event) if event_log.is_wait(event["event"]) else []
         if event["event"] == "step.started":  # again, after a stop
             now = {}
-        elif told or event["event"] in ("drain.progress", "step.finished", "step.failed"):
-            subjects = {each["subject"] for each in told}
+        elif reported or event["event"] in ("drain.progress", "step.finished", "step.failed"):
+            subjects = {each["subject"] for each in reported}
             for subject in [subject for subject in now if subject not in subjects]:
                 ended = now.pop(subject)
                 ended.took_s = round(at - ended.start_s, 3)
-        for each in told:
+        for each in reported:
             if each["subject"] not in now:
                 start_s = round(max(0.0, at - each["for_s"]), 3)
                 now[each["subject"]] = RunWait(
@@ -242,9 +242,9 @@ def waits(events: Iterable[Mapping[str, Any]], started: float) -> list[RunWait]:
 
 
 def printable(value: Any) -> Any:
-    """Return a JSON value whose texts have no colours, no control characters and no passwords in URLs.
+    """Return a JSON value whose strings have no colors, no control characters and no passwords in URLs.
 
-    Reports are sent to others, and neither terminals nor XML take control characters.
+    Reports are sent to others, and neither terminals nor XML accept control characters.
     """
     if isinstance(value, str):
         text = without_passwords(_COLOURS.sub("", value)).replace("\r\n", "\n").replace("\r", "\n")

@@ -1,4 +1,4 @@
-"""The report of a run as a file, for programs that hear of the run."""
+"""The report of a run as a file, for hooks and CI."""
 
 from __future__ import annotations
 

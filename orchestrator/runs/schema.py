@@ -8,8 +8,9 @@ from orchestrator.output.schema import Document, Shape
 class RunShape(Shape):
     """A run."""
 
-    id: str  # The name of the run, for `resume` and `release`.
-    state: str  # `running`, `stopped`, `failed`, `finished`, `released` or `damaged`: [runs.md](runs.md).
+    id: str  # The ID of the run, for `resume` and `undo`.
+    #: `running`, `stopped`, `failed`, `finished`, `released` (undone) or `damaged`: see [runs](../concepts/runs.md).
+    state: str
     started: str  # When the run started. For a damaged run: when its directory last changed.
     title: str  # What the run does. Empty for a damaged run.
 
@@ -24,7 +25,7 @@ class RunWait(Shape):
     """Something that a step waited for."""
 
     why: str  # What the step waited for, as last seen.
-    budget: str  # The budget that allowed no eviction. Empty for other reasons.
+    budget: str  # The PDB that blocked the eviction. Empty for other reasons.
     pods: list[str]  # Some of the pods that waited.
     count: int  # The highest number of pods that waited.
     start_s: float  # Seconds from the start of the run.
@@ -66,39 +67,39 @@ class RunCommand(Shape):
     """A command that ran on a host."""
 
     host: str  # The host.
-    words: list[str]  # The command and its arguments. Long ones are cut.
+    words: list[str]  # The command and its arguments. Long ones are truncated.
     start_s: float  # Seconds from the start of the run.
     took_s: float  # How long the command ran, in seconds.
-    exit_code: int | None  # Null if the command did not end.
+    exit_code: int | None  # Null if the command did not exit.
     output: str  # The last 4,000 characters of the output. Empty if none was saved.
 
 
 class RunShortage(Shape):
-    """An application or a disruption budget that had fewer ready pods than it wants."""
+    """A workload or PodDisruptionBudget that had fewer Ready pods than desired."""
 
     kind: str  # `Deployment`, `StatefulSet`, `ReplicaSet` or `PodDisruptionBudget`.
     name: str  # The name.
     lowest: int  # The lowest number of ready pods.
-    wanted: int  # The number of pods that it wanted then: its replicas, or the healthy pods that the budget asks for.
-    below_s: float  # Seconds with fewer pods than that. Time in which nobody watched does not count.
-    before: bool  # Whether the number was already so low when the run began, and did not get lower.
-    budget: str  # The name of the budget that covers the application. May be empty.
+    wanted: int  # The desired number at that time: its replicas, or the healthy pods that the PDB requires.
+    below_s: float  # Seconds with fewer pods than that. Gaps in the watch do not count.
+    before: bool  # Whether the number was already this low when the run began, and did not get lower.
+    budget: str  # The name of the PDB that covers the workload. May be empty.
 
 
 class RunInterruption(Shape):
-    """A time in which a run did not go on."""
+    """A period in which a run was stopped."""
 
     at: str  # When the run stopped. If its process was killed: the time of its last record.
     why: str  # Why the run stopped.
-    resumed: str  # When the run went on.
+    resumed: str  # When the run was resumed.
 
 
 class RunDetails(Shape):
-    """All that is known about a run."""
+    """Everything that is known about a run."""
 
-    id: str  # The name of the run, for `resume` and `release`.
+    id: str  # The ID of the run, for `resume` and `undo`.
     title: str  # What the run does.
-    state: str  # `running`, `stopped`, `failed`, `finished` or `released`: [runs.md](runs.md).
+    state: str  # `running`, `stopped`, `failed`, `finished` or `released` (undone).
     #: The [exit code](exit-codes.md) of the command. Null while it runs, or if its process was killed.
     exit_code: int | None
     error: str  # Why the run failed or stopped. May be empty.
@@ -112,10 +113,9 @@ class RunDetails(Shape):
     took_s: float | None  # Seconds from start to end, including the time in which the run was stopped.
     interruptions: list[RunInterruption]  # When the run stopped and was resumed.
     nodes: list[RunNode]  # The nodes in the order of the plan. For a playbook, these are its steps.
-    #: What was below its replicas or its budget during an [upgrade](upgrade.md), the worst first. Null if nobody
-    #: watched.
+    #: Workloads and PDBs that had too few Ready pods during the run, worst first. Null if they were not watched.
     availability: list[RunShortage] | None
-    #: Seconds in which not everything was watched, such as while the API server restarted. Null if nobody watched.
+    #: Seconds in which not everything was watched, such as while the API server restarted. Null if nothing was.
     unwatched_s: float | None
     commands: list[RunCommand]  # The commands on hosts, in their order.
     runs: list[RunDetails]  # For a playbook: the runs of its commands.

@@ -4,22 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from orchestrator.engine.plan import display_title
 from orchestrator.output.text import columns, count
 from orchestrator.runs import words
 from orchestrator.runs.schema import RunDetails, RunNode
 
-#: Lines of a failed command's output: the end.
+#: How many of the last lines of a failed command's output are shown.
 LINES = 15
 
 
-def render(run: RunDetails) -> str:
-    """Return the report as text."""
-    return "\n".join(_lines(run)) + "\n"
+def render(run: RunDetails, *, verbose: bool = False) -> str:
+    """Return the report as text. `verbose` lists every wait, and every command with its output."""
+    return "\n".join(_lines(run, verbose=verbose)) + "\n"
 
 
-def _lines(run: RunDetails) -> Iterator[str]:
-    yield run.title
-    yield from (f"  {label:<10} {value}" for label, value in words.facts(run))
+def _lines(run: RunDetails, *, verbose: bool) -> Iterator[str]:
+    yield display_title(run.title)
+    yield from (f"  {label:<11} {value}" for label, value in words.facts(run))
     if run.error:
         yield from ("", *f"error: {run.error}".splitlines())
     yield from (f"{label}: {line}" for label, line in words.remedies(run))
@@ -28,26 +29,35 @@ def _lines(run: RunDetails) -> Iterator[str]:
         yield from (f"  {line}" for line in ran.output.splitlines()[-LINES:])
     if run.availability:
         rows, more = words.shortages(run.availability)
-        yield from ("", *columns(words.SHORTAGE_COLUMNS, rows, most=1 << 20), *([more] if more else []))
+        yield from ("", *columns(words.SHORTAGE_COLUMNS, rows, wide=True), *([more] if more else []))
     for node in run.nodes:
-        yield from ("", *_node(run, node))
-    if run.commands:
-        yield from ("", f"{count(len(run.commands), 'command')} on hosts: `-o html` shows them with their output")
+        yield from ("", *_node(run, node, verbose=verbose))
+    yield from _commands(run, verbose=verbose)
     for below in run.runs:
-        yield from ("", *_lines(below))
+        yield from ("", *_lines(below, verbose=verbose))
 
 
-def _node(run: RunDetails, node: RunNode) -> Iterator[str]:
+def _commands(run: RunDetails, *, verbose: bool) -> Iterator[str]:
+    if verbose:
+        for ran in run.commands:
+            yield from ("", f"{ran.host}: {words.command(ran)}: {words.command_end(ran)}")
+            yield from (f"  {line}" for line in ran.output.splitlines())
+    elif run.commands:
+        yield from ("", f"{count(len(run.commands), 'command')} ran on hosts; -v shows them with their output")
+
+
+def _node(run: RunDetails, node: RunNode, *, verbose: bool) -> Iterator[str]:
     known = words.versions(node)
     yield f"{node.name}: {known}" if known else node.name
     rows = [
         (*words.step_times(run, step), step.state, words.step_name(step) + (f": {step.result}" if step.result else ""))
         for step in node.steps
     ]
-    _, *lines = columns(("TIME", "TOOK", "STATE", "STEP"), rows, most=1 << 20)
+    _, *lines = columns(("TIME", "TOOK", "STATE", "STEP"), rows, wide=True)
     for step, line in zip(node.steps, lines, strict=True):
         yield f"  {line}"
-        yield from (f"    {words.wait(each)}" for each in step.waits)
+        waits = map(words.wait, step.waits) if verbose else words.wait_summary(step.waits)
+        yield from (f"    {wait}" for wait in waits)
         if step.error not in run.error:
             yield from (f"    {line}" for line in step.error.splitlines())
     if node.packages:

@@ -1,4 +1,4 @@
-"""The words that the reports for people share. Times are in UTC, because reports are read elsewhere, too."""
+"""Text that the report formats share. Times are in UTC, because reports get sent to other time zones."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from orchestrator.output.console import verb
 from orchestrator.output.text import count
 from orchestrator.runs.schema import RunCommand, RunDetails, RunNode, RunShortage, RunStep, RunWait
 from orchestrator.steps.release import next_commands
-from orchestrator.text import names
+from orchestrator.text import elapsed, names
 
-#: Names of pods in a line.
+#: How many pods a line lists.
 PODS = 3
-#: Applications in reports that are read from top to bottom.
+#: How many workloads the text and Markdown reports list.
 SHORTAGES = 20
-#: Characters of a command in a line.
+#: How many characters of a command a line shows.
 COMMAND = 100
 SHORTAGE_COLUMNS = ("LOWEST", "BELOW FOR", "KIND", "NAME")
 #: States of runs that can be resumed.
@@ -25,28 +25,27 @@ _OPEN = ("stopped", "failed")
 
 
 def span(seconds: float) -> str:
-    """Format a time span, such as `0.2 s`, `41 s`, `3 min 12 s` or `2 h 5 min`."""
-    if seconds < 10:
-        return f"{seconds:.1f} s"
-    whole = round(seconds)
-    if whole < 60:
-        return f"{whole} s"
-    minutes, rest = divmod(whole, 60)
-    return f"{minutes} min {rest} s" if minutes < 60 else f"{minutes // 60} h {minutes % 60} min"
+    """Format a duration, such as `0.2s`, `41s`, `3m12s` or `2h5m`."""
+    return f"{seconds:.1f}s" if seconds < 10 else elapsed(seconds)
+
+
+def state(stored: str) -> str:
+    """Return the state of a run for the screen. Journals and JSON call an undone run `released`."""
+    return "undone" if stored == "released" else stored
 
 
 def moment(run: RunDetails, after_s: float) -> str:
-    """Return the time of day so many seconds after the start of the run."""
+    """Return the time of day `after_s` seconds after the start of the run."""
     return (datetime.fromisoformat(run.started) + timedelta(seconds=after_s)).strftime("%H:%M:%S")
 
 
 def facts(run: RunDetails) -> list[tuple[str, str]]:
-    """Return what stands at the top of a report: label and value. What is not known is left out."""
+    """Return the labels and values at the top of a report. Unknown values are left out."""
     by = " on ".join(part for part in (run.owner, run.machine) if part)
     started = run.started.replace("T", " ").replace("Z", " UTC")
     rows = [
         ("run", run.id),
-        ("state", run.state),
+        ("state", state(run.state)),
         ("exit code", "" if run.exit_code is None else str(run.exit_code)),
         ("started", started),
         ("took", "" if run.took_s is None else span(run.took_s)),
@@ -59,43 +58,43 @@ def facts(run: RunDetails) -> list[tuple[str, str]]:
 
 
 def available(run: RunDetails) -> str:
-    """Return in a line whether the applications kept their replicas during the run; "" if nobody watched."""
+    """Summarize whether the workloads kept their replicas during the run; "" if they were not watched."""
     if run.availability is None or run.unwatched_s is None:
         return ""
     fell = [row.kind == BUDGET for row in run.availability if not row.before]
-    numbers = ((fell.count(False), "application"), (fell.count(True), "budget"))
+    numbers = ((fell.count(False), "workload"), (fell.count(True), "PDB"))
     short = " and ".join(count(number, noun) for number, noun in numbers if number)
-    text = f"{short} fell below what is wanted" if short else "no application fell below its replicas"
-    return text + (f"; for {span(run.unwatched_s)} not all were watched" if run.unwatched_s >= 1 else "")
+    text = f"{short} had too few Ready pods" if short else "no workload dropped below its replica count"
+    return text + (f" (not watched for {span(run.unwatched_s)})" if run.unwatched_s >= 1 else "")
 
 
 def shortage(row: RunShortage) -> tuple[str, str, str, str, str]:
-    """Describe an application that was below its replicas: how far, how long, its kind, its name, and notes."""
-    notes = [f"budget {row.budget}" if row.budget else "", "as low before the run" if row.before else ""]
+    """Describe a workload with too few Ready pods: how far, how long, its kind, its name, and notes."""
+    notes = [f"PDB {row.budget}" if row.budget else "", "already low before the run" if row.before else ""]
     return (
         f"{row.lowest} of {row.wanted}",
         span(row.below_s),
-        "budget" if row.kind == BUDGET else row.kind,
+        "PDB" if row.kind == BUDGET else row.kind,
         row.name,
         ", ".join(note for note in notes if note),
     )
 
 
 def shortages(found: Sequence[RunShortage]) -> tuple[list[tuple[str, str, str, str]], str]:
-    """Return the first of `found`, with the notes behind the names, and in a line how many more there are."""
+    """Return the first of `found`, with notes after the names, and a line that counts the rest."""
     rows = [
         (lowest, took, kind, f"{name} ({notes})" if notes else name)
         for lowest, took, kind, name, notes in map(shortage, found[:SHORTAGES])
     ]
     left = len(found) - len(rows)
-    return rows, f"… and {left} more: `-o json` has all" if left else ""
+    return rows, f"… and {left} more (`-o json` lists all)" if left else ""
 
 
 def remedies(run: RunDetails) -> list[tuple[str, str]]:
-    """Return what to do about a run that is not finished: label and text, as the error of the command has them."""
-    said = [("remedy", line) for line in run.remedy.splitlines() if line.strip()]
+    """Return what to do about a run that is not finished, as the labels and texts that its error printed."""
+    said = [("hint", line) for line in run.remedy.splitlines() if line.strip()]
     ways = next_commands(run.id) if run.id and run.state in _OPEN else []
-    return [*said, *((label, line) for label, line in ways if line.partition("    #")[0] not in run.remedy)]
+    return [*said, *((label, line) for label, line in ways if line not in run.remedy.splitlines())]
 
 
 def step_name(step: RunStep) -> str:
@@ -121,9 +120,33 @@ def step_times(run: RunDetails, step: RunStep) -> tuple[str, str]:
 
 
 def wait(waited: RunWait) -> str:
-    """Describe what a step waited for: `waited 2 min 3 s: budget shop/web allows 0 … (shop/web-1)`."""
+    """Describe what a step waited for: `waited 2m3s for PDB shop/web to allow an eviction (shop/web-1)`."""
     pods = names(waited.pods, PODS, waited.count)
-    return f"waited {span(waited.took_s)}: {waited.why}{f' ({pods})' if pods else ''}"
+    return f"waited {span(waited.took_s)}{_reason(waited.why)}{f' ({pods})' if pods else ''}"
+
+
+def _reason(why: str) -> str:
+    return why.removeprefix("waiting") if why.startswith("waiting for ") else f": {why}"
+
+
+def wait_summary(waits: Sequence[RunWait]) -> list[str]:
+    """Sum up the waits of a step in at most two lines: the total, and the longest wait without its details."""
+    if not waits:
+        return []
+    longest = max(waits, key=lambda each: each.took_s)
+    line = f"{span(longest.took_s)}{_reason(longest.why.partition(';')[0])}"
+    if len(waits) == 1:
+        return [f"waited {line}"]
+    return [f"waited {span(_waited_s(waits))} in total ({len(waits)} waits; -v lists them)", f"longest: {line}"]
+
+
+def _waited_s(waits: Sequence[RunWait]) -> float:
+    """Return for how long a step waited for anything. The waits of a drain overlap."""
+    total_s = end_s = 0.0
+    for each in sorted(waits, key=lambda each: each.start_s):
+        total_s += max(0.0, each.start_s + each.took_s - max(each.start_s, end_s))
+        end_s = max(end_s, each.start_s + each.took_s)
+    return total_s
 
 
 def versions(node: RunNode) -> str:
@@ -137,8 +160,8 @@ def command(ran: RunCommand) -> str:
 
 
 def command_end(ran: RunCommand) -> str:
-    """Describe how a command ended."""
-    end = "did not end" if ran.exit_code is None else f"exit code {ran.exit_code}"
+    """Describe how a command exited."""
+    end = "did not exit" if ran.exit_code is None else f"exit code {ran.exit_code}"
     return f"{end}, {span(ran.took_s)}"
 
 

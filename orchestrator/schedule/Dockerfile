@@ -1,5 +1,5 @@
 # The image in which scheduled playbooks run in the cluster: `make image`, `orchestrator schedule manifest`.
-# BASE needs apt-get, and Python 3.11 or later with its module venv.
+# BASE needs apt-get, and Python 3.11 or later with the venv module.
 ARG BASE=docker.io/library/python:3.13-slim
 FROM ${BASE}
 
@@ -15,7 +15,7 @@ RUN python3 -m venv /opt/orchestrator \
 COPY *.whl /opt/
 RUN /opt/orchestrator/bin/pip install --no-cache-dir --no-deps /opt/*.whl
 
-# A number: only so can Kubernetes see that it is not root.
+# Numeric, so that Kubernetes can verify runAsNonRoot.
 USER 10001
 ENV PATH=/opt/orchestrator/bin:$PATH
 ENTRYPOINT ["orchestrator"]

@@ -1,1 +1,1 @@
-"""Playbooks at set times, by timers of systemd, by cron, or by a CronJob of the cluster."""
+"""Run playbooks on a schedule: with a systemd timer, cron, or a Kubernetes CronJob."""

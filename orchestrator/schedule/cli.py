@@ -7,12 +7,14 @@ import sys
 import time
 from collections.abc import Sequence
 from dataclasses import replace
+from enum import StrEnum
 from pathlib import Path
 from typing import Annotated
 from zoneinfo import ZoneInfo, available_timezones
 
 import typer
 
+from orchestrator import suggest
 from orchestrator.cli import playbooks
 from orchestrator.cli.command_line import find_command, option_names
 from orchestrator.cli.declare import command, named_settings
@@ -32,12 +34,21 @@ from orchestrator.schedule.systemd import Systemd
 from orchestrator.yaml_file import read_text
 
 Scheduler = Systemd | Cron
-#: What a login has, and services have not: where programs, settings and runs are.
-_OF_LOGIN = ("HOME", "PATH", "TZ", "XDG_CONFIG_HOME", "XDG_STATE_HOME")
+#: Variables that a login session has and a service lacks. They locate programs, settings and runs.
+_LOGIN_VARIABLES = ("HOME", "PATH", "TZ", "XDG_CONFIG_HOME", "XDG_STATE_HOME")
+
+
+class Width(StrEnum):
+    """The output formats of `schedule show`."""
+
+    TABLE = "table"
+    WIDE = "wide"
+
+
 Playbook = Annotated[
     str,
     typer.Argument(
-        metavar="PLAYBOOK", help="A file, or the name of a playbook.", autocompletion=playbooks.complete_playbooks
+        metavar="PLAYBOOK", help="A file, or the name of a built-in playbook.", autocompletion=playbooks.complete_playbooks
     ),
 ]
 Variables = Annotated[
@@ -45,25 +56,29 @@ Variables = Annotated[
 ]
 
 
-@command(f"orchestrator schedule install nightly-etcd-backup --at '{EXAMPLE}'")
+@command(
+    f"orchestrator schedule install nightly-etcd-backup --at '{EXAMPLE}'",
+    "orchestrator schedule install ./night.yaml --at 'sat,sun 22:30' --dry-run",
+    exits={3: "--dry-run printed the files", 11: "systemctl or crontab failed", 20: "Refused by a safety check"},
+)
 def install(
     ctx: typer.Context,
     playbook: Playbook,
     at: Annotated[
-        str, typer.Option("--at", metavar="TIMES", help=f"Such as '{EXAMPLE}' or 'sat,sun 22:30', or as OnCalendar.")
+        str, typer.Option("--at", metavar="TIMES", help=f"When to run: '{EXAMPLE}', 'sat,sun 22:30', or OnCalendar syntax.")
     ],
     values: Variables = None,
     metrics_file: MetricsFile = None,
     dry_run: Annotated[
-        DryRunChoice, typer.Option("--dry-run", help="client or server: only print what would be written.")
+        DryRunChoice, typer.Option("--dry-run", metavar="[=client]", show_default=False, help="Only print what would be written.")
     ] = DryRunChoice.NONE,
     kubeconfig: Kubeconfig = None,
     context: Context = None,
 ) -> None:
-    """Run a playbook at set times, without questions.
+    """Run a playbook on a schedule, without confirmation.
 
-    A timer of systemd is written: for root one of the system, else one of this user. Where systemd does not run, a line
-    is added to this user's crontab. A schedule of the same playbook is replaced.
+    This installs a systemd timer: a system timer for root, otherwise a user timer. Without systemd, it adds a line to
+    your crontab. An existing schedule for the same playbook is replaced.
     """
     path = playbooks.playbook_path(playbook)
     known, _ = playbooks.read_playbook(path, playbooks.given_variables(values or ()))
@@ -77,7 +92,7 @@ def install(
         *(f"--var={text}" for text in values or ()),
         *([f"--metrics-file={metrics_file.absolute()}"] if metrics_file else []),
     ]
-    environment = {variable: os.environ[variable] for variable in _OF_LOGIN if variable in os.environ}
+    environment = {variable: os.environ[variable] for variable in _LOGIN_VARIABLES if variable in os.environ}
     if choice.files:
         environment["KUBECONFIG"] = os.pathsep.join(str(file.absolute()) for file in choice.files)
     if settings := named_settings(ctx):
@@ -89,7 +104,7 @@ def install(
     schedulers = _schedulers()
     scheduler = next((scheduler for scheduler in schedulers if scheduler.available()), None)
     if scheduler is None:
-        raise Refused("neither systemd nor cron can be used here", remedy="install cron, or log in without su or sudo")
+        raise Refused("neither systemd nor cron is available to this user", remedy="install cron, or log in without su or sudo")
     files = scheduler.files(job)
     text = "\n".join(f"# {place}\n{content}" for place, content in files.items())
     if dry_run is not DryRunChoice.NONE:
@@ -102,15 +117,19 @@ def install(
             write(f"next: {schedule.next}\n")
     if hint := scheduler.hint():
         say(hint)
-    if isinstance(scheduler, Systemd) and (times := weekly(at)):  # cron makes up for a time that is left out
-        _warn_of_clocks(times)
+    if isinstance(scheduler, Systemd) and (times := weekly(at)):  # cron catches up on a skipped time
+        _warn_if_skipped(times)
 
 
-@command(f"orchestrator schedule manifest night.yaml --at '{EXAMPLE}' --image IMAGE")
+@command(
+    f"orchestrator schedule manifest night.yaml --at '{EXAMPLE}' --image IMAGE",
+    f"orchestrator schedule manifest nightly-etcd-backup --at '{EXAMPLE}' --image IMAGE --secret s3",
+    exits={12: "The kubeconfig cannot be read", 20: "The playbook could evict its own pod, or is for another cluster"},
+)
 def manifest(
     ctx: typer.Context,
     playbook: Playbook,
-    at: Annotated[str, typer.Option("--at", metavar="TIMES", help=f"Such as '{EXAMPLE}' or 'sat,sun 22:30'.")],
+    at: Annotated[str, typer.Option("--at", metavar="TIMES", help=f"When to run: '{EXAMPLE}' or 'sat,sun 22:30'.")],
     image: Annotated[str, typer.Option("--image", metavar="IMAGE", help="The image that `make image` builds.")],
     time_zone: Annotated[
         str, typer.Option("--time-zone", metavar="ZONE", help="Time zone of --at, such as Europe/Berlin.")
@@ -121,11 +140,11 @@ def manifest(
     secret: Annotated[
         list[str] | None,
         typer.Option(
-            "--secret", metavar="NAME", help="Secret with environment variables, such as AWS_ACCESS_KEY_ID. Repeatable."
+            "--secret", metavar="NAME", help="A Secret with environment variables for the pod. Can be repeated."
         ),
     ] = None,
     storage_class: Annotated[
-        str, typer.Option("--storage-class", metavar="NAME", help="Of the volume.", show_default="the default class")
+        str, typer.Option("--storage-class", metavar="NAME", help="StorageClass of the PVC.", show_default="the default class")
     ] = "",
     values: Variables = None,
     kubeconfig: Kubeconfig = None,
@@ -133,7 +152,7 @@ def manifest(
 ) -> None:
     """Print a CronJob that runs a playbook in the cluster, with the permissions that the playbook needs.
 
-    Nothing is sent to the cluster: give the output to `kubectl apply -f -`.
+    Nothing is sent to the cluster: pipe the output to `kubectl apply -f -`.
     """
     path = playbooks.playbook_path(playbook)
     known, commands = playbooks.read_playbook(path, playbooks.given_variables(values or ()))
@@ -154,7 +173,7 @@ def manifest(
         time_zone=time_zone,
         image=image,
         namespace=namespace,
-        # In the pod, the cluster has another address than here.
+        # In the pod, the API server has a different address.
         cluster=(choice.context or choice.cluster, known.cluster if "://" in known.cluster else choice.cluster),
         reaches_hosts=any("--ssh" in option_names(find_command(root, words)[0]) for words in commands.values()),
         secrets=tuple(secret or ()),
@@ -162,60 +181,61 @@ def manifest(
         storage_class=storage_class,
     )
     write(all_as_yaml(manifests(job)))
-    _warn_of_clocks(replace(times, zone=ZoneInfo(time_zone)))
+    _warn_if_skipped(replace(times, zone=ZoneInfo(time_zone)))
     if not storage_class:
-        say("the pod's volume needs a default StorageClass (kubectl get storageclass), or name one: --storage-class")
+        say(f"The PVC needs a default StorageClass (`{suggest.kubectl('get storageclass')}`), or pass --storage-class.")
     if job.reaches_hosts:
-        say(f"the pod reaches the nodes with the Secret {SSH_SECRET}, which you create: orchestrator help playbooks")
+        say(f"Create the Secret {SSH_SECRET} for SSH access to the nodes: {suggest.orchestrator('help playbooks')}")
 
 
-@command("orchestrator schedule show", settings=False)
-def show() -> None:
-    """List the playbooks that run at set times, when each runs next, and how it ended last.
+@command("orchestrator schedule show", "orchestrator schedule show -o wide", settings=False)
+def show(output: Annotated[Width, typer.Option("--output", "-o", metavar="FORMAT", help="table, or wide (all columns).")] = Width.TABLE) -> None:
+    """List the scheduled playbooks with their next run and last result.
 
-    Timers of root are listed for everybody.
+    Root's timers are listed for every user.
     """
     listed = [schedule for scheduler in visible_to(os.geteuid()) for schedule in scheduler.scheduled()]
     rows = ((each.playbook, each.at, each.next, each.last or "?", each.place) for each in listed)
-    write("\n".join(columns(("PLAYBOOK", "AT", "NEXT", "LAST", "IN"), rows)) + "\n" if listed else "no schedules yet\n")
+    table = columns(("PLAYBOOK", "AT", "NEXT", "LAST", "IN"), rows, optional=("IN", "AT"), wide=output is Width.WIDE)
+    write("\n".join(table) + "\n" if listed else "no schedules yet\n")
 
 
-@command("orchestrator schedule remove nightly-etcd-backup", settings=False)
+@command("orchestrator schedule remove nightly-etcd-backup", "orchestrator schedule remove ./night.yaml", settings=False, exits={11: "systemctl or crontab failed"})
 def remove(playbook: Playbook) -> None:
-    """Take the schedule of a playbook back. Other timers and lines of the crontab stay as they are."""
+    """Remove a playbook's schedule. Other timers and crontab lines are not changed."""
     names = {playbook, os.path.abspath(playbook)}  # noqa: PTH100  as above
     known = {schedule.playbook for scheduler in _schedulers() for schedule in scheduler.scheduled()}
     if not names & known:
         names = {name for name in known if Path(name).stem == playbook}
         if len(names) > 1:
-            raise BadUsage(f"{playbook} means {' and '.join(sorted(names))}", remedy="name one of these files")
+            raise BadUsage(f"{playbook} matches {' and '.join(sorted(names))}", remedy="pass one of these paths")
     removed = _remove(_schedulers(), *names)
     if not removed:
-        raise BadUsage(f"{playbook} is not scheduled", remedy="orchestrator schedule show")
+        raise BadUsage(f"{playbook} is not scheduled", remedy=f"to list schedules: {suggest.orchestrator('schedule show')}")
     write("".join(f"{line}\n" for line in removed))
 
 
 def refuse_cache(program: Path) -> None:
-    """Refuse to schedule a program that a cleanup deletes, such as that of `uvx`. Source: bford.info/cachedir."""
+    """Refuse to schedule a program in a cache directory, as `uvx` uses. Source: bford.info/cachedir."""
     for directory in program.parents:
         if (directory / "CACHEDIR.TAG").exists():
             raise Refused(
-                f"this program is in the cache {directory}, and a cleanup would end the schedule",
-                remedy="install it, then repeat the command. In a clone of the project, run: uv tool install .",
+                f"this program runs from the cache {directory}; cleaning the cache would break the schedule",
+                remedy="install it with `uv tool install .` in a clone of the project, then try again",
             )
 
 
-def _warn_of_clocks(times: Window) -> None:
-    """Warn if there is a day without this time. Source: systemd.time(7) and robfig/cron: then nothing runs."""
-    if instead := times.left_out(time.time()):
+def _warn_if_skipped(times: Window) -> None:
+    """Warn if daylight saving time skips this time. Source: systemd.time(7) and robfig/cron: then nothing runs."""
+    if instead := times.next_skipped(time.time()):
         say(
-            f"warning: on {instead:%a %Y-%m-%d} the clocks leave out {times.opens:%H:%M}, and nothing runs; "
-            f"{instead:%H:%M} is there every day"
+            f"warning: daylight saving time skips {times.opens:%H:%M} on {instead:%a %Y-%m-%d}, so nothing runs that "
+            f"day; use {instead:%H:%M} instead"
         )
 
 
 def visible_to(user: int) -> tuple[Scheduler, ...]:
-    """Return all that a user may see: timers of root, too, which people look for at night under their own names."""
+    """Return the schedulers that a user can see, including root's timers: people rarely check those as root."""
     return (Systemd.of_system(), *_schedulers()) if user else _schedulers()
 
 

@@ -16,16 +16,16 @@ from orchestrator.errors import BadUsage, Refused
 from orchestrator.schedule.job import EXAMPLE, Job, Scheduled, weekly
 from orchestrator.schedule.programs import check, run
 
-#: The end of each of our lines; the shell takes it for a comment.
+#: The end of each of our lines; the shell treats it as a comment.
 _MARK = " # scheduled by orchestrator: "
 _OURS = re.compile(rf"(\d+) (\d+) \* \* (\S+) .*{_MARK}(.+)")
-#: What crontab says to a user without one: that of Debian and Red Hat, and that of BusyBox.
+#: What `crontab -l` prints if there is no crontab: on Debian and Red Hat, and with BusyBox.
 _NONE = re.compile(r"no crontab for|No such file or directory")
 
 
 #: Source: crontab(5) of cronie, the cron of Fedora, Red Hat and Arch: the zone of all lines below. Others ignore it.
 _ZONE = re.compile(r"\s*CRON_TZ\s*=\s*[\"']?([^\"'\s]*)[\"']?\s*")
-#: Debian's cron refuses longer ones: "command too long".
+#: Debian's cron rejects longer commands: "command too long".
 _MOST_BYTES = 998
 
 
@@ -44,7 +44,7 @@ class Cron:
         times = weekly(job.at)
         if times is None:
             raise BadUsage(
-                f'invalid --at "{job.at}": systemd does not run here, and cron needs days and a time',
+                f'invalid --at "{job.at}": systemd is not running here, and cron needs days and a time',
                 remedy=f"for example --at '{EXAMPLE}' or --at 'sat,sun 22:30'",
             )
         variables = [f"{name}={value}" for name, value in job.environment.items()]
@@ -53,15 +53,15 @@ class Cron:
         if len(os.fsencode(command)) > _MOST_BYTES:
             path = os.pathsep.join(["/usr/local/bin", "/usr/bin", "/bin", str(Path(job.argv[0]).parent)])
             raise BadUsage(
-                f"the line for cron would have {len(os.fsencode(command))} characters, and cron takes {_MOST_BYTES}",
-                remedy=f"shorten PATH, which is part of it, then repeat: export PATH={shlex.quote(path)}",
+                f"the crontab line would be {len(os.fsencode(command))} bytes long, but cron allows {_MOST_BYTES}",
+                remedy=f"the line includes PATH; shorten it with `export PATH={shlex.quote(path)}`, then try again",
             )
         return {"crontab": f"{cron_times(times)} {command}"}
 
     def install(self, job: Job) -> None:
-        """Write the line of a schedule into the crontab, in the place of an older one for the same playbook."""
+        """Write the line of a schedule into the crontab, replacing any older one for the same playbook."""
         lines = [line for line in self._lines() if not line.endswith(_end(job.playbook))]
-        # The line is for the machine's own clock, so it stands above a setting of another one.
+        # The line uses the machine's time zone, so it goes above any CRON_TZ setting.
         at = next((place for place, line in enumerate(lines) if _ZONE.fullmatch(line.rstrip("\n"))), len(lines))
         check("crontab", "-", stdin="".join([*lines[:at], *self.files(job).values(), *lines[at:]]))
 
@@ -92,10 +92,10 @@ class Cron:
         return ""
 
     def _lines(self) -> list[str]:
-        """Return all lines with their ends. Nothing of the crontab may be lost."""
+        """Return all lines with their line endings. No part of the crontab may be lost."""
         text = self._read()
         if text is None:
-            raise Refused("the crontab cannot be read; nothing was changed", remedy="see why: crontab -l")
+            raise Refused("cannot read the crontab; nothing was changed", remedy="to see why, run `crontab -l`")
         return [f"{line}\n" for line in text.removesuffix("\n").split("\n")] if text else []
 
     def _read(self) -> str | None:
@@ -107,7 +107,7 @@ class Cron:
 
 
 def _zone(name: str) -> tzinfo | None:
-    """Return a zone by its name; without one, that of the machine, whatever `TZ` says in this login."""
+    """Return a zone by its name; without a name, the machine's zone, whatever `TZ` says in this login."""
     try:
         if name:
             return ZoneInfo(name)

@@ -4,14 +4,14 @@ from orchestrator.features import Command, Feature
 
 FEATURE = Feature(
     commands=(
-        Command("schedule", "Run playbooks at set times", group=True),
-        Command("schedule install", "Run a playbook at set times from now on", "schedule.cli:install"),
+        Command("schedule", "Run playbooks on a schedule", group=True),
+        Command("schedule install", "Schedule a playbook with systemd or cron", "schedule.cli:install"),
         Command(
             "schedule manifest",
             "Print a CronJob that runs a playbook in the cluster",
             "schedule.cli:manifest",
         ),
-        Command("schedule show", "List schedules: when next, and how they ended last", "schedule.cli:show"),
-        Command("schedule remove", "Take a schedule back", "schedule.cli:remove"),
+        Command("schedule show", "List schedules with their next run and last result", "schedule.cli:show"),
+        Command("schedule remove", "Remove a playbook's schedule", "schedule.cli:remove"),
     )
 )

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import PurePath
 from typing import Any
 
+from orchestrator import suggest
 from orchestrator.engine.window import Window
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube import permissions
@@ -18,11 +19,11 @@ from orchestrator.schedule.job import WAIT
 
 #: The Secret with `id_ed25519`, `known_hosts` and `config`, as in `~/.ssh`.
 SSH_SECRET = "orchestrator-ssh"  # noqa: S105  the name of a Secret, not a secret
-#: The user of the image; see the Dockerfile next to this module.
+#: The user of the image; see the Dockerfile in this directory.
 USER = 10001
 _FILES = "/etc/orchestrator"
 _STATE = "/var/lib"
-#: Where the playbooks of the program put backups without another destination.
+#: Where the built-in playbooks put backups by default.
 _BACKUPS = "/var/backups"
 #: Source: Kubernetes, "Object Names and IDs": RFC 1123 labels and subdomains.
 _LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
@@ -30,47 +31,47 @@ _NAME = re.compile(rf"{_LABEL.pattern}(\.{_LABEL.pattern})*")
 _IMAGE = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9._:/@-]*")
 #: Source: Kubernetes `validation/cronjob.go`: a Job's name is that of its CronJob with 11 more characters, at most 63.
 _LONGEST_NAME = 52
-#: Then the Job has failed. A pod that can never start would keep all later ones from starting, without a word.
+#: After this time the Job fails. Otherwise a pod that can never start would silently block all later Jobs.
 _LONGEST_S = 12 * 3600
-#: Commands that would end their own pod: they drain every node, or replace the objects of the cluster.
-_END_THEIR_POD: Mapping[tuple[str, ...], str] = {
-    ("upgrade", "apply"): "drains each node, also the one that its pod runs on",
-    ("os-upgrade",): "drains and reboots nodes, also the one that its pod runs on",
-    ("reboot",): "reboots nodes, also the one that its pod runs on",
+#: Commands that would kill their own pod: they drain every node, or replace the objects of the cluster.
+_KILL_THEIR_POD: Mapping[tuple[str, ...], str] = {
+    ("upgrade", "apply"): "drains every node, including the one that its pod runs on",
+    ("os-upgrade",): "drains and reboots nodes, including the one that its pod runs on",
+    ("reboot",): "reboots nodes, including the one that its pod runs on",
     ("upgrade", "rollback"): "drains the node that its pod may run on",
-    ("etcd", "restore"): "replaces all objects of the cluster, also its own pod",
+    ("etcd", "restore"): "replaces all objects in the cluster, including its own pod",
 }
 
 
 @dataclass(frozen=True, slots=True)
 class PodJob:
-    """A playbook that is to run in a pod at set times."""
+    """A playbook to run as a CronJob."""
 
     playbook: str  # the name of its file, without a directory
     text: str  # the contents of the file
     commands: tuple[tuple[str, ...], ...]  # the command line of each step
-    variables: tuple[str, ...]  # `NAME=VALUE`, as of `--var`
+    variables: tuple[str, ...]  # `NAME=VALUE`, as for `--var`
     times: Window  # the days, and the time at which the playbook starts
     time_zone: str  # the zone of that time
     image: str  # the container image
     namespace: str  # the namespace of the CronJob
-    cluster: tuple[str, str]  # the names that the cluster has in the kubeconfig: those of its context and of itself
+    cluster: tuple[str, str]  # the names of the context and of the cluster in the kubeconfig
     reaches_hosts: bool  # its commands connect to nodes by SSH
     secrets: tuple[str, ...] = ()  # Secrets whose keys become environment variables
     settings: str = ""  # the contents of the settings file; "" without one
-    storage_class: str = ""  # that of the volume; "" for the default one of the cluster
+    storage_class: str = ""  # for the PVC; "" for the cluster's default
 
     def __post_init__(self) -> None:
         """Refuse names that the API server would refuse."""
         if not _IMAGE.fullmatch(self.image):
-            remedy = "name it as for docker pull, such as registry.example.com/orchestrator:1.0"
+            remedy = "use an image reference, such as registry.example.com/orchestrator:1.0"
             raise BadUsage(f'invalid --image "{self.image}"', remedy=remedy)
         if not _LABEL.fullmatch(self.namespace):
             remedy = "use up to 63 lower-case letters, digits and dashes"
             raise BadUsage(f'invalid --namespace "{self.namespace}"', remedy=remedy)
         if not all(map(_NAME.fullmatch, self.secrets)):  # not repeated here: it may be a secret
-            remedy = f"kubectl get secrets -n {self.namespace}"
-            raise BadUsage("--secret takes the name of a Secret, not its value", remedy=remedy)
+            remedy = f"to list the Secrets: {suggest.kubectl('get secrets -n', self.namespace)}"
+            raise BadUsage("--secret expects the name of a Secret, not its value", remedy=remedy)
 
     @property
     def name(self) -> str:
@@ -123,15 +124,17 @@ def manifests(job: PodJob) -> tuple[dict[str, Any], ...]:
 
 def _drained_nodes(commands: Sequence[tuple[str, ...]]) -> tuple[str, ...]:
     """Return the nodes that the playbook drains. Its pod may run on none of them."""
-    remedy = "run it on a machine outside of the cluster: orchestrator schedule install"
+    remedy = f"schedule it on a machine outside the cluster: {suggest.orchestrator('schedule install --help')}"
     drained: list[str] = []
     for words in commands:
-        for command, why in _END_THEIR_POD.items():
+        for command, why in _KILL_THEIR_POD.items():
             if words[: len(command)] == command:
                 raise Refused(f"`{' '.join(command)}` cannot run in the cluster: it {why}", remedy=remedy)
         if words[0] == "drain":
-            if any(word.startswith("--selector") for word in words):
-                raise Refused("`drain` with a selector could evict its own pod", remedy=f"name the nodes, or {remedy}")
+            if any(word == "--all" or word.startswith("--selector") for word in words):
+                raise Refused(
+                    "`drain` with --all or a selector could evict its own pod", remedy=f"name the nodes, or {remedy}"
+                )
             drained += [re.sub(r"^nodes?/", "", name) for name in words[1:] if not name.startswith("--")]
     return tuple(dict.fromkeys(drained))
 
@@ -235,7 +238,7 @@ def _volumes(job: PodJob) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
     ]
     if job.reaches_hosts:
         mounts.append({"name": "ssh", "mountPath": "/home/orchestrator/.ssh", "readOnly": True})
-        # Without its Secret, a pod would wait for ever. So it starts, and the error is in its log.
+        # Without its Secret, a pod would wait forever. So it starts, and the error is in its log.
         secret = {"secretName": SSH_SECRET, "defaultMode": 0o440, "optional": True}
         volumes.append({"name": "ssh", "secret": secret})
     return mounts, volumes
@@ -254,8 +257,8 @@ def _environment(job: PodJob) -> dict[str, str]:
 
 
 def _elsewhere(nodes: Sequence[str]) -> dict[str, Any]:
-    """Keep the pod off these nodes. If they are all workers, it runs on a control plane."""
-    # Source: Kubernetes API, NodeSelectorTerm: `matchFields` takes one value each.
+    """Keep the pod off these nodes. If they are all workers, it runs on a control plane node."""
+    # Source: Kubernetes API, NodeSelectorTerm: `matchFields` accepts one value each.
     fields = [{"key": "metadata.name", "operator": "NotIn", "values": [node]} for node in nodes]
     terms = {"nodeSelectorTerms": [{"matchFields": fields}]}
     return {

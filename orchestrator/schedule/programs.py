@@ -1,4 +1,4 @@
-"""Run the programs that keep schedules: systemctl and crontab."""
+"""Run the programs that manage schedules: systemctl and crontab."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from orchestrator.errors import CommandFailed
 
 
 def run(*argv: str, stdin: str = "") -> CompletedProcess[str]:
-    """Run a program, with English messages. One that is missing or may not be run ends with 127, as in a shell."""
+    """Run a program, with English messages. If it is missing or not executable, the exit code is 127."""
     try:
         env = {**os.environ, "LC_ALL": "C"}
         done = child_process.run(argv, capture_output=True, input=os.fsencode(stdin), env=env)
-    except (FileNotFoundError, PermissionError):  # after `su`, PATH may have directories of root
-        return CompletedProcess(argv, 127, "", f"there is no program {argv[0]}")
-    # Bytes that are no UTF-8 are kept in the texts.
+    except (FileNotFoundError, PermissionError):  # after `su`, PATH may contain root's directories
+        return CompletedProcess(argv, 127, "", f"{argv[0]}: command not found")
+    # Bytes that are not valid UTF-8 are preserved.
     return CompletedProcess(argv, done.returncode, os.fsdecode(done.stdout), os.fsdecode(done.stderr))
 
 
@@ -25,4 +25,4 @@ def check(*argv: str, stdin: str = "") -> None:
     done = run(*argv, stdin=stdin)
     if done.returncode:
         why = " ".join(done.stderr.split()) or f"exit code {done.returncode}"
-        raise CommandFailed(f"`{' '.join(argv)}` failed: {why}", remedy="correct that, then repeat the command")
+        raise CommandFailed(f"`{' '.join(argv)}` failed: {why}", remedy="fix that, then try again")

@@ -1,4 +1,4 @@
-"""Schedules as timers of systemd: those of the system, or those of a user."""
+"""Schedules as systemd timers, for the system or for a user."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
+from orchestrator import suggest
 from orchestrator.engine.window import DAYS, Window
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.paths import replace_file, user_directory
@@ -16,7 +17,7 @@ from orchestrator.schedule.job import EXAMPLE, Job, Scheduled, weekly
 from orchestrator.schedule.programs import check, run
 
 _PREFIX = "orchestrator-schedule-"
-#: The first line of each file. Files without it are not ours.
+#: The first line of each file. Files without it are not ours, so never change it.
 _MARK = "# Written by `orchestrator schedule install`. `orchestrator schedule remove` deletes it.\n"
 _SERVICE = """\
 [Unit]
@@ -29,9 +30,9 @@ Type=oneshot
 WorkingDirectory={directory}
 {environment}
 ExecStart={command}
-# Only the playbook is told to stop. It passes that on to the command that runs.
+# Only the playbook gets the stop signal. It passes it on to the running command.
 KillMode=mixed
-# Longer than any step that must not be interrupted takes to end.
+# Long enough for any step that must not be interrupted to finish.
 TimeoutStopSec=10min
 # Paused, for example by the end of a maintenance window.
 SuccessExitStatus=4
@@ -51,7 +52,7 @@ WantedBy=timers.target
 
 
 class Systemd:
-    """The timers of one service manager: that of this `user`, or that of the system."""
+    """The timers of one service manager: this `user`'s, or the system's."""
 
     def __init__(self, directory: Path, *, user: bool) -> None:
         self._directory = directory
@@ -71,7 +72,7 @@ class Systemd:
         return cls(user_directory("XDG_CONFIG_HOME", ".config").parent / "systemd" / "user", user=True)
 
     def available(self) -> bool:
-        """Return whether the service manager answers."""
+        """Return whether the service manager responds."""
         return run(*self._systemctl, "show", "--property=Version").returncode == 0
 
     def files(self, job: Job) -> dict[str, str]:
@@ -81,8 +82,8 @@ class Systemd:
         for path in (service, timer):
             if path.exists() and _value(path, "Description") != f"orchestrator play {job.playbook}":
                 raise Refused(
-                    f"{path} exists, and is not for {job.playbook}",
-                    remedy="rename the playbook; `orchestrator schedule show` lists the others",
+                    f"{path} already exists, and is not for {job.playbook}",
+                    remedy=f"rename the playbook. To list the schedules: {suggest.orchestrator('schedule show')}",
                 )
         playbook = _plain(job.playbook)
         variables = (f"Environment={_quoted(f'{name}={value}')}" for name, value in job.environment.items())
@@ -123,7 +124,7 @@ class Systemd:
         run(*self._systemctl, "daemon-reload")
         start = (*self._systemctl, "enable", "--now", timer.name)
         if before[timer] and run(*start).returncode:
-            err.add_note(f"the old schedule may not run now; to start it: {' '.join(start)}")
+            err.add_note(f"the old schedule may be inactive; to start it, run `{' '.join(start)}`")
 
     def _write(self, files: Mapping[Path, bytes | None]) -> None:
         try:
@@ -135,12 +136,12 @@ class Systemd:
                     replace_file(path, content, 0o644)
         except OSError as err:
             raise Refused(
-                f"{self._directory} cannot be written: {err.strerror}",
-                remedy=f"see why: ls -ld {shlex.quote(str(self._directory))}",
+                f"cannot write to {self._directory}: {err.strerror}",
+                remedy=f"check the permissions: `ls -ld {shlex.quote(str(self._directory))}`",
             ) from err
 
     def _forget_last_run(self, timer: Path) -> None:
-        """Delete the time of the last run. With it, a new timer would at once make up for what this one missed."""
+        """Delete the time of the last run. Otherwise a new timer would immediately catch up on missed runs."""
         run(*self._systemctl, "clean", "--what=state", timer.name)
 
     def scheduled(self) -> tuple[Scheduled, ...]:
@@ -154,7 +155,7 @@ class Systemd:
         return tuple(found)
 
     def _last(self, service: Path) -> str:
-        """Return how a service ended last, since this machine started. Source: org.freedesktop.systemd1(5)."""
+        """Return a service's last result since this machine booted. Source: org.freedesktop.systemd1(5)."""
         shown = run(*self._systemctl, "show", "--property=Result,ExecMainExitTimestamp", service.name)
         known = dict(line.split("=", 1) for line in shown.stdout.splitlines() if "=" in line)
         ended = known.get("ExecMainExitTimestamp", "")
@@ -162,7 +163,7 @@ class Systemd:
         return f"{'failed' if failed else 'ok'} {ended}".strip() if failed or ended else ""
 
     def remove(self, schedule: Scheduled) -> tuple[str, ...]:
-        """Stop a timer, and delete its files. Return what was done. A playbook that runs now goes on."""
+        """Stop a timer, and delete its files. Return what was done. A running playbook continues."""
         timer = Path(schedule.place)
         check(*self._systemctl, "disable", "--now", timer.name)
         self._forget_last_run(timer)
@@ -181,7 +182,7 @@ class Systemd:
         lingers = ("loginctl", "show-user", str(os.geteuid()), "--property=Linger", "--value")
         if run(*lingers).stdout.strip() == "yes":
             return ""
-        return "it runs only while you are logged in. To change that: loginctl enable-linger"
+        return "The timer only runs while you are logged in. To change that, run `loginctl enable-linger`."
 
 
 def home_hint(program: Path, enforce: Path = Path("/sys/fs/selinux/enforce")) -> str:
@@ -190,7 +191,7 @@ def home_hint(program: Path, enforce: Path = Path("/sys/fs/selinux/enforce")) ->
     at_home = program.is_relative_to("/home") or program.is_relative_to("/root")
     if not at_home or not enforce.exists() or enforce.read_text(encoding="utf-8").strip() != "1":
         return ""
-    return f"SELinux may keep systemd from starting {program} (203/EXEC). Programs in /opt start: install it there"
+    return f"SELinux may keep systemd from starting {program} (203/EXEC). Install it under /opt instead."
 
 
 def _value(path: Path, key: str) -> str:
@@ -205,7 +206,7 @@ def _calendar(at: str) -> str:
         return on_calendar(times)
     checked = run("systemd-analyze", "calendar", at)
     if checked.returncode not in (0, 127):
-        raise BadUsage(f'invalid --at "{at}"', remedy=f"for example --at '{EXAMPLE}'; systemd.time(7) has all forms")
+        raise BadUsage(f'invalid --at "{at}"', remedy=f"for example --at '{EXAMPLE}'; see systemd.time(7) for all forms")
     return at
 
 
@@ -221,5 +222,5 @@ def _quoted(text: str) -> str:
 
 
 def _plain(text: str) -> str:
-    """Return a text in which `%` begins no specifier. Source: systemd.unit(5), "Specifiers"."""
+    """Escape `%`, which would begin a specifier. Source: systemd.unit(5), "Specifiers"."""
     return text.replace("%", "%%")

@@ -1,4 +1,4 @@
-"""What gates compare with: how healthy the cluster was before a change. Later gates do not ask for more."""
+"""The baseline: how healthy the cluster was before a change. Health checks ignore what was already failing."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
+from orchestrator.output.text import count
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_watches
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -18,25 +19,25 @@ from orchestrator.steps.reachability import PodConnections, read_kubelet
 
 #: Clients of a restarted API server watch again within this time.
 WATCHES_RETURN_S = 75.0
-#: Of how many applications a gate says why they are short.
+#: For how many workloads a health check explains why pods are missing.
 MOST_EXPLAINED = 5
-KUBELETS_UNASKED = "without permission to `get nodes/proxy`, nobody asks whether the API server reaches kubelets"
+KUBELETS_UNASKED = "cannot check that the API server reaches kubelets without permission to `get nodes/proxy`"
 
 
 class BaselineParams(Params, frozen=True):
-    """The control planes to look at."""
+    """The control plane nodes to check."""
 
     ACTION = "cluster.note"
 
 
 class NoteBaseline:
-    """Record how healthy the cluster is before a change: later gates do not ask for more.
+    """Record how healthy the cluster is before a change. Later health checks require no more than that.
 
-    Recorded are, of the node: the ready pods of each owner that has pods there, and DaemonSets whose pods are not
-    ready; of the cluster: the ready pods of each disruption budget, the number of watches on pods and Services, and
-    members of etcd on other nodes that do not run, such as the learner of a failed join.
+    For the node, it records the Ready pods of each workload with pods there, and DaemonSets whose pods are not Ready.
+    For the cluster, it records the Ready pods of each PDB, the number of watches on pods and Services, and etcd members
+    on other nodes that are not running, such as the learner of a failed join.
 
-    Whether the node's kubelet and pods are reached is read once, in the preview: updates may be installed before the
+    Whether the node's kubelet and pods are reachable is read once, in the preview: updates may be installed before the
     step.
     """
 
@@ -50,8 +51,8 @@ class NoteBaseline:
         self._find_absent_members = find_absent_members
         self._recorded: set[str] = set()
         self._connections = connections
-        self._reached: dict[str, Facts] = {}  # node -> what was reached when the run began
-        self._unasked = ""  # the step that says that kubelets are not asked
+        self._reached: dict[str, Facts] = {}  # node -> what was reachable when the run began
+        self._unasked = ""  # the step that reports that kubelets are not checked
         self._mutex = threading.Lock()
 
     def probe(self, reader: ClusterReader, step: Step[BaselineParams]) -> Facts:
@@ -88,11 +89,11 @@ class NoteBaseline:
 
     def decide(self, facts: Facts, step: Step[BaselineParams], previous: Past) -> Decision:
         """Done once the journal has it."""
-        count = len(facts["owners"])
+        workloads = count(len(facts["owners"]), "workload")
         if step.id in self._recorded:
-            return Done(f"{count} owners recorded")
+            return Done(f"recorded the health of {workloads}")
         unasked = f"; {KUBELETS_UNASKED}" if step.id == self._unasked else ""
-        return Needed(f"{count} owners to record{unasked}")
+        return Needed(f"record the health of {workloads}{unasked}")
 
     def apply(self, writer: ClusterWriter, step: Step[BaselineParams], facts: Facts, run: StepContext) -> None:
         """Change nothing: the journal has the facts of the probe."""
@@ -100,8 +101,8 @@ class NoteBaseline:
 
 
 def waiting_text(err: OrchestratorError) -> list[str]:
-    """Return the error's text if waiting may help: a host or an etcd that restarts answers half, or not at all."""
-    # Seen: a kubelet's first start with a new minor restarted etcd between two questions to the same member.
+    """Return the error's text if waiting may help: a restarting host or etcd responds only partly, or not at all."""
+    # Seen: a kubelet's first start with a new minor restarted etcd between two requests to the same member.
     if err.retryable or isinstance(err, FactUnreadable | HostError):
         return [str(err)]
     raise err
@@ -111,19 +112,19 @@ def waiting_text(err: OrchestratorError) -> list[str]:
 
 
 def _watches(reader: ClusterReader, step: Step[Any]) -> int | None:
-    """Count the watches on pods and Services at all API servers; None if one does not answer."""
+    """Count the watches on pods and Services at all API servers; None if one does not respond."""
     counts = [parse_watches(reader.ask(name, queries.WATCHES)) for name in step.params.control_planes]
     return None if None in counts else sum(filter(None, counts))
 
 
 def missing_watches(before: int | None, now: int | None, waited_s: float) -> list[str]:
-    """Return whether clients of a restarted API server have yet to watch again."""
-    # A kubelet that does not watch its pods starts and ends none: a drain would wait, with its node out of service.
+    """Return a problem if clients of a restarted API server have not resumed their watches yet."""
+    # A kubelet that does not watch its pods neither starts nor stops any: a drain would wait, with its node out of service.
     # Source: client-go's reflectors retry after up to 30 s, doubled by jitter; seen: 55 s. Clients that are not back
     # after `WATCHES_RETURN_S` left for other reasons.
     if before is None or now is None or now >= before or waited_s > WATCHES_RETURN_S:
         return []
-    return [f"{now} of {before} watches on pods and Services are back"]
+    return [f"clients are still reconnecting to the API server ({now} of {before} watches)"]
 
 
 def _replicated(reader: ClusterReader) -> dict[str, Workload]:
@@ -134,18 +135,18 @@ def _replicated(reader: ClusterReader) -> dict[str, Workload]:
 def _ready_pods(reader: ClusterReader, _: Step[Any]) -> dict[str, tuple[int, int, str]]:
     """Return owner -> ready and wanted pods, and why the first owners lack some."""
     owners = _replicated(reader)
-    # A Deployment lacks what its ReplicaSet does, and no pod names the Deployment.
+    # A Deployment lacks what its ReplicaSet does, and no pod has the Deployment as its owner.
     short = [key for key, w in owners.items() if w.kind != "Deployment" and w.wanted and w.ready < w.wanted]
     whys = {key: why_short(reader, owners[key]) for key in short[:MOST_EXPLAINED]}
     return {key: (w.ready, w.ready if w.wanted is None else w.wanted, whys.get(key, "")) for key, w in owners.items()}
 
 
 def missing_pods(before: Mapping[str, int], now: Mapping[str, tuple[int, int, str]]) -> Iterator[str]:
-    """Owners with fewer ready pods than before. If an owner was deleted or scaled down since, that was on purpose."""
+    """Yield the workloads with fewer Ready pods than before, except those that were deleted or scaled down."""
     for key, had in before.items():
         ready, wanted, why = now.get(key, (had, had, ""))
         if ready < min(had, wanted):
-            yield f"{key} has {ready} pods ready, had {had}" + (f" ({why})" if why else "")
+            yield f"{key} has {ready} of {had} pods Ready" + (f" ({why})" if why else "")
 
 
 def _unready_daemons(reader: ClusterReader, step: Step[Any]) -> list[list[str]]:
@@ -153,7 +154,7 @@ def _unready_daemons(reader: ClusterReader, step: Step[Any]) -> list[list[str]]:
     return [
         [
             f"{pod.controller.kind} {pod.namespace}/{pod.controller.name}",
-            f"{pod.key} is not ready{pod.waiting_why and f' ({pod.waiting_why})'}",
+            f"{pod.key} is not Ready{pod.waiting_why and f' ({pod.waiting_why})'}",
         ]
         for pod in reader.pods_on(step.node).pods
         if pod.controller and pod.controller.kind == "DaemonSet" and pod.deleting_since is None and not pod.ready
@@ -161,19 +162,19 @@ def _unready_daemons(reader: ClusterReader, step: Step[Any]) -> list[list[str]]:
 
 
 def _budgets(reader: ClusterReader, _: Step[Any]) -> dict[str, list[int]]:
-    """Return budget -> ready and needed pods."""
+    """Return PDB -> Ready and needed pods."""
     return {budget.key: [budget.healthy, budget.needed] for budget in reader.budgets()}
 
 
 def short_budgets(before: Mapping[str, int] | None, now: Mapping[str, Sequence[int]]) -> Iterator[str]:
-    """Budgets with fewer ready pods than they need, and than they had: some are short for weeks."""
-    # `now` has ready and needed pods. `before` is None in a journal of an older version: then every budget has to have
-    # what it needs.
+    """Yield the PDBs with fewer Ready pods than they need and than they had: some are unsatisfied for weeks."""
+    # `now` has ready and needed pods. `before` is None in a journal of an older version: then every PDB must be
+    # satisfied.
     for key, (healthy, needed) in now.items():
         had = needed if before is None else before.get(key, 0)
         if healthy < min(had, needed):
             wanted = f"needs {needed}" if had >= needed else f"had {had} of {needed} needed"
-            yield f"budget {key}: {healthy} ready, {wanted}"
+            yield f"PDB {key}: {healthy} Ready, {wanted}"
 
 
 COMPARED: Mapping[str, Callable[[ClusterReader, Step[Any]], Any]] = {

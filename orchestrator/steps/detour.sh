@@ -1,9 +1,9 @@
 # `detour PORT SERVICE PEER` sends new connections for this host's API server to PEER, which is `ADDRESS:PORT`.
-# `end_detour` ends that. An API server closes its port as soon as it is told to stop, and load balancers and kube-proxy
-# go on sending it clients until they notice.
+# `end_detour` stops that. An API server closes its port as soon as it is told to stop, and load balancers and kube-proxy
+# keep sending it clients until they notice.
 # SERVICE is the address of the Service `kubernetes`: for pods of this host, kube-proxy's rule would be the only one that
-# applies. Programs of root on this host keep their way, for they expect this host's certificate.
-# Source: iptables-extensions(8): only the first packet of a connection passes the table nat, so open connections stay as
+# applies. Root's processes on this host are not redirected, because they expect this host's certificate.
+# Source: iptables-extensions(8): only the first packet of a connection passes the nat table, so open connections stay as
 # they are, at the beginning and at the end.
 chain=ORCHESTRATOR-DETOUR
 end_detour() {

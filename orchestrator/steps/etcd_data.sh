@@ -1,6 +1,6 @@
-# $1 the plan's name; $2 etcd's data directory; $3 a new directory for the restored data, or nothing: then they replace
-# the old ones; $4 the units of components that are services. The arguments of a script follow. With $3 the old data
-# stay where they are, and the manifest gets the new path: in the three lines that kubeadm makes of its `dataDir`, and
+# $1 the plan's name; $2 etcd's data directory; $3 a new directory for the restored data, or "" to replace
+# the old data; $4 the units of components that are services. The arguments of a script follow. With $3 the old data
+# stays in place, and the manifest gets the new path: in the three lines that kubeadm generates from its `dataDir`, and
 # nowhere else.
 # Source: kubeadm 1.36 and 1.37, `phases/etcd/local.go`, `GetEtcdPodSpec`.
 set -eu; umask 077
@@ -16,7 +16,7 @@ pointed() {
     END { exit found != 3 }' "$1"
 }
 none() {
-  for each in "$@"; do ! alive "$each" || { echo "$each runs" >&2; exit 6; }; done
+  for each in "$@"; do ! alive "$each" || { echo "$each is still running" >&2; exit 6; }; done
   for each in "$data" "$target"; do
     [ ! -e "$each/member/snap/db" ] || flock --nonblock "$each/member/snap/db" true ||
       { echo "a process has $each/member/snap/db open: see \`fuser $each/member/snap/db\`" >&2; exit 6; }
@@ -27,7 +27,7 @@ entries() {
     ! -name moved ! -name ready
 }
 # `hand_over DIRECTORY OLD` gives new data the owner, mode and label of the old directory, if there is one. A service's
-# user gets them in any case: a restore by hand may have left the old ones to root. Its parents have to let it pass.
+# user always gets it: a manual restore may have left the old data owned by root. The parent directories must allow access.
 hand_over() {
   chmod 700 "$1"
   if [ -e "$2" ]; then

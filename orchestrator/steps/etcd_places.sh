@@ -1,9 +1,9 @@
-# Where a restore has etcd's data, for the plan `$plan`, the data directory `$data`, and `$target`: a new directory for
-# the restored data, or nothing if they replace the old ones. A data directory that is a mount point cannot be renamed:
+# Where a restore keeps etcd's data, for the plan `$plan`, the data directory `$data`, and `$target`: a new directory for
+# the restored data, or "" if it replaces the old data. A data directory that is a mount point cannot be renamed:
 # its contents are moved, within it (`$inside`).
 . ./cluster/facts/places.sh; . ./steps/static_pod_units.sh
 : "${plan:?}" "${data?}" "${target?}"
-# A control plane may have no member.
+# A control plane node may have no etcd member.
 [ -n "$data" ] || data=/nonexistent
 inside=; if mountpoint -q "$data"; then inside=yes; fi
 beside=$data.; [ -z "$inside" ] || beside=$data/.

@@ -1,7 +1,7 @@
-"""The health gate: a step that changes nothing, and passes when the cluster is healthy.
+"""The health check: a step that changes nothing, and waits until the cluster is healthy.
 
 A kubelet that starts for the first time with a new minor version restarts all static pods of its node 2 to 5 s later
-(seen on three of three control planes). One good answer proves nothing, so API servers have to answer for a while.
+(seen on three of three control plane nodes). One good response proves nothing, so API servers must stay up for a while.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
+from orchestrator.text import elapsed
 from orchestrator.cluster.facts import pod_logs, queries
 from orchestrator.cluster.facts.host import parse_api, parse_endpoint
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
@@ -36,27 +37,27 @@ LEADER_LEASE_S = 10.0
 LEADERS = ("kube-controller-manager", "kube-scheduler")
 #: Between two checks.
 PAUSE_S = 1.0
-#: How many problems a message names.
+#: How many problems a message lists.
 MOST_PROBLEMS = 5
 
 
 class GateParams(Params, frozen=True):
-    """What has to hold before the plan goes on."""
+    """What must be true before the plan continues."""
 
     ACTION = "cluster.gate"
 
     checks: tuple[str, ...]
-    version: str  # the version that components have to have; "" for any
-    lasts_s: float  # how long API servers have to answer without a break
+    version: str  # the version that components must run; "" for any
+    lasts_s: float  # how long API servers must respond without interruption
     noted: str  # the id of the step that recorded the baseline; "" without one
-    #: The parameters of a drain: the gate passes at once if that drain has no pods to move.
+    #: The parameters of a drain: the check passes immediately if that drain has no pods to evict.
     drain: dict[str, Any] | None = None
-    rollback: bool = False  # the gate belongs to a rollback
-    serving: tuple[str, ...] = ()  # the nodes of which `pods` asks; () for the node of the step
+    rollback: bool = False  # the check belongs to a rollback
+    serving: tuple[str, ...] = ()  # the nodes that the `pods` check covers; () for the step's node
 
 
 class HealthGate:
-    """Wait until all checks pass, and API servers have answered for `lasts_s` without a break."""
+    """Wait until all checks pass, and API servers have responded for `lasts_s` without interruption."""
 
     params: type[GateParams] = GateParams
 
@@ -87,7 +88,7 @@ class HealthGate:
         self._connections = connections
 
     def probe(self, reader: ClusterReader, step: Step[GateParams]) -> Facts:
-        """Read what is wrong, what `decide` compares with the baseline, and for how long all has been well."""
+        """Read what is wrong, what `decide` compares with the baseline, and for how long everything has been healthy."""
         compared: dict[str, Any] = {"daemons": [], "owners": {}, "budgets": {}, "watches": None, "members": {}}
         compared |= {"kubelet": {}, "pods": {}}
         if step.params.drain is not None and not self._drains(reader, step):
@@ -115,9 +116,9 @@ class HealthGate:
     def decide(self, facts: Facts, step: Step[GateParams], previous: Past) -> Decision:
         """Done when nothing is wrong, nothing is worse than in the baseline, and it has lasted."""
         lasts_s = step.params.lasts_s
-        if not previous:  # a preview: the cluster is not yet in the state that the gate will check
-            lasting = f", for {lasts_s:g} s" if lasts_s else ""
-            return Needed(f"waits until healthy: {', '.join(step.params.checks)}{lasting}")
+        if not previous:  # a preview: the cluster is not yet in the state that this step will check
+            lasting = f", for {elapsed(lasts_s)}" if lasts_s else ""
+            return Needed(f"wait until healthy: {', '.join(step.params.checks)}{lasting}")
         baseline = previous.get(step.params.noted, {})
         known = sorted({owner for owner, _ in facts["daemons"] if owner in baseline.get("unready", ())})
         problems = [
@@ -133,15 +134,15 @@ class HealthGate:
         if problems:
             return Needed("; ".join(problems[:MOST_PROBLEMS]), again=lasts_s > 0)
         if facts["well_s"] < lasts_s:
-            return Needed(f"healthy for {facts['well_s']:.0f} s of {lasts_s:g}", again=True)
-        healthy = f"healthy for {facts['well_s']:.0f} s" if lasts_s else "healthy"
-        return Done(f"{healthy}, except what was not ready before: {', '.join(known)}" if known else healthy)
+            return Needed(f"healthy for {elapsed(facts['well_s'])} of {elapsed(lasts_s)}", again=True)
+        healthy = f"healthy for {elapsed(facts['well_s'])}" if lasts_s else "healthy"
+        return Done(f"{healthy}, except for what was already failing: {', '.join(known)}" if known else healthy)
 
-    def apply(self, writer: ClusterWriter, step: Step[GateParams], now: Facts, run: StepContext) -> None:
-        """Check until all has been well for `lasts_s`."""
+    def apply(self, writer: ClusterWriter, step: Step[GateParams], facts: Facts, run: StepContext) -> None:
+        """Check until everything has been healthy for `lasts_s`."""
         # Each host asks its own API server twice a second. The node asks the cluster's endpoint, and this machine asks
         # the endpoint of the kubeconfig.
-        lasts_s, wrong, problems = step.params.lasts_s, now["wrong"], ["nothing was checked yet"]
+        lasts_s, wrong, problems = step.params.lasts_s, facts["wrong"], ["nothing was checked yet"]
         with self._mutex:
             self._waiting_since.setdefault(step.id, self._clock.now())
         while lasts_s and (run.deadline is None or self._clock.now() < run.deadline):
@@ -156,20 +157,20 @@ class HealthGate:
             wrong = self.probe(writer, step)["wrong"]
         if lasts_s:
             raise GoalNotReached(
-                f"{step.node}: not healthy after {step.timeout_s:g} s: {'; '.join(problems[:MOST_PROBLEMS])}\n"
+                f"{step.node}: not healthy after {elapsed(step.timeout_s or 0)}: {'; '.join(problems[:MOST_PROBLEMS])}\n"
                 + describe_static_pods(writer, step.node),
                 remedy=recovery_commands(step, run.run, control_plane=True),
             )
 
     def _drains(self, reader: ClusterReader, step: Step[GateParams]) -> bool:
-        """Return whether the drain would move a pod. While the answer is not known, it may."""
+        """Return whether the drain would move a pod. While that is unknown, assume that it would."""
         try:
             return self._has_pods_to_drain(reader, step, self._clock.wall())
         except OrchestratorError as err:
             return bool(waiting_text(err))
 
     def _interruptions(self, reader: ClusterReader, step: Step[GateParams]) -> list[str]:
-        """Ask every API server and both endpoints for `lasts_s`. Return what was not answered."""
+        """Ask every API server and both endpoints for `lasts_s`. Return the failures."""
         lasts_s = step.params.lasts_s
 
         def ask_from_here() -> list[str]:
@@ -181,7 +182,7 @@ class HealthGate:
 
         def ask_from_node() -> list[str]:
             problem = parse_endpoint(reader.ask(step.node, queries.ENDPOINT, f"{lasts_s:g}"))
-            return [f"asked from {step.node}, {problem}"] if problem else []
+            return [f"from {step.node}: {problem}"] if problem else []
 
         servers = (partial(_check_api_server, reader, lasts_s, name) for name in step.params.control_planes)
         asked: list[Callable[[], list[str]]] = [*servers, ask_from_node, ask_from_here]
@@ -241,7 +242,7 @@ def _check_node(leases: LeaseAge, reader: ClusterReader, step: Step[GateParams])
 
 
 def node_problem(leases: LeaseAge, reader: ClusterReader, name: str, version: str = "") -> str:
-    """Return why the node is not Ready with this version of the kubelet, by fresh reports; "" if it is."""
+    """Return why the node is not Ready with this version of the kubelet, according to fresh reports; "" if it is."""
     node = reader.node(name)
     if not node.ready:
         return f"{name} is not Ready ({node.why_not_ready})"
@@ -249,7 +250,7 @@ def node_problem(leases: LeaseAge, reader: ClusterReader, name: str, version: st
         return f"{name} reports kubelet {node.kubelet_version}, not {version} yet"
     age_s = leases.age_s(name, reader.kubelet_lease(name), NODE_LEASE_S)
     if age_s > NODE_LEASE_S:
-        return f"{name} has not renewed its lease {f'for {age_s:.0f} s' if age_s < math.inf else 'yet'}"
+        return f"{name} has not renewed its lease {f'for {elapsed(age_s)}' if age_s < math.inf else 'yet'}"
     return ""
 
 
@@ -265,12 +266,12 @@ def _check_components(reader: ClusterReader, step: Step[GateParams]) -> list[str
         wanted = wanted_version(step) or (manifest and manifest.version)
         if name not in host.components or (wanted and running != wanted):
             problems.append(
-                f"{name} of {step.node} is {running or 'not running'}" + (f", not {wanted}" if wanted else "")
+                f"{name} on {step.node} is {running or 'not running'}" + (f", not {wanted}" if wanted else "")
             )
     if "etcd" in host.manifests and "etcd" not in host.components:
-        problems.append(f"etcd of {step.node} does not run")
+        problems.append(f"etcd on {step.node} is not running")
     outdated = () if problems else outdated_static_pods(reader, step.node)
-    return problems + [f"{name} of {step.node}: its pod or mirror pod is not of its manifest yet" for name in outdated]
+    return problems + [f"{name} on {step.node}: the pod or mirror pod does not match its manifest yet" for name in outdated]
 
 
 def _check_api_servers(reader: ClusterReader, step: Step[GateParams]) -> list[str]:
@@ -279,17 +280,18 @@ def _check_api_servers(reader: ClusterReader, step: Step[GateParams]) -> list[st
 
 
 def _check_api_server(reader: ClusterReader, lasts_s: float, name: str) -> list[str]:
-    """Have a control plane's host ask its own API server for `lasts_s`. A host with etcd alone has none."""
+    """Have a control plane node query its own API server for `lasts_s`. An etcd-only host has none."""
     answer = reader.ask(name, queries.API, f"{lasts_s:g}")
     problem = "" if "none" in sections(answer) else parse_api(answer)[0]
-    return [f"API server of {name}: {problem}"] if problem else []
+    return [f"API server on {name}: {problem}"] if problem else []
 
 
 def _check_leaders(leases: LeaseAge, reader: ClusterReader, _: Step[GateParams]) -> list[str]:
     """Without a controller manager nothing recreates pods, or removes them from their Services."""
-    # Seen: 55 requests of 3,026 went to deleted pods, in a drain that began before a controller manager led.
+    # Seen: 55 requests of 3,026 went to deleted pods, in a drain that began before a controller manager was elected.
     # Nobody deletes a lease, so a component without one holds no elections. Source: k3s, `pkg/cluster/cluster.go`:
     # with SQLite, it has `--leader-elect=false`.
     found = {name: lease for name in LEADERS if (lease := reader.leader_lease(name))}
     ages = {name: leases.age_s(name, lease, LEADER_LEASE_S) for name, lease in found.items()}
-    return [f"no {name} leads: its lease is {age:.0f} s old" for name, age in ages.items() if age > LEADER_LEASE_S]
+    stale = {name: age_s for name, age_s in ages.items() if age_s > LEADER_LEASE_S}
+    return [f"{name} has no leader: its lease is {elapsed(age_s)} old" for name, age_s in stale.items()]

@@ -11,7 +11,7 @@ from orchestrator.engine.runner import StepContext
 from orchestrator.errors import Paused
 from orchestrator.steps.packages import host_facts
 
-#: Removes the directory of a plan, and its parent if that is empty then.
+#: Removes the directory of a plan, and its parent if that is then empty.
 CLEAR = 'rm -rf -- "$1" || exit; rmdir -- "${1%/*}" 2> /dev/null || true'
 
 
@@ -38,15 +38,15 @@ class PauseRun:
         """Done when an earlier process paused here."""
         if step.id in previous and step.id not in self._paused:
             return Done("resumed")
-        return Needed(f"stops here: {step.params.why}")
+        return Needed(f"pause here: {step.params.why}")
 
     def apply(self, writer: ClusterWriter, step: Step[PauseParams], facts: Facts, run: StepContext) -> None:
         self._paused.add(step.id)
-        raise Paused(f"run {run.run} pauses as requested: {step.params.why}", remedy=f"orchestrator resume {run.run}")
+        raise Paused(f"run {run.run}: {step.params.why}", remedy="resume the run when you are ready")
 
 
 class HookParams(Params, frozen=True):
-    """A command of the user."""
+    """A command that the user gave."""
 
     ACTION = "hook.run"
 
@@ -56,7 +56,7 @@ class HookParams(Params, frozen=True):
 
 
 def hook_command(text: str) -> tuple[str, ...]:
-    """Return the command line of a hook. Several lines are for the shell, and end with the first that fails.
+    """Return the command line of a hook. Several lines run in a shell, which exits at the first failure.
 
     Raise ValueError if a quote is not closed.
     """
@@ -66,7 +66,7 @@ def hook_command(text: str) -> tuple[str, ...]:
 
 
 class RunHook:
-    """Run a command of the user. After a crash in the middle of the command, it runs again."""
+    """Run the user's command. After a crash in the middle of the command, it runs again."""
 
     params = HookParams
 
@@ -88,7 +88,7 @@ class RunHook:
         host = writer.host(step.node) if on_node else writer.this_machine()
         argv = ["env", *variables, *step.params.argv]
         done = host.run(argv, timeout_s=step.params.run_timeout_s, sudo=on_node)
-        check_result(host, done, remedy=f"fix the command, then `orchestrator resume {run.run}`")
+        check_result(host, done, remedy="fix the hook, then resume the run")
         self._finished.add(step.id)
 
 
@@ -109,9 +109,9 @@ class TidyHost:
     def decide(self, facts: Facts, step: Step[TidyParams], previous: Past) -> Decision:
         """Done when there are none. Before the run's first step there are none yet."""
         return (
-            Needed("results of its commands to remove")
+            Needed("temporary files to remove")
             if facts["left"] or not previous
-            else Done("nothing is left there")
+            else Done("no temporary files")
         )
 
     def apply(self, writer: ClusterWriter, step: Step[TidyParams], facts: Facts, run: StepContext) -> None:

@@ -1,6 +1,6 @@
-# Let the API server reach kubelets (`kubectl logs`, `kubectl exec`) where etcd went back to a time before kubeadm allowed
+# Let the API server reach kubelets (`kubectl logs`, `kubectl exec`) after etcd was restored to a time before kubeadm allowed
 # it. Source: kubeadm since 1.33.12, 1.34.8, 1.35.5 and 1.36.1, `AllowAPIServerToAccessKubeletAPI`: the certificate
-# `apiserver-kubelet-client` names no group any more. A ClusterRoleBinding replaces the group, and only `kubeadm init` and
+# `apiserver-kubelet-client` no longer has a group. A ClusterRoleBinding replaces the group, and only `kubeadm init` and
 # `kubeadm upgrade apply` create that.
 . ./cluster/facts/layout.sh
 kubelet_access() {

@@ -1,4 +1,4 @@
-"""Hold packages again whose holds an interrupted installation lifted, when its run is released."""
+"""When a run is undone, restore the package holds that its interrupted installation lifted."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class HoldPackages:
     params = HoldParams
 
     def probe(self, reader: ClusterReader, step: Step[HoldParams]) -> Facts:
-        """Read the holds. A host that is down must not keep the release from uncordoning nodes."""
+        """Read the holds. A host that is down must not keep the undo from uncordoning nodes."""
         try:
             return {"held": sections(reader.ask(step.node, HOLDS)).text("held").split(), "away": ""}
         except HostError as err:
@@ -43,11 +43,11 @@ class HoldPackages:
         run.guard()
         host = writer.host(step.node)
         done = host.run(["apt-mark", "hold", *step.params.held], timeout_s=_HOLD_S, repeatable=True)
-        check_result(host, done, remedy=f"see `dpkg --audit` on {step.node}, then `orchestrator resume {run.run}`")
+        check_result(host, done, remedy=f"check `dpkg --audit` on {step.node}, then resume the run")
 
 
 def hold_again(run: str, plan: Plan, previous: Past) -> tuple[Wave, ...]:
-    """Return the wave that restores the holds of nodes on which `run` came no further than an installation."""
+    """Return the wave that restores the holds of nodes whose last step in `run` was an installation."""
     last = {step.node: step.read(Params) for step in plan.steps() if step.id in previous}
     # Only apt lifts holds.
     last = {node: step for node, step in last.items() if previous[step.id].get("source", "apt") == "apt"}

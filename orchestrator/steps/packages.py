@@ -28,7 +28,7 @@ def target_version(step: Step[Any]) -> Version:
 
 
 def wanted_version(step: Step[Any]) -> Version | None:
-    """Return the version in a step's parameters; None if any will do."""
+    """Return the version in a step's parameters; None if any version is fine."""
     return target_version(step) if step.params.version else None
 
 
@@ -54,7 +54,7 @@ def package_state(host: HostFacts, names: tuple[str, ...]) -> dict[str, Any]:
 
 
 def source_of(facts: Facts) -> ProgramSource:
-    """Return where a host's programs come from, by its `package_state`."""
+    """Return where a host's binaries come from, according to its `package_state`."""
     return SOURCES[facts["source"]]
 
 
@@ -63,9 +63,9 @@ def package_problem(facts: Facts, names: tuple[str, ...], version: Version, held
     installed = {name: facts["installed"].get(name, "not installed") for name in names}
     wrong = [f"{name} {present}" for name, present in installed.items() if present != str(version)]
     if wrong:
-        return f"{', '.join(wrong)}; wanted {version}"
+        return f"{', '.join(wrong)} → {version}"
     if not facts["whole"]:
-        return "half installed"
+        return "partly installed"
     lost = sorted(set(held_before) - set(facts["held"]))
     return f"no longer held: {', '.join(lost)}" if lost else ""
 
@@ -85,7 +85,7 @@ def run_job(
     restart: bool = False,
     on_line: Callable[[str], None] | None = None,
 ) -> Completed:
-    """Run the step's command to its end, even if the connection breaks. By default it has the step's timeout."""
+    """Run the step's command to completion, even if the connection breaks. By default it has the step's timeout."""
 
     def report(err: Exception, pause_s: float) -> None:
         run.emit("retry.scheduled", level="warning", why=str(err), in_s=round(pause_s, 1))
@@ -104,7 +104,7 @@ class PackagesParams(Params, frozen=True):
 
 
 class PrefetchParams(PackagesParams, frozen=True):
-    """`images`: download the images of a control plane, too."""
+    """`images`: also pull the control plane images."""
 
     ACTION = "packages.prefetch"
 
@@ -112,7 +112,7 @@ class PrefetchParams(PackagesParams, frozen=True):
 
 
 class PrefetchPackages:
-    """Download packages, and the images of a control plane, while the node is in service."""
+    """Download packages, and the control plane images, while the node is in service."""
 
     params = PrefetchParams
 
@@ -127,10 +127,10 @@ class PrefetchPackages:
         if facts["fetched"]:
             return Done("downloaded")
         if source_of(facts) is FILES:
-            return Needed(f"images of {version} to pull, if any is missing")
+            return Needed(f"pull any missing {version} images")
         if not facts["sources"]:
             return _no_repository(step.node)
-        return Needed(f"packages{' and images' if step.params.images else ''} of {version} to download")
+        return Needed(f"download the {version} packages{' and images' if step.params.images else ''}")
 
     def apply(self, writer: ClusterWriter, step: Step[PrefetchParams], facts: Facts, run: StepContext) -> None:
         """Download. Nothing is installed, and the host's repositories stay as they are."""
@@ -139,7 +139,7 @@ class PrefetchPackages:
         images = "yes" if step.params.images else "no"
         prefetch = source_of(facts).script("prefetch")
         argv = ["sh", "-c", prefetch, "sh", minor(version), str(version), images, *_with_versions(step)]
-        remedy = f"see that {step.node} reaches its package repository and registry"
+        remedy = f"check that {step.node} can reach its package repository and registry"
         check_result(writer.host(step.node), run_job(writer, step, argv, run), remedy=remedy)
 
 
@@ -152,7 +152,7 @@ class RepositoryParams(Params, frozen=True):
 
 
 class SetPackageRepository:
-    """Change to the repository of a minor version. The old file stays as `FILE.v1.36.bak`; apt and dnf ignore it."""
+    """Switch to the repository of a minor version. The old file stays as `FILE.v1.36.bak`; apt and dnf ignore it."""
 
     params = RepositoryParams
 
@@ -161,22 +161,22 @@ class SetPackageRepository:
         return {"source": host.source, "sources": {s.path: list(s.minors) for s in host.sources if s.used}}
 
     def decide(self, facts: Facts, step: Step[RepositoryParams], previous: Past) -> Decision:
-        """Done when the files name only this minor version, or none: then one repository has all of them."""
+        """Done when the files refer only to this minor version, or none: then one repository has all of them."""
         if not facts["sources"]:
             return _no_repository(step.node)
         minors = {name for names in facts["sources"].values() for name in names}
         others = sorted(minors - {step.params.minor})
         if not others:
-            return Done(f"of {step.params.minor}" if minors else "of all minor versions")
-        return Needed(f"of {', '.join(others)}; wanted {step.params.minor}")
+            return Done(f"the repository is for {step.params.minor}" if minors else "the repository has all minor versions")
+        return Needed(f"switch from {', '.join(others)} to {step.params.minor}")
 
     def apply(self, writer: ClusterWriter, step: Step[RepositoryParams], facts: Facts, run: StepContext) -> None:
-        """Change the source files on the host: they may have credentials, which do not leave it."""
+        """Change the source files on the host: they may contain credentials, which must not leave it."""
         run.guard()
         host = writer.host(step.node)
         argv = ["sh", "-c", source_of(facts).script("repository"), "sh", step.params.minor]
         done = host.run(argv, timeout_s=REPOSITORY_TIMEOUT_S, repeatable=True)
-        check_result(host, done, remedy=f"see {source_of(facts).checks} on {step.node}, then resume")
+        check_result(host, done, remedy=f"check {source_of(facts).checks} on {step.node}, then resume")
         writer.host(step.node)  # drops cached facts
 
 
@@ -213,18 +213,18 @@ def install(
     command = command or source_of(facts).script("install")
     argv = ["sh", "-c", command, "sh", held, " ".join(facts["sources"]), *_with_versions(step)]
     done = run_installation(writer, step, argv, facts, run)
-    remedy = remedy or f"see {source_of(facts).checks} on {step.node}, then resume"
+    remedy = remedy or f"check {source_of(facts).checks} on {step.node}, then resume"
     check_result(writer.host(step.node), done, remedy=remedy)
 
 
 def run_installation(
     writer: ClusterWriter, step: Step[Any], argv: Sequence[str], facts: Facts, run: StepContext
 ) -> Completed:
-    """Run the step's command, which installs packages. `now["trace"]` is the state of an earlier try."""
+    """Run the step's command, which installs packages. `facts["trace"]` is the state of an earlier attempt."""
     try:  # a command that succeeded is repeated, since the packages are not as they should be
         return run_job(writer, step, argv, run, restart=facts["trace"] == "ended")
     except (CommandTimedOut, CommandVanished) as err:
-        err.remedy = f"see that {step.node} is up, then `orchestrator resume {run.run}`"
+        err.remedy = f"check that {step.node} is up, then resume the run"
         raise
 
 
@@ -235,7 +235,7 @@ def _with_versions(step: Step[Any]) -> list[str]:
 
 def _no_repository(node: str) -> Blocked:
     return Blocked(
-        f"{node}: no source file has a repository of Kubernetes packages (…/core:/stable:/v1.36/), and no other"
+        f"{node}: no Kubernetes package repository (…/core:/stable:/v1.36/) is configured, and no other"
         " repository offers kubeadm",
         f"update the package lists on {node}, or add a repository: {packages.CHANGE_REPOSITORY}",
     )

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from orchestrator.engine.runner import StepContext
 
-#: Between two checks, at first and later. What is over soon is noticed soon.
+#: The pause between two checks grows from the first value to the second, so short waits end promptly.
 FIRST_PAUSE_S, PAUSE_S = 0.25, 2.0
 
 

@@ -1,11 +1,11 @@
-"""Whether a node serves, and is not only Ready: others reach its kubelet and its pods, and it reaches pods elsewhere.
+"""Check that a Ready node really works: its kubelet and pods are reachable, and it can reach pods on other nodes.
 
-A firewall, or an update of the host's network, leaves nodes Ready whose pods nobody reaches. Nothing is created to find
-out: hosts open TCP connections to pods that are there.
+A firewall, or an update of the host's network, can leave a node Ready although its pods are unreachable. The check
+creates nothing: hosts open TCP connections to existing pods.
 
-Pods may be silent for good reasons: a NetworkPolicy, a port on which nobody listens, a pod network to which hosts have
-no route. So silence counts only for applications that are known to answer: they did when the run began, or they answer
-another host now. And one application that answers is enough.
+A pod can be unreachable for good reasons: a NetworkPolicy, a port that nothing listens on, or a pod network that hosts
+have no route to. So a failure only counts for workloads that are known to respond: they did when the run began, or they
+respond to another host now. One workload that responds is enough to pass.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ from orchestrator.errors import ApiError, HostError
 from orchestrator.kube.maintenance import NO_TUNNEL
 from orchestrator.kube.model import Pod
 
-#: Application -> where one of its pods takes connections.
+#: Application -> where one of its pods accepts connections.
 Endpoints = Mapping[str, tuple[tuple[str, int], ...]]
 
-#: Most applications of a node that are asked at once, and most endpoints of each: some pods declare 1,000 ports, and a
-#: control plane asks for 32 nodes at the same time.
+#: The most workloads to probe on a node, and the most endpoints of each: some pods declare 1,000 ports, and a control
+#: plane node probes for 32 nodes at the same time.
 MOST_APPLICATIONS, MOST_ENDPOINTS = 8, 2
 #: How many other nodes with pods are enough for a comparison, and among how many nodes they are looked for.
 OTHER_NODES, NODES = 3, 10
-#: Source: the kubelet's `port`. Errors name another one.
+#: Source: the kubelet's `port`. If it is another port, the error has it.
 KUBELET_PORT = "10250"
 
 
@@ -48,7 +48,7 @@ def read_kubelet(reader: ClusterReader, node: str) -> Facts:
     try:
         failure = reader.kubelet_failure(node)
         others = failure and any(not reader.kubelet_failure(other) for other in islice(_other_nodes(reader, node), 1))
-    except ApiError as err:  # no permission, or a proxy before the API server that does not know the path
+    except ApiError as err:  # no permission, or a proxy in front of the API server that does not know the path
         return {"failure": str(err) if err.retryable else None, "others": err.retryable}
     return {"failure": failure, "others": bool(others)}
 
@@ -59,11 +59,11 @@ def kubelet_problems(node: str, facts: Facts, before: Facts | None) -> Iterator[
     if failure and (facts["others"] if before is None else before["failure"] == ""):
         if NO_TUNNEL in failure:
             why = failure[failure.index(NO_TUNNEL) :]
-            yield f"{node} has no tunnel to the API server: does its agent reach all servers? ({why})"
+            yield f"{node} has no tunnel to the API server: check that its agent can reach all servers ({why})"
             return
         dialed = re.search(r"dial tcp \S+:(\d+): (?:connect: )?(.+)", failure)
         port, why = dialed.groups() if dialed else (KUBELET_PORT, failure)
-        yield f"port {port} of {node} is not reachable from the API server: a firewall? ({why})"
+        yield f"port {port} of {node} is not reachable from the API server: check the firewall ({why})"
 
 
 # ---- pods -----------------------------------------------------------------------------------------------------------
@@ -79,7 +79,7 @@ class PodConnections:
     def read(self, reader: ClusterReader, node: str, control_planes: Sequence[str]) -> Facts:
         """Read whether pods of the node answer another host, and whether pods elsewhere answer the node's host.
 
-        `asker` is the other host, a control plane. `here` and `elsewhere` have the error of each application, or "".
+        `asker` is the other host, a control plane node. `here` and `elsewhere` have the error of each application, or "".
         `answering` has applications elsewhere that answer the other host, read only if nothing else answers.
         """
         with self._mutex:
@@ -106,7 +106,7 @@ class PodConnections:
             return {}
         try:
             tried = parse_connections(reader.ask(host, queries.CONNECT, *words))
-        except HostError:  # whether hosts have to answer is for other checks to say
+        except HostError:  # other checks decide whether hosts must respond
             with self._mutex:
                 self._silent.add(host)
             return {}
@@ -119,11 +119,11 @@ class PodConnections:
 
 
 def pod_problems(node: str, facts: Facts, before: Facts | None) -> Iterator[str]:
-    """Yield in which direction no pod answers, if one of the applications is known to answer."""
+    """Yield each direction in which no pod responds, although at least one workload is known to respond."""
     before = before or {"here": {}, "elsewhere": {}}
     for place, text in (
-        ("here", f"pods of {node} do not answer {facts['asker']}: a firewall, or lost routes?"),
-        ("elsewhere", f"pods of other nodes do not answer {node}: has it lost its routes?"),
+        ("here", f"pods on {node} are unreachable from {facts['asker']}: check the firewall and routes"),
+        ("elsewhere", f"pods on other nodes are unreachable from {node}: check its routes"),
     ):
         errors = facts[place]
         usual = {**dict.fromkeys(facts["answering"], ""), **before[place]}
@@ -150,7 +150,7 @@ def _pods_elsewhere(reader: ClusterReader, node: str, asker: str) -> tuple[Endpo
 
 
 def _endpoints(pods: Iterable[Pod]) -> Endpoints:
-    """Return where pods take connections: of each application one that is ready.
+    """Return the endpoints of one Ready pod of each workload.
 
     DaemonSets come first: they stay when a node is drained, and other nodes have them, too.
     """

@@ -21,10 +21,9 @@ _RELEASE_COMMAND = "playbook.release"
 def undo(run: str, plan: Plan, previous: Past) -> Plan:
     """Return the plan that undoes what `run` has done so far."""
     if not run_kind(plan.kind).undo:
-        resume = suggest.orchestrator("resume", run)
         raise Refused(
             f"run {run} ({display_title(plan.title)}) cannot be undone",
-            remedy=f"to finish it: {resume}",
+            remedy=f"to finish it: {suggest.orchestrator('resume', run)}",
         )
     return _plan_with(run_kind(plan.kind).undo, run, plan, previous)
 

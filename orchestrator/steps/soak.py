@@ -1,10 +1,11 @@
-"""The step between the first nodes and the others: the cluster has to stay healthy for a time."""
+"""The step between the first nodes and the others: the cluster must stay healthy for a while."""
 
 from __future__ import annotations
 
 from datetime import UTC, datetime
 from typing import Any
 
+from orchestrator.text import elapsed
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.plan import Decision, Done, Facts, Needed, Past, Step
@@ -13,7 +14,7 @@ from orchestrator.steps.health_gate import GateParams, HealthGate
 
 
 class SoakParams(GateParams, frozen=True, kw_only=True):
-    """How long the checks have to pass."""
+    """How long the checks must pass."""
 
     ACTION = "cluster.soak"
 
@@ -21,7 +22,7 @@ class SoakParams(GateParams, frozen=True, kw_only=True):
 
 
 class Soak:
-    """Wait until all checks have passed for a time. A problem begins the time anew; a resumed run continues it."""
+    """Wait until all checks have passed for the soak time. A problem restarts the timer; resuming does not."""
 
     params = SoakParams
 
@@ -30,25 +31,25 @@ class Soak:
     def __init__(self, gate: HealthGate, clock: Clock) -> None:
         self._gate = gate  # has the checks
         self._clock = clock
-        self._began: dict[str, float] = {}  # step -> since when the time counts, by the wall clock
+        self._began: dict[str, float] = {}  # step -> when its timer started, by the wall clock
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
-        """Read what the gate reads, and the time."""
+        """Read what the health check reads, and the time."""
         return {**self._gate.probe(reader, step), "at": self._clock.wall(), "began": self._began.get(step.id)}
 
     def decide(self, facts: Facts, step: Step[Any], previous: Past) -> Decision:
         """Done when the checks pass, and have for the whole time."""
         if step.id not in previous:
-            return Needed(f"the cluster has to stay healthy for {step.params.soak_s:g} s")
+            return Needed(f"the cluster must stay healthy for {elapsed(step.params.soak_s)}")
         healthy = self._gate.decide(facts, step, previous)
         if not isinstance(healthy, Done):
             return Needed(healthy.why, again=True)
         end = (facts["began"] or previous[step.id]["at"]) + step.params.soak_s
         if facts["at"] < end:
-            return Needed(f"healthy; the others follow at {datetime.fromtimestamp(end, UTC):%H:%M:%S} UTC")
-        return Done(f"healthy for {step.params.soak_s:g} s")
+            return Needed(f"healthy; the other nodes start at {datetime.fromtimestamp(end, UTC):%H:%M:%S} UTC")
+        return Done(f"healthy for {elapsed(step.params.soak_s)}")
 
     def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
-        """Begin the time: first where an earlier process began it, and anew after a problem."""
+        """Start the timer: at the step's first start, even in an earlier process, and again after a problem."""
         self._gate.apply(writer, step, facts, run)
         self._began[step.id] = self._clock.wall() if step.id in self._began else run.before["at"]

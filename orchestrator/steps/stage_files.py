@@ -1,4 +1,4 @@
-"""Send programs and images from this machine to a host, while its node is in service. Nothing there uses them yet."""
+"""Upload binaries and images from this machine to a host, while its node is in service. Nothing there uses them yet."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SEND_S, STAGE_FILES_S = 900.0, 3600.0
 
 
 class StageFilesParams(Params, frozen=True):
-    """Files of this machine."""
+    """Files on this machine."""
 
     ACTION = "files.stage"
 
@@ -31,7 +31,7 @@ class StageFilesParams(Params, frozen=True):
 
 
 class StageFiles:
-    """Put programs beside those that they will replace, and import images."""
+    """Put binaries next to the ones that they will replace, and import images."""
 
     params = StageFilesParams
 
@@ -46,23 +46,23 @@ class StageFiles:
         }
 
     def decide(self, facts: Facts, step: Step[StageFilesParams], previous: Past) -> Decision:
-        """Done when the host has the files with their checksums, and each program tells its version there."""
+        """Done when the host has the files with their checksums, and each binary reports the right version there."""
         missing = []
         for program, staged in zip(step.params.programs, facts["programs"], strict=True):
             if staged["sha256"] != program.sha256:
                 missing.append(program.name)
             elif staged["version"] != program.version:
-                what = f"is {staged['version']}" if staged["version"] else "does not run there"
+                what = f"is {staged['version']}" if staged["version"] else "does not run on this host"
                 return Blocked(
-                    f"{step.node}: {program.path} should be {program.name} {program.version}, and {what}",
-                    "start anew with the right file; the programs in use were not changed",
+                    f"{step.node}: {program.path} should be {program.name} {program.version}, but {what}",
+                    "run the command again with the right file; the binaries in use were not changed",
                 )
         if facts["images"]:
             missing.append(f"{len(facts['images'])} images" if len(facts["images"]) > 1 else facts["images"][0])
-        return Needed(f"to send: {names(missing, 10)}") if missing else Done("the files are there")
+        return Needed(f"to upload: {names(missing, 10)}") if missing else Done("already uploaded")
 
     def apply(self, writer: ClusterWriter, step: Step[StageFilesParams], facts: Facts, run: StepContext) -> None:
-        host, remedy = writer.host(step.node), f"see `df -h` on {step.node}, then `orchestrator resume {run.run}`"
+        host, remedy = writer.host(step.node), f"check `df -h` on {step.node}, then resume the run"
         for program, staged in zip(step.params.programs, facts["programs"], strict=True):
             if staged["sha256"] != program.sha256:
                 run.guard()
@@ -87,5 +87,5 @@ def _unchanged(file: ProgramFile | ImageArchive) -> Path:
     except OSError as err:
         problem = f"cannot be read: {err.strerror}"
     if problem:
-        raise Refused(f"{path} {problem}", remedy="put the file back and resume, or start the command anew")
+        raise Refused(f"{path} {problem}", remedy="put the file back and resume, or run the command again")
     return path

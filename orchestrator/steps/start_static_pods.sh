@@ -1,4 +1,4 @@
-# $1 … names of components
+# $1 … the components to start
 # A kubelet that has started the same static pod several times in ten minutes waits up to five minutes before the next
 # start. If its log says so, it is restarted, which clears that; containers keep running. Source: kubelet 1.37,
 # `doBackOff`, by the pod's UID, which is the hash of its manifest; seen after a dozen restores in a row.
@@ -20,11 +20,11 @@ for name in "$@"; do
     if static_among "$name"; then
       if [ "$n" -ge 360 ]; then
         said=$(last_log_line "$name")
-        echo "$name does not start: ${said:-journalctl -u kubelet}" >&2; exit 6
+        echo "$name did not start: ${said:-see journalctl -u kubelet}" >&2; exit 6
       fi
       if [ -z "$again" ] && [ "$((n % 20))" = 0 ] && backs_off "$name"; then again=no; systemctl restart kubelet; fi
     elif [ "$n" -ge 360 ] || [ "$(property "$(unit_of "$name")" ActiveState)" = failed ]; then
-      echo "$name does not start: journalctl -u $(unit_of "$name")" >&2; exit 6
+      echo "$name did not start: see journalctl -u $(unit_of "$name")" >&2; exit 6
     fi
     sleep 0.5
   done

@@ -1,7 +1,7 @@
 # $1 plan of the restore, $2 data directory of etcd, $3 new data directory; "" where the restore swaps the data
-# $4 the units of components that are services. One that systemd may start counts as a manifest, one that is held down
+# $4 the units of components that are services. One that systemd may start counts as a manifest, one that is kept down
 # as a manifest that was moved aside.
-# A component runs while it has a process: an API server closes its port half a minute before it ends.
+# A component counts as running while it has a process: an API server closes its port half a minute before it exits.
 plan=$1 data=$2 target=${3:-} units=${4:-}
 . ./cluster/facts/frame.sh; . ./cluster/facts/data_of.sh; . ./cluster/facts/processes.sh; . ./steps/etcd_places.sh
 ask manifests sh -c 'cd "$1" && ls ./*.yaml' sh "$pods"

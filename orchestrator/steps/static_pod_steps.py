@@ -1,7 +1,7 @@
-"""Steps that stop and start the components of a control plane, around a change of etcd's data.
+"""Steps that stop and start the control plane components around a change of etcd's data.
 
-Nothing is deleted: manifests are moved beside the kubelet's directory, data beside the data directory. A component that
-is a service is held down by a drop-in instead; only static_pod_units.sh knows the difference.
+Nothing is deleted: manifests are moved next to the kubelet's directory, and data next to the data directory. A
+systemd service is kept down by a drop-in instead; only static_pod_units.sh knows the difference.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from orchestrator.engine.runner import StepContext
 from orchestrator.errors import FactUnreadable
 from orchestrator.shell import script
 
-#: The static pods of a control plane, and etcd's data during a restore. Takes the name of the restore's plan, the data
-#: directory of etcd, the new data directory if there is one, and the units of components that are services.
+#: Reads the control plane's static pods and etcd's data during a restore. Its arguments are the name of the restore's
+#: plan, etcd's data directory, the new data directory if any, and the units of components that are services.
 RESTORE = define("restore", script(__file__, "static_pod_facts.sh"), 30.0)
 #: These stop before etcd does, and start after it. Source: Kubernetes, "Restoring an etcd cluster".
 SERVERS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
@@ -35,7 +35,7 @@ class ControlPlane:
     data: str  # the data directory on the host
     address: str = ""  # where the host is, for a resume while the API server is down
     provider: str = ""
-    #: The API server of this host serves. So the kubelet has read its pods, and stops static pods itself.
+    #: This host's API server is up. So the kubelet has read its pods, and stops static pods itself.
     api_serves: bool = False
     components: tuple[str, ...] = ("etcd", *SERVERS)  # without etcd, `member`, `peer` and `data` are ""
     units: tuple[str, ...] = ()  # as in `HostParams`
@@ -47,7 +47,7 @@ class HostParams(Params, frozen=True, kw_only=True):
     LOCK = "both"
 
     data: str = ""
-    target: str = ""  # a new directory for the restored data; "" if they replace the old ones
+    target: str = ""  # a new directory for the restored data; "" if it replaces the old data
     units: tuple[str, ...] = ()  # `NAME=UNIT` of each component that is a service
 
 
@@ -55,12 +55,12 @@ class HostStep:
     """A step that runs a script on one host, to change static pods or etcd's data."""
 
     shell: str  # the script; it needs etcd_data.sh
-    release = "; or release, which puts everything back"  # the end of the remedy if the script fails
+    release = "; or undo the run, which puts everything back"  # the end of the hint if the script fails
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
         answer = sections(reader.ask(step.node, RESTORE, *query_words(step.params)))
         if "end" not in answer:
-            raise FactUnreadable(f"{step.node}: the answer is incomplete", remedy=f"check {step.node}, then resume")
+            raise FactUnreadable(f"{step.node}: the host's response is incomplete", remedy=f"check {step.node}, then resume")
         return parse_static_pods(answer)
 
     def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
@@ -80,8 +80,8 @@ class HostStep:
         host = writer.host(step.node)
         argv = ["sh", "-c", shell, "sh", *self.places(step.params), *words]
         done = host.run(argv, timeout_s=step.timeout_s or 600.0, repeatable=True)
-        check_result(host, done, remedy=f"correct that on {step.node}, then resume{self.release}")
-        writer.host(step.node)  # drops what was read of the host before
+        check_result(host, done, remedy=f"fix that on {step.node}, then resume{self.release}")
+        writer.host(step.node)  # drops cached facts
 
 
 def query_words(params: HostParams) -> tuple[str, ...]:
@@ -96,7 +96,7 @@ def needed_unless_running(facts: Facts, step: Step[Any], why: str, *names: str, 
     running = [name for name in names if name in facts["processes"]]
     if not running:
         return Needed(why)
-    remedy = "resume, which stops it first" if stopped else "stop it, then resume"
+    remedy = "resume the run, which stops it first" if stopped else "stop it, then resume"
     return Blocked(f"{step.node}: {', '.join(running)} is running", remedy, until=stopped, then=why)
 
 
@@ -109,13 +109,13 @@ def parse_static_pods(answer: Mapping[str, Sequence[Section]]) -> Facts:
     return {
         "manifests": manifests + free,
         "aside": aside + held,
-        **({"kept_down": held} if held else {}),  # `held` is a fact of packages, which every release reads
+        **({"kept_down": held} if held else {}),  # `held` is a fact of packages, which every undo reads
         "processes": sorted({section.words[0] for section in answer.get("process", ())}),
         **{key: key in answer for key in ("halted", "beside", "staged", "raised", "before", "member", "occupied")},
         **{key: key in answer for key in ("released", "forgotten")},
         "before_bytes": int(size) if size.isdigit() else 0,
         "old": before.words[0] if before else "",
-        # Whether etcd.yaml names the restored data. While there are two of it, both have to.
+        # Whether etcd.yaml points to the restored data. While there are two copies, both must.
         "pointed": "pointed" in answer and "elsewhere" not in answer,
     }
 
@@ -130,12 +130,12 @@ class StopParams(HostParams, frozen=True):
     ACTION = "restore.stop"
 
     names: tuple[str, ...]
-    by_kubelet: bool = False  # the kubelet stops them itself, because its API server serves
-    back: bool = False  # for a release: they stop only if there are old data to put back
+    by_kubelet: bool = False  # the kubelet stops them itself, because its API server is up
+    back: bool = False  # for an undo: they stop only if there is old data to put back
 
 
 class StopStaticPods(HostStep):
-    """Move manifests out of the kubelet's directory, and wait until the processes have ended."""
+    """Move manifests out of the kubelet's directory, and wait until the processes have exited."""
 
     params: type[Params] = StopParams
     shell = script(__file__, "stop_static_pods.sh")
@@ -143,7 +143,7 @@ class StopStaticPods(HostStep):
     def decide(self, facts: Facts, step: Step[StopParams], previous: Past) -> Decision:
         """Done when there is neither a manifest nor a process."""
         if step.params.back and not facts["before"]:
-            return Done("the old data are in place, so nothing has to stop")
+            return Done("the old data is in place, so nothing has to stop")
         left = [n for n in step.params.names if n in facts["manifests"] or n in facts["processes"]]
         return Needed(f"stop {', '.join(left)}") if left else Done(f"stopped: {', '.join(step.params.names)}")
 
@@ -167,7 +167,7 @@ class StartStaticPods(HostStep):
     shell = script(__file__, "start_static_pods.sh")
 
     def decide(self, facts: Facts, step: Step[StartParams], previous: Past) -> Decision:
-        """Done when all that have a manifest run."""
+        """Done when every component with a manifest is running."""
         if not previous:  # a preview: nothing is stopped yet
             return Needed(f"start {', '.join(step.params.names)}")
         known = self.words(step, facts)
@@ -177,7 +177,7 @@ class StartStaticPods(HostStep):
             if n not in facts["manifests"] or n not in facts["processes"] or n in facts.get("kept_down", ())
         ]
         if not known:
-            return Blocked(f"{step.node} has no manifest of {', '.join(step.params.names)}", "look in /etc/kubernetes")
+            return Blocked(f"{step.node} has no manifest for {', '.join(step.params.names)}", f"look for it in /etc/kubernetes on {step.node}")
         if not waiting and facts["halted"]:  # the command that stopped the kubelet was killed
             return Needed("start the kubelet")
         return Needed(f"start {', '.join(waiting)}") if waiting else Done(f"running: {', '.join(known)}")

@@ -1,10 +1,11 @@
-"""The static pods of a control plane: their versions, how to stop them, and what to do when they fail."""
+"""The control plane's static pods: their versions, their data, and what to do when they fail."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Any
 
+from orchestrator import suggest
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import HostFacts, parse_static_pods
 from orchestrator.cluster.facts.kubeadm import BACKUPS, STATIC, OtherData, data_dir, keep_data, parse_other_data
@@ -29,7 +30,7 @@ def outdated_static_pods(reader: ClusterReader, node: str) -> tuple[str, ...]:
 
 
 def find_other_data(reader: ClusterReader, host: HostFacts, then: str) -> OtherData | None:
-    """Return the data on which a new manifest would start etcd, if these are not its present data.
+    """Return the data on which a new manifest would start etcd, if that is not its current data.
 
     `then` is the data directory in the new manifest, or the path of that manifest.
     """
@@ -42,9 +43,9 @@ def find_other_data(reader: ClusterReader, host: HostFacts, then: str) -> OtherD
 def find_misplaced_data(
     reader: ClusterReader, hosts: Mapping[str, HostFacts], configuration: str
 ) -> dict[str, tuple[str, str]]:
-    """Return each control plane whose etcd kubeadm would start on other data: where these are, and the way out.
+    """Return each node whose etcd kubeadm would start on different data, with that data's location and a hint.
 
-    `hosts` has all control planes, `configuration` is kubeadm's ClusterConfiguration.
+    `hosts` has all control plane nodes, and `configuration` is kubeadm's ClusterConfiguration.
     """
     then = data_dir(configuration)
     found = run_all(tuple(hosts), lambda name: find_other_data(reader, hosts[name], then))
@@ -55,47 +56,55 @@ def find_misplaced_data(
 
 
 def describe_static_pods(reader: ClusterReader, node: str) -> str:
-    """Describe what runs on a control plane, for an error."""
+    """Describe what is running on a control plane node, for an error."""
     try:
         versions = static_pod_versions(host_facts(reader, node))
     except HostError as err:
-        return f"what {node} runs now is not known: {err}"
+        return f"cannot determine what is running on {node}: {err}"
     manifests, components = versions["manifests"], versions["components"]
     pods = []
     for name in STATIC:
         if name in manifests or name in components:
-            manifest, process = manifests.get(name, "none"), components.get(name, "does not run")
+            manifest, process = manifests.get(name, "none"), components.get(name, "not running")
             pods.append(f"{name} {process}" + ("" if manifest.startswith(process) else f" (manifest {manifest})"))
-    return f"now on {node}: {'; '.join(pods) or 'no static pods'}; kubeadm keeps copies in {BACKUPS}"
+    return f"current state of {node}: {'; '.join(pods) or 'no static pods'}; kubeadm's backups are in {BACKUPS}"
 
 
 def recovery_commands(step: Step[Any], run: str, *, control_plane: bool) -> str:
-    """Return the commands that continue or undo an upgrade, or a rollback, whose step failed.
+    """Return the hints for a failed step of an upgrade or a rollback.
 
-    A plain `release` is not among them: the end of every error offers it if it would undo something.
+    `resume` and a plain `undo` are not among them: every error of a run ends with those.
     """
+    hints = ["fix the cause, then resume the run"]
+    if not step.params.version:  # not an upgrade: no version has changed
+        return hints[0]
     only = control_plane and len(step.params.control_planes) == 1
-    resume = f"orchestrator resume {run}    # continue, with the same options"
-    if not step.params.version:  # no upgrade: nothing has another version than before
-        return resume
-    rollback = f"orchestrator upgrade rollback {step.node}    # "
+    rollback = suggest.orchestrator("upgrade rollback", step.node)
     if not getattr(step.params, "rollback", False):
-        version = str(target_version(step)).removeprefix("v")
-        emulated = getattr(step.params, "emulated", None)
-        command = "apply" if emulated is None else "apply --trial" if emulated else "finish"
-        again = (
-            f"orchestrator release {run} --abandon && orchestrator upgrade {command} --to {version}    "
-            "# with other options: --no-certificate-renewal, --patches DIR, --kubeadm-timeout 1h, --accept CHECK"
-        )
-        rollback += "take this control plane back to the version before"
-        rollback += "; works from this machine while the API server is down" if only else ""
-        return "\n".join([resume, again, *([rollback] if control_plane else [])])
-    lines = [resume]
+        hints += _retry_hints(step, run)
+        if control_plane:
+            without_api = " (works even while the API server is down)" if only else ""
+            hints.append(f"to roll this node back to its previous version{without_api}: {rollback}")
+        return "\n".join(hints)
     if only and not step.params.without_api:
-        lines.append(f"{rollback}if the API server stays down: start again without it")
+        hints.append(f"if the API server stays down, start the rollback again without it: {rollback}")
     if only:
-        lines.append(
-            f"ls -d {BACKUPS}/kubeadm-backup-*    # on {step.node}, as root: what kubeadm replaced; if the API server"
-            " stays down, restore that as `orchestrator help upgrade` says"
+        hints.append(
+            f"as a last resort, restore kubeadm's backups in {BACKUPS}/kubeadm-backup-* on {step.node} by hand: "
+            f"{suggest.orchestrator('help rollback')}"
         )
-    return "\n".join(lines)
+    return "\n".join(hints)
+
+
+def _retry_hints(step: Step[Any], run: str) -> list[str]:
+    """Return how to start the upgrade again with different options."""
+    version = str(target_version(step)).removeprefix("v")
+    emulated = getattr(step.params, "emulated", None)
+    if emulated is None:
+        again = suggest.orchestrator("upgrade apply --to", version)
+    elif emulated:
+        again = suggest.orchestrator("upgrade apply --trial --to", version)
+    else:
+        again = suggest.orchestrator("upgrade finish --to", version)
+    options = "--no-certificate-renewal, --patches DIR, --kubeadm-timeout 1h, --accept NAME"
+    return [f"to retry with other options ({options}): {suggest.orchestrator('undo', run, '--abandon')} && {again}"]
