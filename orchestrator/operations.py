@@ -120,10 +120,10 @@ class App(Connection):
 
         Return the key of each pod to evict, and the answer. Raise ApiError if a cordon or uncordon would be refused.
         """
-        from orchestrator.drain.steps import rehearse  # noqa: PLC0415
+        from orchestrator.drain.steps import server_dry_run  # noqa: PLC0415
 
         needed = [p.step for p in previews if not isinstance(p.decision, Done)]
-        return rehearse(self.rehearsal, needed, self.clock.wall(), timeout_s=self.settings.patience_s)
+        return server_dry_run(self.rehearsal, needed, self.clock.wall(), timeout_s=self.settings.patience_s)
 
     def resume(self, name: str) -> RunOutcome:
         """Continue a run where it stopped."""

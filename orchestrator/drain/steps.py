@@ -98,9 +98,6 @@ def server_dry_run(
     return tuple(answers)
 
 
-rehearse = server_dry_run
-
-
 class Drain:
     """`node.drain`: evict the pods of a node."""
 

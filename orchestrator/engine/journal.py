@@ -11,7 +11,7 @@ point the journal therefore says which steps may have changed something. The rec
     released                           a later run has undone this one
 
 The directory of a run also has a file `lock`. The process that works on the run holds a lock on that file. If the
-process is killed, the lock lasts until its child processes have exited. The events of the run are in `events.jsonl`; see
+process is killed, the lock lasts until its child processes have exited. The run's events are in `events.jsonl`; see
 `event_log.py`.
 """
 
@@ -28,8 +28,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
 
-from orchestrator import suggest
-from orchestrator import child_process
+from orchestrator import child_process, suggest
 from orchestrator.engine.plan import Facts, Past, Plan
 from orchestrator.errors import BadUsage, FactUnreadable, Locked, OrchestratorError, Refused, describe_error
 from orchestrator.paths import fsync_directory, fsync_file
@@ -92,7 +91,8 @@ def records(directory: Path) -> list[Record]:
         data = (directory / FILE).read_bytes()
     except OSError as err:
         raise BadUsage(
-            f"run {directory.name} has no journal: {err.strerror}", remedy=f"to list the runs: {suggest.orchestrator('runs')}"
+            f"run {directory.name} has no journal: {err.strerror}",
+            remedy=f"to list the runs: {suggest.orchestrator('runs')}",
         ) from err
     if b"\n" not in data:
         raise BadUsage(
@@ -364,5 +364,5 @@ def _writable(run: str) -> Iterator[None]:
     except OSError as err:
         raise Refused(
             f"cannot write the journal of run {run}: {err.strerror}; no further change was started",
-            remedy=f"free disk space or fix the permissions of {err.filename or 'the runs directory'}, then resume the run",
+            remedy=f"free disk space or fix the permissions of {err.filename or 'the runs directory'}, then resume",
         ) from err

@@ -12,12 +12,12 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Protocol, Self
 
-from orchestrator.text import elapsed
 from orchestrator import suggest
 from orchestrator.engine import retry
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.events import Event, Sink
 from orchestrator.errors import ApiConflict, ApiError, ApiNotFound, LeaseLost, Locked
+from orchestrator.text import elapsed
 
 #: A lease expires this long after its last renewal. Two renewals in a row can fail.
 DURATION_S = 15

@@ -69,7 +69,7 @@ class TaskFailed:
 
 
 class Workers:
-    """Threads: up to `size` for submitted functions, and one for each iterator. As a context manager, it stops them on exit.
+    """Threads: up to `size` for submitted functions, and one for each iterator. Use it as a context manager.
 
     They are daemon threads, so that a request without an answer does not keep the process alive.
     """

@@ -10,9 +10,9 @@ from typing import TypeVar
 
 import tenacity
 
-from orchestrator.text import elapsed
 from orchestrator.engine.clock import Clock
 from orchestrator.errors import OrchestratorError
+from orchestrator.text import elapsed
 
 T = TypeVar("T")
 

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta, tzinfo
 from zoneinfo import ZoneInfo, available_timezones
 
-from orchestrator.text import elapsed
 from orchestrator.errors import BadUsage
+from orchestrator.text import elapsed
 
 DAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _ALL = frozenset(range(7))
@@ -145,7 +145,7 @@ def _zone(text: str, name: str) -> tzinfo | None:
 
 def _local_zone() -> tzinfo | None:
     """Return the zone that the variable `TZ` names. The C library knows its other forms, and the machine's own zone."""
-    # Source: POSIX, "Other Environment Variables". A slim container may have no time zone files; the tzdata package does.
+    # Source: POSIX, "Other Environment Variables". In a slim container, only the tzdata package has the zones.
     try:
         return ZoneInfo(os.environ["TZ"].removeprefix(":"))
     except (KeyError, ValueError, OSError):

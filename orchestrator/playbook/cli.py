@@ -12,8 +12,7 @@ from typing import Annotated
 
 import typer
 
-from orchestrator import suggest
-from orchestrator import child_process
+from orchestrator import child_process, suggest
 from orchestrator.child_process import own_command
 from orchestrator.cli import perform, playbooks, run_metrics
 from orchestrator.cli.command_line import STEP_PLACE, options_of, root_command
@@ -61,7 +60,9 @@ def play(
     playbook: Annotated[
         str | None,
         typer.Argument(
-            metavar="PLAYBOOK", help="A file, or the name of a built-in playbook.", autocompletion=playbooks.complete_playbooks
+            metavar="PLAYBOOK",
+            help="A file, or the name of a built-in playbook.",
+            autocompletion=playbooks.complete_playbooks,
         ),
     ] = None,
     *,

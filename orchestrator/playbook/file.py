@@ -83,7 +83,9 @@ class _Reader:
             return Playbook("", "", "", {}, ())
         keys = self._mapping(root, "a playbook must be a mapping with keys such as `steps:`")
         self._unknown(keys, _TOP)
-        for name, node in self._mapping(keys.get("vars"), "`vars` must have a line `NAME: VALUE` for each variable").items():
+        for name, node in self._mapping(
+            keys.get("vars"), "`vars` must have a line `NAME: VALUE` for each variable"
+        ).items():
             if not NAME.fullmatch(name):
                 self._report(node, f"`{name}` is not a valid variable name: use letters, digits and _")
             self._variables[name] = given[name] if name in given else self._text(node)
@@ -121,7 +123,9 @@ class _Reader:
         line = node.start_mark.line
         if "run" in keys:
             for extra in commands:
-                self._report(keys[extra], f"`{extra}` cannot be combined with `run`: a step has one command{elsewhere(extra)}")
+                self._report(
+                    keys[extra], f"`{extra}` cannot be combined with `run`: a step has one command{elsewhere(extra)}"
+                )
             shell = str(keys["run"].value) if isinstance(keys["run"], yaml.ScalarNode) else ""
             if isinstance(keys["run"], yaml.SequenceNode):
                 self._report(keys["run"], "`run` must be a string: write several lines below `run: |`")
@@ -136,7 +140,9 @@ class _Reader:
             return None
         if len(commands) != 1:
             what = (
-                f"a step must have one command, but this one has {', '.join(commands)}" if commands else "this step has no command"
+                f"a step must have one command, but this one has {', '.join(commands)}"
+                if commands
+                else "this step has no command"
             )
             self._report(node, f"{what}{''.join(map(elsewhere, commands))}")
             return None

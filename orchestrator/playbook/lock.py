@@ -25,14 +25,17 @@ class PlaybookLock:
         """Return the record if the playbook holds the lock, or raise Locked."""
         if not self._held():
             raise Locked(
-                f"the playbook's run {self._run} does not hold the cluster's lock", remedy=suggest.orchestrator("resume", self._run)
+                f"the playbook's run {self._run} does not hold the cluster's lock",
+                remedy=suggest.orchestrator("resume", self._run),
             )
         return record
 
     def replace(self, record: LeaseRecord) -> LeaseRecord:
         """Return the record if the playbook still holds the lock."""
         if not self._held():
-            raise ApiConflict(f"run {self._run} lost the cluster's lock", remedy=suggest.orchestrator("resume", self._run))
+            raise ApiConflict(
+                f"run {self._run} lost the cluster's lock", remedy=suggest.orchestrator("resume", self._run)
+            )
         return record
 
     def _held(self) -> bool:

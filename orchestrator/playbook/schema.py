@@ -28,7 +28,10 @@ def schema(root: Any) -> dict[str, Any]:
         "properties": {
             "name": {"type": "string"},
             "cluster": {"type": "string", "description": "The kubeconfig's context, cluster name or server URL."},
-            "window": {"type": "string", "description": "A maintenance window, such as sat,sun 22:00-04:00 Europe/Berlin."},
+            "window": {
+                "type": "string",
+                "description": "A maintenance window, such as sat,sun 22:00-04:00 Europe/Berlin.",
+            },
             "vars": {"type": "object", "additionalProperties": {**_TEXT, "type": [*_TEXT["type"], "null"]}},
             "steps": {
                 "type": "array",

@@ -11,21 +11,21 @@ from typing import Annotated
 
 import typer
 
-from orchestrator.text import elapsed
 from orchestrator import suggest
 from orchestrator.cli import perform
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
+from orchestrator.cli.exit_codes import MEANINGS
 from orchestrator.cli.options import Common, Output, OutputOption, Quiet, RunId, Verbose
 from orchestrator.cli.output import discard, say, show, write
 from orchestrator.engine import runs as engine_runs
+from orchestrator.engine.plan import display_title
 from orchestrator.errors import BadUsage
 from orchestrator.features import load, run_kind
 from orchestrator.output.bodies import utc
 from orchestrator.output.text import columns
-from orchestrator.engine.plan import display_title
 from orchestrator.runs import report, text, words
-from orchestrator.cli.exit_codes import MEANINGS
+from orchestrator.text import elapsed
 
 _STOPPED_EXITS = {code: MEANINGS[code] for code in (11, 20, 21, 30, 130)}
 
@@ -45,7 +45,9 @@ def runs(context: typer.Context, output: OutputOption = Output.TABLE) -> None:
     """List the runs that were started on this machine, newest first."""
     if below := context.invoked_subcommand:
         if not output.for_people:
-            raise BadUsage(f"--output must come after `{below}`", remedy=suggest.orchestrator("runs", below, "RUN", "-o", output))
+            raise BadUsage(
+                f"--output must come after `{below}`", remedy=suggest.orchestrator("runs", below, "RUN", "-o", output)
+            )
         return
     listed = engine_runs.listing()
     rows = ((r.id, words.state(r.state), local_time(r.started), display_title(r.title)) for r in listed)
@@ -73,7 +75,9 @@ def _no_runs() -> str:
 def show_run(
     run: RunId,
     *,
-    output: Annotated[ReportFormat, typer.Option("--output", "-o", metavar="FORMAT", help="text, json, markdown, html or junit.")] = ReportFormat.TEXT,
+    output: Annotated[
+        ReportFormat, typer.Option("--output", "-o", metavar="FORMAT", help="text, json, markdown, html or junit.")
+    ] = ReportFormat.TEXT,
     verbose: Verbose = False,
 ) -> None:
     """Show what a run did: its steps, what they waited for, and why it failed.
@@ -89,7 +93,11 @@ def show_run(
         write(import_module(f"orchestrator.runs.{output}").render(found))
 
 
-@command("orchestrator resume last", "orchestrator resume drain-20261124-0159-7f3a", exits={**_STOPPED_EXITS, 4: "Paused again"})
+@command(
+    "orchestrator resume last",
+    "orchestrator resume drain-20261124-0159-7f3a",
+    exits={**_STOPPED_EXITS, 4: "Paused again"},
+)
 def resume(run: RunId, quiet: Quiet = False, *, common: Common) -> None:
     """Continue a run where it stopped.
 
@@ -131,12 +139,13 @@ def resume(run: RunId, quiet: Quiet = False, *, common: Common) -> None:
 def undo(
     run: RunId,
     abandon: Annotated[
-        bool, typer.Option("--abandon", help="Close the run even if nothing can be undone. It can no longer be resumed.")
+        bool,
+        typer.Option("--abandon", help="Close the run even if nothing can be undone. It can no longer be resumed."),
     ] = False,
     *,
     common: Common,
 ) -> None:
-    """Undo the changes of a run, whether it stopped or finished. What that means depends on the command:
+    """Undo the changes of a stopped or finished run. What that does depends on the run's command.
 
     After cordon or drain, it uncordons the nodes that the run cordoned. Evicted pods are not moved back.
 

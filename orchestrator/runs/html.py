@@ -29,7 +29,8 @@ def render(run: RunDetails) -> str:
         '<!doctype html>\n<html lang="en">\n<head>\n<meta charset="utf-8">\n'
         f'<meta http-equiv="Content-Security-Policy" content="{_POLICY}">\n'
         '<meta name="viewport" content="width=device-width, initial-scale=1">\n'
-        f"<title>{escape(display_title(run.title))}: {words.state(run.state)}</title>\n<style>\n{style}</style>\n</head>\n<body>\n<main>\n"
+        f"<title>{escape(display_title(run.title))}: {words.state(run.state)}</title>\n"
+        f"<style>\n{style}</style>\n</head>\n<body>\n<main>\n"
     )
     return head + "\n".join(_run(run, level=1)) + "\n</main>\n</body>\n</html>\n"
 
@@ -110,7 +111,9 @@ def _shortages(run: RunDetails) -> Iterator[str]:
 def _node(run: RunDetails, node: RunNode) -> Iterator[str]:
     known = words.versions(node)
     versions = f" <small>{escape(known)}</small>" if known else ""
-    opened = " open" if len(run.nodes) <= OPEN_NODES or any(step.state in _EXPANDED_STATES for step in node.steps) else ""
+    opened = (
+        " open" if len(run.nodes) <= OPEN_NODES or any(step.state in _EXPANDED_STATES for step in node.steps) else ""
+    )
     yield f"<details{opened}>\n<summary>{escape(node.name)}{versions}</summary>"
     yield "<table>\n<thead><tr><th>started</th><th>took</th><th>state</th><th>step</th></tr></thead>\n<tbody>"
     for step in node.steps:

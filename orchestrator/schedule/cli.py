@@ -48,7 +48,9 @@ class Width(StrEnum):
 Playbook = Annotated[
     str,
     typer.Argument(
-        metavar="PLAYBOOK", help="A file, or the name of a built-in playbook.", autocompletion=playbooks.complete_playbooks
+        metavar="PLAYBOOK",
+        help="A file, or the name of a built-in playbook.",
+        autocompletion=playbooks.complete_playbooks,
     ),
 ]
 Variables = Annotated[
@@ -65,12 +67,14 @@ def install(
     ctx: typer.Context,
     playbook: Playbook,
     at: Annotated[
-        str, typer.Option("--at", metavar="TIMES", help=f"When to run: '{EXAMPLE}', 'sat,sun 22:30', or OnCalendar syntax.")
+        str,
+        typer.Option("--at", metavar="TIMES", help=f"When to run: '{EXAMPLE}', 'sat,sun 22:30', or OnCalendar syntax."),
     ],
     values: Variables = None,
     metrics_file: MetricsFile = None,
     dry_run: Annotated[
-        DryRunChoice, typer.Option("--dry-run", metavar="[=client]", show_default=False, help="Only print what would be written.")
+        DryRunChoice,
+        typer.Option("--dry-run", metavar="[=client]", show_default=False, help="Only print what would be written."),
     ] = DryRunChoice.NONE,
     kubeconfig: Kubeconfig = None,
     context: Context = None,
@@ -104,7 +108,9 @@ def install(
     schedulers = _schedulers()
     scheduler = next((scheduler for scheduler in schedulers if scheduler.available()), None)
     if scheduler is None:
-        raise Refused("neither systemd nor cron is available to this user", remedy="install cron, or log in without su or sudo")
+        raise Refused(
+            "neither systemd nor cron is available to this user", remedy="install cron, or log in without su or sudo"
+        )
     files = scheduler.files(job)
     text = "\n".join(f"# {place}\n{content}" for place, content in files.items())
     if dry_run is not DryRunChoice.NONE:
@@ -144,7 +150,10 @@ def manifest(
         ),
     ] = None,
     storage_class: Annotated[
-        str, typer.Option("--storage-class", metavar="NAME", help="StorageClass of the PVC.", show_default="the default class")
+        str,
+        typer.Option(
+            "--storage-class", metavar="NAME", help="StorageClass of the PVC.", show_default="the default class"
+        ),
     ] = "",
     values: Variables = None,
     kubeconfig: Kubeconfig = None,
@@ -189,7 +198,11 @@ def manifest(
 
 
 @command("orchestrator schedule show", "orchestrator schedule show -o wide", settings=False)
-def show(output: Annotated[Width, typer.Option("--output", "-o", metavar="FORMAT", help="table, or wide (all columns).")] = Width.TABLE) -> None:
+def show(
+    output: Annotated[
+        Width, typer.Option("--output", "-o", metavar="FORMAT", help="table, or wide (all columns).")
+    ] = Width.TABLE,
+) -> None:
     """List the scheduled playbooks with their next run and last result.
 
     Root's timers are listed for every user.
@@ -200,7 +213,12 @@ def show(output: Annotated[Width, typer.Option("--output", "-o", metavar="FORMAT
     write("\n".join(table) + "\n" if listed else "no schedules yet\n")
 
 
-@command("orchestrator schedule remove nightly-etcd-backup", "orchestrator schedule remove ./night.yaml", settings=False, exits={11: "systemctl or crontab failed"})
+@command(
+    "orchestrator schedule remove nightly-etcd-backup",
+    "orchestrator schedule remove ./night.yaml",
+    settings=False,
+    exits={11: "systemctl or crontab failed"},
+)
 def remove(playbook: Playbook) -> None:
     """Remove a playbook's schedule. Other timers and crontab lines are not changed."""
     names = {playbook, os.path.abspath(playbook)}  # noqa: PTH100  as above
@@ -211,7 +229,9 @@ def remove(playbook: Playbook) -> None:
             raise BadUsage(f"{playbook} matches {' and '.join(sorted(names))}", remedy="pass one of these paths")
     removed = _remove(_schedulers(), *names)
     if not removed:
-        raise BadUsage(f"{playbook} is not scheduled", remedy=f"to list schedules: {suggest.orchestrator('schedule show')}")
+        raise BadUsage(
+            f"{playbook} is not scheduled", remedy=f"to list schedules: {suggest.orchestrator('schedule show')}"
+        )
     write("".join(f"{line}\n" for line in removed))
 
 

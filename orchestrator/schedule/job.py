@@ -49,7 +49,7 @@ class Scheduled:
 
 
 def weekly(at: str) -> Window | None:
-    """Parse days and a time, such as `daily 03:00`, `sat,sun 10:30pm` or `30 22 * * 0,6`. Return None for anything else.
+    """Parse days and a time, such as `daily 03:00`, `sat,sun 10:30pm` or `30 22 * * 0,6`. Otherwise return None.
 
     The window begins at that time on these days, by the local clock.
     """

@@ -15,13 +15,16 @@ from orchestrator.errors import BadUsage, Refused
 from orchestrator.paths import replace_file, user_directory
 from orchestrator.schedule.job import EXAMPLE, Job, Scheduled, weekly
 from orchestrator.schedule.programs import check, run
+from orchestrator.suggest import ORCHESTRATOR
 
 _PREFIX = "orchestrator-schedule-"
 #: The first line of each file. Files without it are not ours, so never change it.
-_MARK = "# Written by `orchestrator schedule install`. `orchestrator schedule remove` deletes it.\n"
+_MARK = f"# Written by `{ORCHESTRATOR} schedule install`. `{ORCHESTRATOR} schedule remove` deletes it.\n"
+#: The playbook follows. It identifies the playbook of an installed unit, so never change it either.
+_DESCRIPTION = f"{ORCHESTRATOR} play "
 _SERVICE = """\
 [Unit]
-Description=orchestrator play {playbook}
+Description={description}
 Wants=network-online.target
 After=network-online.target
 
@@ -39,7 +42,7 @@ SuccessExitStatus=4
 """
 _TIMER = """\
 [Unit]
-Description=orchestrator play {playbook}
+Description={description}
 
 [Timer]
 OnCalendar={calendar}
@@ -80,24 +83,24 @@ class Systemd:
         stem = self._directory / (_PREFIX + re.sub(r"[^A-Za-z0-9_.-]", "-", Path(job.playbook).stem))
         service, timer = Path(f"{stem}.service"), Path(f"{stem}.timer")
         for path in (service, timer):
-            if path.exists() and _value(path, "Description") != f"orchestrator play {job.playbook}":
+            if path.exists() and _value(path, "Description") != _DESCRIPTION + job.playbook:
                 raise Refused(
                     f"{path} already exists, and is not for {job.playbook}",
                     remedy=f"rename the playbook. To list the schedules: {suggest.orchestrator('schedule show')}",
                 )
-        playbook = _plain(job.playbook)
+        description = _plain(_DESCRIPTION + job.playbook)
         variables = (f"Environment={_quoted(f'{name}={value}')}" for name, value in job.environment.items())
         # Source: systemd.service(5), "Command lines": `$` begins a variable in arguments, not in the program's path.
         argv = (job.argv[0], *(word.replace("$", "$$") for word in job.argv[1:]))
         text = _SERVICE.format(
-            playbook=playbook,
+            description=description,
             directory=_plain(job.directory),
             environment="\n".join(variables),
             command=" ".join(map(_quoted, argv)),
         )
         return {
             str(service): _MARK + text,
-            str(timer): _MARK + _TIMER.format(playbook=playbook, calendar=_plain(_calendar(job.at))),
+            str(timer): _MARK + _TIMER.format(description=description, calendar=_plain(_calendar(job.at))),
         }
 
     def install(self, job: Job) -> None:
@@ -148,7 +151,7 @@ class Systemd:
         """Return the schedules that are installed."""
         found = []
         for path in sorted(self._directory.glob(f"{_PREFIX}*.timer")):
-            if playbook := _value(path, "Description").removeprefix("orchestrator play "):
+            if playbook := _value(path, "Description").removeprefix(_DESCRIPTION):
                 shown = run(*self._systemctl, "show", "--property=NextElapseUSecRealtime", "--value", path.name)
                 at, last = _value(path, "OnCalendar"), self._last(path.with_suffix(".service"))
                 found.append(Scheduled(playbook, at, shown.stdout.strip(), last, str(path)))
@@ -206,7 +209,9 @@ def _calendar(at: str) -> str:
         return on_calendar(times)
     checked = run("systemd-analyze", "calendar", at)
     if checked.returncode not in (0, 127):
-        raise BadUsage(f'invalid --at "{at}"', remedy=f"for example --at '{EXAMPLE}'; see systemd.time(7) for all forms")
+        raise BadUsage(
+            f'invalid --at "{at}"', remedy=f"for example --at '{EXAMPLE}'; see systemd.time(7) for all forms"
+        )
     return at
 
 

@@ -6,7 +6,6 @@ import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from orchestrator.output.text import count
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_watches
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -15,6 +14,7 @@ from orchestrator.engine.runner import StepContext
 from orchestrator.errors import FactUnreadable, HostError, OrchestratorError
 from orchestrator.kube.causes import why_short
 from orchestrator.kube.model import Workload
+from orchestrator.output.text import count
 from orchestrator.steps.reachability import PodConnections, read_kubelet
 
 #: Clients of a restarted API server watch again within this time.
@@ -119,7 +119,7 @@ def _watches(reader: ClusterReader, step: Step[Any]) -> int | None:
 
 def missing_watches(before: int | None, now: int | None, waited_s: float) -> list[str]:
     """Return a problem if clients of a restarted API server have not resumed their watches yet."""
-    # A kubelet that does not watch its pods neither starts nor stops any: a drain would wait, with its node out of service.
+    # A kubelet that does not watch its pods neither starts nor stops any, so a drain would hang.
     # Source: client-go's reflectors retry after up to 30 s, doubled by jitter; seen: 55 s. Clients that are not back
     # after `WATCHES_RETURN_S` left for other reasons.
     if before is None or now is None or now >= before or waited_s > WATCHES_RETURN_S:

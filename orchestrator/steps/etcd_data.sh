@@ -27,7 +27,7 @@ entries() {
     ! -name moved ! -name ready
 }
 # `hand_over DIRECTORY OLD` gives new data the owner, mode and label of the old directory, if there is one. A service's
-# user always gets it: a manual restore may have left the old data owned by root. The parent directories must allow access.
+# user always gets it: a manual restore may have left the old data owned by root. Its parents must allow access.
 hand_over() {
   chmod 700 "$1"
   if [ -e "$2" ]; then

@@ -12,7 +12,6 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from orchestrator.text import elapsed
 from orchestrator.cluster.facts import pod_logs, queries
 from orchestrator.cluster.facts.host import parse_api, parse_endpoint
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
@@ -29,6 +28,7 @@ from orchestrator.steps.baseline import COMPARED, missing_pods, missing_watches,
 from orchestrator.steps.packages import host_facts, wanted_version
 from orchestrator.steps.reachability import PodConnections, kubelet_problems, pod_problems
 from orchestrator.steps.static_pods import describe_static_pods, outdated_static_pods, recovery_commands
+from orchestrator.text import elapsed
 
 #: Source: a kubelet renews its lease every 10 s; the node counts as lost after 40 s.
 NODE_LEASE_S = 20.0
@@ -88,7 +88,7 @@ class HealthGate:
         self._connections = connections
 
     def probe(self, reader: ClusterReader, step: Step[GateParams]) -> Facts:
-        """Read what is wrong, what `decide` compares with the baseline, and for how long everything has been healthy."""
+        """Read the problems, what `decide` compares with the baseline, and for how long the cluster was healthy."""
         compared: dict[str, Any] = {"daemons": [], "owners": {}, "budgets": {}, "watches": None, "members": {}}
         compared |= {"kubelet": {}, "pods": {}}
         if step.params.drain is not None and not self._drains(reader, step):
@@ -156,8 +156,9 @@ class HealthGate:
             self._clock.sleep(PAUSE_S)
             wrong = self.probe(writer, step)["wrong"]
         if lasts_s:
+            why = "; ".join(problems[:MOST_PROBLEMS])
             raise GoalNotReached(
-                f"{step.node}: not healthy after {elapsed(step.timeout_s or 0)}: {'; '.join(problems[:MOST_PROBLEMS])}\n"
+                f"{step.node}: not healthy after {elapsed(step.timeout_s or 0)}: {why}\n"
                 + describe_static_pods(writer, step.node),
                 remedy=recovery_commands(step, run.run, control_plane=True),
             )
@@ -271,7 +272,9 @@ def _check_components(reader: ClusterReader, step: Step[GateParams]) -> list[str
     if "etcd" in host.manifests and "etcd" not in host.components:
         problems.append(f"etcd on {step.node} is not running")
     outdated = () if problems else outdated_static_pods(reader, step.node)
-    return problems + [f"{name} on {step.node}: the pod or mirror pod does not match its manifest yet" for name in outdated]
+    return problems + [
+        f"{name} on {step.node}: the pod or mirror pod does not match its manifest yet" for name in outdated
+    ]
 
 
 def _check_api_servers(reader: ClusterReader, step: Step[GateParams]) -> list[str]:

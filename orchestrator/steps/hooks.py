@@ -108,11 +108,7 @@ class TidyHost:
 
     def decide(self, facts: Facts, step: Step[TidyParams], previous: Past) -> Decision:
         """Done when there are none. Before the run's first step there are none yet."""
-        return (
-            Needed("temporary files to remove")
-            if facts["left"] or not previous
-            else Done("no temporary files")
-        )
+        return Needed("temporary files to remove") if facts["left"] or not previous else Done("no temporary files")
 
     def apply(self, writer: ClusterWriter, step: Step[TidyParams], facts: Facts, run: StepContext) -> None:
         run.guard()

@@ -1,4 +1,4 @@
-# Let the API server reach kubelets (`kubectl logs`, `kubectl exec`) after etcd was restored to a time before kubeadm allowed
+# Let the API server reach kubelets (`kubectl logs`, `kubectl exec`) after a restore to a time before kubeadm allowed
 # it. Source: kubeadm since 1.33.12, 1.34.8, 1.35.5 and 1.36.1, `AllowAPIServerToAccessKubeletAPI`: the certificate
 # `apiserver-kubelet-client` no longer has a group. A ClusterRoleBinding replaces the group, and only `kubeadm init` and
 # `kubeadm upgrade apply` create that.

@@ -167,7 +167,9 @@ class SetPackageRepository:
         minors = {name for names in facts["sources"].values() for name in names}
         others = sorted(minors - {step.params.minor})
         if not others:
-            return Done(f"the repository is for {step.params.minor}" if minors else "the repository has all minor versions")
+            return Done(
+                f"the repository is for {step.params.minor}" if minors else "the repository has all minor versions"
+            )
         return Needed(f"switch from {', '.join(others)} to {step.params.minor}")
 
     def apply(self, writer: ClusterWriter, step: Step[RepositoryParams], facts: Facts, run: StepContext) -> None:

@@ -79,7 +79,7 @@ class PodConnections:
     def read(self, reader: ClusterReader, node: str, control_planes: Sequence[str]) -> Facts:
         """Read whether pods of the node answer another host, and whether pods elsewhere answer the node's host.
 
-        `asker` is the other host, a control plane node. `here` and `elsewhere` have the error of each application, or "".
+        `asker` is the other host, a control plane node. `here` and `elsewhere` have each workload's error, or "".
         `answering` has applications elsewhere that answer the other host, read only if nothing else answers.
         """
         with self._mutex:

@@ -31,7 +31,7 @@ def undo(run: str, plan: Plan, previous: Past) -> Plan:
 def undo_or_abandon(run: str, plan: Plan, previous: Past) -> Plan:
     """Return the plan of `undo --abandon`. If maintenance cannot be undone, its nodes still return to service.
 
-    Other runs that refuse an undo cannot be abandoned: they may have stopped components that only `resume` starts again.
+    Other runs that refuse an undo cannot be abandoned: only `resume` restarts the components that they stopped.
     """
     kind = run_kind(plan.kind)
     if not kind.undo:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Any
 
-from orchestrator.text import elapsed
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.plan import Decision, Done, Facts, Needed, Past, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.steps.health_gate import GateParams, HealthGate
+from orchestrator.text import elapsed
 
 
 class SoakParams(GateParams, frozen=True, kw_only=True):

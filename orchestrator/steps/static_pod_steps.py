@@ -60,7 +60,9 @@ class HostStep:
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
         answer = sections(reader.ask(step.node, RESTORE, *query_words(step.params)))
         if "end" not in answer:
-            raise FactUnreadable(f"{step.node}: the host's response is incomplete", remedy=f"check {step.node}, then resume")
+            raise FactUnreadable(
+                f"{step.node}: the host's response is incomplete", remedy=f"check {step.node}, then resume"
+            )
         return parse_static_pods(answer)
 
     def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
@@ -177,7 +179,10 @@ class StartStaticPods(HostStep):
             if n not in facts["manifests"] or n not in facts["processes"] or n in facts.get("kept_down", ())
         ]
         if not known:
-            return Blocked(f"{step.node} has no manifest for {', '.join(step.params.names)}", f"look for it in /etc/kubernetes on {step.node}")
+            return Blocked(
+                f"{step.node} has no manifest for {', '.join(step.params.names)}",
+                f"look for it in /etc/kubernetes on {step.node}",
+            )
         if not waiting and facts["halted"]:  # the command that stopped the kubelet was killed
             return Needed("start the kubelet")
         return Needed(f"start {', '.join(waiting)}") if waiting else Done(f"running: {', '.join(known)}")
