@@ -1,1 +1,1 @@
-"""Where the programs of Kubernetes on a host come from: apt, dnf, or plain files."""
+"""Where a host's Kubernetes binaries come from: apt, dnf, or plain files."""

@@ -1,2 +1,2 @@
-# Comes before an `install.sh`. Only apt has to be told that older versions are meant.
+# Comes before an `install.sh`. Only apt needs a flag to allow downgrades.
 downgrade=--allow-downgrades

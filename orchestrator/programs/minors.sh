@@ -1,4 +1,4 @@
-# Functions of awk: `masked` hides the credentials in URLs. `moved` changes minor versions to `to`, and collects them in
+# awk functions: `masked` hides the credentials in URLs. `moved` changes minor versions to `to`, and collects them in
 # `minors`.
 minors='
 function masked(text) { gsub(/\/\/[^\/@ \t]*@/, "//…@", text); return text }

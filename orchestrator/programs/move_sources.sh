@@ -1,5 +1,5 @@
-# `move_sources MINOR` changes the files of a `sources.sh` to the repository of that minor version. Each file is replaced at
-# once, keeps its owner and mode, and the old one stays beside it.
+# `move_sources MINOR` changes the files of a `sources.sh` to the repository of that minor version. Each file is replaced
+# atomically and keeps its owner and mode. The old one is kept next to it.
 # shellcheck disable=SC2154 # `sources.sh` sets `files`
 move_sources() {
   for file in $files; do

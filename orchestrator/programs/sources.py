@@ -1,4 +1,4 @@
-"""The sources of a host's programs. Each has a directory of scripts with equal names and arguments.
+"""The sources of a host's binaries. Each has a directory of scripts with the same names and arguments.
 
 | script          | does |
 |-----------------|------|
@@ -9,7 +9,7 @@
 | `repository.sh` | changes to the repository of another minor version |
 | `install.sh`    | installs newer or older versions, and leaves holds as they were |
 
-Plain files have no repository: `files/locations.py` tells what they offer, and `steps/stage_files.py` sends them.
+Plain files have no repository: `files/locations.py` finds them, and `steps/stage_files.py` sends them.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from orchestrator.shell import script
 
 @dataclass(frozen=True, slots=True)
 class ProgramSource:
-    """One way to get programs onto a host."""
+    """One way to get binaries onto a host."""
 
     name: str  # as `HostFacts.source`, and the directory of the scripts
-    checks: str  # commands that show why an installation fails, for remedies
+    checks: str  # commands that show why an installation fails, for hints
     versions: str  # a command that lists the versions that a host can get
 
     @property

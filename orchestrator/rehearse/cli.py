@@ -12,6 +12,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
+from orchestrator import suggest
 from orchestrator.cli import command_line, github
 from orchestrator.cli.command_line import options_of, root_command
 from orchestrator.cli.context import application
@@ -33,13 +34,14 @@ from orchestrator.rehearse import output, production
 from orchestrator.rehearse.command import REPOSITORY, Rehearsal, Settings, check_upgrades
 from orchestrator.rehearse.copy import read_production
 from orchestrator.rehearse.production import Production
-from orchestrator.rehearse.steps import rehearsed
+from orchestrator.rehearse.steps import BINARIES, rehearsed
 from orchestrator.runs import markdown
 from orchestrator.runs.schema import RunDetails
 
 UPGRADE = "upgrade"
-#: A larger file is something else. A cluster of 1,000 nodes and 5,000 applications has 10 MB.
+#: A larger file is not a saved cluster: one with 1,000 nodes and 5,000 workloads takes 10 MB.
 MOST_BYTES = 64 << 20
+_COPY = "Cluster copy"
 _FORMATS = {".html": "html", ".md": "markdown", ".xml": "junit", ".txt": "text"}
 
 
@@ -51,69 +53,92 @@ def complete_what(incomplete: str) -> list[str]:
 @command(
     "orchestrator rehearse upgrade --to 1.37 --report rehearsal.html",
     "orchestrator rehearse upgrade --to 1.37 -- --max-unavailable=2",
-    "orchestrator rehearse upgrade --to 1.37.2 -- --files=./release",
     "orchestrator rehearse maintenance -e version=1.37",
     "orchestrator rehearse --save prod.json",
+    exits={
+        0: "The rehearsal passed",
+        11: "The copy could not be created",
+        20: "The rehearsal failed, or this cluster cannot be copied",
+        30: "The copy did not become ready in time",
+        130: "Interrupted",
+    },
 )
 def rehearse(
     what: Annotated[
         str | None,
-        typer.Argument(metavar="WHAT", help="upgrade, or a playbook.", autocompletion=complete_what),
+        typer.Argument(metavar="WHAT", help="`upgrade`, or a playbook.", autocompletion=complete_what),
     ] = None,
     flags: Annotated[
-        list[str] | None, typer.Argument(metavar="FLAGS", help="After `--`: flags of `upgrade apply`.")
+        list[str] | None, typer.Argument(metavar="FLAGS", help="Flags for `upgrade apply`, after `--`.")
     ] = None,
     *,
     to: Annotated[
-        str, typer.Option("--to", metavar="VERSION", help="For upgrade: the version.", show_default="next minor")
+        str, typer.Option("--to", metavar="VERSION", help="The version to upgrade to.", show_default="next minor")
     ] = "",
     variable: Annotated[
-        list[str] | None, typer.Option("--var", "-e", metavar="NAME=VALUE", help="Set a variable. Can be repeated.")
+        list[str] | None,
+        typer.Option("--var", "-e", metavar="NAME=VALUE", help="Set a playbook variable. Can be repeated."),
     ] = None,
-    save: Annotated[
-        Path | None, typer.Option("--save", metavar="FILE", help="Only write to a file what a rehearsal must know.")
-    ] = None,
-    saved: Annotated[
-        Path | None, typer.Option("--saved", metavar="FILE", help="Copy a saved cluster. No kubeconfig is needed.")
-    ] = None,
-    max_nodes: Annotated[int, typer.Option("--max-nodes", min=1, help="Most nodes of the copy.")] = 5,
-    node_image: Annotated[
-        str, typer.Option("--node-image", metavar="IMAGE", help="Of kind.", show_default="kindest/node")
-    ] = "",
-    packages: Annotated[
-        str, typer.Option("--packages", metavar="URL", help="Kubernetes' packages; {minor} is such as 1.37.")
-    ] = REPOSITORY,
     report: Annotated[
         Path | None, typer.Option("--report", metavar="FILE", help="Write a report: .html, .md, .xml (JUnit) or .txt.")
     ] = None,
-    keep: Annotated[bool, typer.Option("--keep", help="Leave the copy there, to look into it.")] = False,
+    save: Annotated[
+        Path | None,
+        typer.Option("--save", metavar="FILE", help="Save a description of the cluster for --saved, and exit."),
+    ] = None,
+    saved: Annotated[
+        Path | None,
+        typer.Option("--saved", metavar="FILE", help="Copy the cluster described in this file. Needs no kubeconfig."),
+    ] = None,
+    max_nodes: Annotated[
+        int,
+        typer.Option("--max-nodes", metavar="N", min=1, rich_help_panel=_COPY, help="The maximum number of nodes."),
+    ] = 5,
+    node_image: Annotated[
+        str,
+        typer.Option(
+            "--node-image", metavar="IMAGE", show_default="kindest/node", rich_help_panel=_COPY,
+            help="The kind node image to use.",
+        ),
+    ] = "",
+    package_repo: Annotated[
+        str,
+        typer.Option(
+            "--package-repo", "--packages", metavar="URL", show_default="pkgs.k8s.io", rich_help_panel=_COPY,
+            help="The apt repository for Kubernetes. {minor} is replaced with a version such as 1.37.",
+        ),
+    ] = REPOSITORY,
+    keep_cluster: Annotated[
+        bool,
+        typer.Option("--keep-cluster", "--keep", rich_help_panel=_COPY, help="Keep the copy afterwards, to inspect."),
+    ] = False,
     common: Common,
-) -> None:
-    """Run an upgrade or a playbook on a copy of the cluster, and tell how that went.
+) -> None:  # fmt: skip
+    """Run an upgrade or a playbook on a disposable copy of the cluster, and report the result.
 
-    The cluster is only read. The copy is made with kind on this machine: with the same versions, labels, taints, flags,
-    budgets and applications, whose containers do nothing.
+    Your cluster is only read. The copy is a kind cluster on this machine, with the same versions, labels, taints,
+    control plane flags, PDBs and workloads. Its pods run a placeholder container instead of your images.
     """
     for flag, file in (("--save", save), ("--report", report)):
         if file:
             check_output_file(file, flag)
     if save:
-        known = _known(common, saved)
+        known = _read_cluster(common, saved)
         replace_file(save, msgspec.json.format(msgspec.json.encode(known)))
-        say(f"saved {count(len(known.nodes), 'node')} and {count(len(known.applications), 'application')} in {save}")
+        say(f"Saved {count(len(known.nodes), 'node')} and {count(len(known.applications), 'workload')} to {save}")
         return
     if what is None:
-        raise BadUsage(
-            "nothing to rehearse is named", remedy="orchestrator rehearse upgrade --to VERSION, or a playbook"
-        )
+        example = suggest.orchestrator("rehearse upgrade")
+        raise BadUsage("nothing to rehearse: WHAT is missing", remedy=f"pass a playbook, or run: {example}")
     if report and report.suffix not in _FORMATS:
-        raise BadUsage(f"--report={report} has no known format", remedy=f"end it with one of {', '.join(_FORMATS)}")
+        raise BadUsage(f'invalid --report "{report}": unknown format', remedy=f"use one of {', '.join(_FORMATS)}")
     tasks = _upgrade(to, flags or ()) if what == UPGRADE else _playbook(what, to, flags, variable or ())
-    known = _known(common, saved)
+    known = _read_cluster(common, saved)
     check_upgrades(known, tasks)
-    # `--files` is for hosts without packages, as kind's nodes are.
-    repository = "" if any("files" in task.flags for task in tasks) else packages
-    rehearsal = Rehearsal(known, Settings(max_nodes, node_image, repository, keep), SystemClock(), say)
+    # Binaries are for hosts without packages, which is what kind's nodes are.
+    uses_binaries = any(task.command.startswith("upgrade ") and task.flags.keys() & BINARIES for task in tasks)
+    repository = "" if uses_binaries else package_repo
+    rehearsal = Rehearsal(known, Settings(max_nodes, node_image, repository, keep_cluster), SystemClock(), say)
     steps, left_out = rehearsed(
         tasks, lambda name: options_of(name.split()), rehearsal.plan.names, str(rehearsal.backups)
     )
@@ -126,21 +151,21 @@ def rehearse(
         raise typer.Exit(Refused.exit_code)
 
 
-def _report(run: RunDetails, path: Path | None, wrong: Sequence[str]) -> None:
+def _report(run: RunDetails, path: Path | None, problems: Sequence[str]) -> None:
     if path:
         replace_file(path, import_module(f"orchestrator.runs.{_FORMATS[path.suffix]}").render(run).encode())
     if os.environ.get(github.SUMMARY):
         github.add_summary(markdown.render(run).encode())
-        for problem in wrong:
+        for problem in problems:
             github.annotate(problem)
 
 
-def _known(common: Common, saved: Path | None) -> Production:
+def _read_cluster(common: Common, saved: Path | None) -> Production:
     if saved is None:
         app = application(common, live=False)
         choice = app.session.choice
         return read_production(ApiObjects(app.session, app.clock, app.sink), choice.context or choice.cluster or "prod")
-    remedy = "write one with: orchestrator rehearse --save FILE"
+    remedy = f"to create one: {suggest.orchestrator('rehearse --save FILE')}"
     try:
         with saved.open("rb") as file:
             content = file.read(MOST_BYTES + 1)
@@ -148,27 +173,27 @@ def _known(common: Common, saved: Path | None) -> Production:
             raise BadUsage(f"{saved} is larger than {MOST_BYTES >> 20} MiB", remedy=remedy)
         return production.load(content)
     except OSError as err:
-        raise BadUsage(f"{saved} cannot be read: {err.strerror}", remedy=remedy) from err
+        raise BadUsage(f"cannot read {saved}: {err.strerror}", remedy=remedy) from err
     except ValueError as err:
-        raise BadUsage(f"{saved} is no saved cluster: {err}", remedy=remedy) from err
+        raise BadUsage(f"{saved} is not a saved cluster: {err}", remedy=remedy) from err
 
 
 def _upgrade(to: str, flags: Sequence[str]) -> list[Task]:
     words = ("upgrade", "apply", *([f"--to={to}"] if to else []), *flags)
-    if wrong := usage_mistake(words):
-        raise BadUsage(wrong, remedy="orchestrator upgrade apply --help")
+    if mistake := usage_mistake(words):
+        raise BadUsage(mistake, remedy=suggest.orchestrator("upgrade apply --help"))
     task = spelled_out(root_command(), Task(0, UPGRADE, "upgrade apply"), words)
     if refused := [flag for flag in task.flags if f"--{flag}" in OF_PLAY - {"--window"}]:
         raise BadUsage(
-            f"--{refused[0]} is no flag for the copy",
-            remedy="leave it out: the copy has a kubeconfig of its own, and nobody is asked",
+            f"--{refused[0]} cannot be used in a rehearsal",
+            remedy="remove it: the copy has its own kubeconfig, and runs without confirmation",
         )
     return [task]
 
 
 def _playbook(what: str, to: str, flags: Sequence[str] | None, variables: Sequence[str]) -> Sequence[Task]:
     if to or flags:
-        raise BadUsage("--to and flags are for `rehearse upgrade`", remedy="give variables of a playbook with -e")
+        raise BadUsage("--to and flags after `--` only apply to `rehearse upgrade`", remedy="set playbook variables with -e NAME=VALUE")
     playbook, words = read_playbook(playbook_path(what), given_variables(variables))
     return [
         spelled_out(root_command(), task, words[number]) if task.command else task
@@ -177,7 +202,7 @@ def _playbook(what: str, to: str, flags: Sequence[str] | None, variables: Sequen
 
 
 def spelled_out(root: Any, task: Task, words: Sequence[str]) -> Task:
-    """Return a step with the full names of its flags, and its arguments without a key."""
+    """Return a step with each flag under its primary name, and positional arguments under an empty key."""
     parsed = command_line.parse(root, words)
     flags: dict[str, tuple[Text, ...]] = {}
     for argument in parsed.arguments if parsed else ():

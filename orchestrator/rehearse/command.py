@@ -1,4 +1,4 @@
-"""Rehearse: make a copy of a cluster, run a playbook on it, and tell how that went."""
+"""Create a copy of a cluster, run a playbook on it, and report the result."""
 
 from __future__ import annotations
 
@@ -42,29 +42,30 @@ from orchestrator.rehearse.production import Production
 from orchestrator.runs.availability import availability, unwatched_s
 from orchestrator.runs.recorder import AvailabilityRecorder
 from orchestrator.runs.schema import RunDetails
+from orchestrator.text import elapsed
 
-#: The name of the copy. There is one rehearsal at a time: two would share the machine, and disturb each other's times.
+#: The name of the copy. Only one rehearsal runs at a time, because two would distort each other's timings.
 NAME = "rehearsal"
 _VERSION = re.compile(r"\d+\.\d+\.\d+", re.ASCII)
-#: What the errors of a run end with.
-_GO_ON = ("go on:", "go back:")
-#: Variables that name the real hosts and destinations, and where reports of real runs go.
+#: Suggestions that need the run's journal or the copy, which are both gone after a rehearsal.
+_NEEDS_COPY = re.compile(r"(?!error:).*: +(kubectl )?orchestrator (resume|undo|runs show|upgrade rollback)\b")
+#: Environment variables that point to the real cluster, its backups and its CI reports.
 _NOT_FOR_COPY = ("ORCHESTRATOR_", "KUBECONFIG", "GITHUB_STEP_SUMMARY")
 REPOSITORY = "https://pkgs.k8s.io/core:/stable:/v{minor}/deb/"
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """How to make the copy."""
+    """How to create the copy."""
 
-    most_nodes: int  # have no more nodes
-    image: str  # kind's node image; "" for the one of the cluster's version
-    repository: str  # the URL of Kubernetes' packages, with `{minor}` in it; "" to keep the image's programs
-    keep: bool  # leave the copy there
+    max_nodes: int
+    image: str  # kind's node image; "" for the one that matches the cluster's version
+    repository: str  # the URL of the Kubernetes packages, containing `{minor}`; "" to keep the image's binaries
+    keep: bool  # do not delete the copy afterwards
 
 
 def check_upgrades(known: Production, tasks: Iterable[Task]) -> None:
-    """Raise Refused if a step would upgrade a cluster that kubeadm does not manage. That needs no copy to find out."""
+    """Raise Refused if a step would upgrade a cluster that kubeadm does not manage, before a copy is created."""
     if any(task.command.startswith("upgrade ") for task in tasks):
         check_kubeadm_upgrades([replace(Node.at(node.name, ""), labels=node.labels) for node in known.nodes])
 
@@ -74,15 +75,15 @@ class Rehearsal:
 
     def __init__(self, known: Production, settings: Settings, clock: Clock, say: Callable[[str], None]) -> None:
         if not any(node.control_plane for node in known.nodes):
-            raise Refused(f"{known.name} shows no control planes", remedy="only clusters of kubeadm can be rehearsed")
+            raise Refused(f"{known.name} has no control plane nodes", remedy="only kubeadm clusters can be rehearsed")
         if others := [node.version for node in known.nodes if not _VERSION.fullmatch(node.version)]:
             raise Refused(
-                f"{known.name} has Kubernetes {others[0]}, which is not in Kubernetes' own packages",
-                remedy="only clusters of kubeadm can be rehearsed",
+                f"{known.name} runs Kubernetes {others[0]}, which is not an upstream release",
+                remedy="only kubeadm clusters can be rehearsed",
             )
         self.directory = user_directory("XDG_STATE_HOME", ".local", "state") / NAME
         self.backups = self.directory / "backups"
-        self.plan: CopyPlan = copy_plan.plan(known, NAME, settings.most_nodes)
+        self.plan: CopyPlan = copy_plan.plan(known, NAME, settings.max_nodes)
         self.left_out: list[str] = []  # how the copy differs from the plan
         self._known = known
         self._settings = settings
@@ -92,27 +93,27 @@ class Rehearsal:
 
     @contextlib.contextmanager
     def copy(self) -> Iterator[Session]:
-        """Make the copy, and delete it at the end. Return the connection to it."""
+        """Create the copy, yield a connection to it, and delete it afterwards."""
         self._cluster.check()
         self.directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         with (self.directory.parent / f"{NAME}.lock").open("w") as lock:
             try:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError as err:
-                raise Refused("another rehearsal is under way on this machine", remedy="wait for its end") from err
+                raise Refused("another rehearsal is running on this machine", remedy="wait for it to finish") from err
             shutil.rmtree(self.directory, ignore_errors=True)
             self.directory.mkdir(mode=0o700)
             try:
-                yield self._made()
+                yield self._create()
             finally:
-                self._leave()
+                self._clean_up()
 
-    def _leave(self) -> None:
-        """Delete the copy. A failure must not hide how the rehearsal went."""
+    def _clean_up(self) -> None:
+        """Delete the copy. A failure must not hide the result of the rehearsal."""
         if self._settings.keep:
-            self._say(f"the copy is still there: export KUBECONFIG={self._cluster.kubeconfig}")
+            self._say(f"Keeping the copy. To use it: export KUBECONFIG={self._cluster.kubeconfig}")
         else:
-            self._say("deleting the copy")
+            self._say("Deleting the copy")
             try:
                 with stopping(lambda _: None):  # CI systems send several signals to a job that is cancelled
                     self._cluster.delete()
@@ -120,13 +121,13 @@ class Rehearsal:
                 self._say(f"warning: {err}")
             else:
                 return
-        self._say(f"delete it with: kind delete cluster --name {NAME}")
+        self._say(f"To delete it: kind delete cluster --name {NAME}")
 
-    def _made(self) -> Session:
+    def _create(self) -> Session:
         version = self.plan.version
         roles = ["control-plane" if node.control_plane else "worker" for node in self.plan.nodes.values()]
         image = self._settings.image or self._cluster.image(version)
-        self._say(f"creating {count(len(roles), 'node')} from {image}")
+        self._say(f"Creating {count(len(roles), 'node')} from {image}")
         for why in self._cluster.shortcomings(len(roles)):
             self._say(f"warning: {why}")
         self._cluster.create(roles, image)
@@ -135,14 +136,14 @@ class Rehearsal:
             self._cluster, ApiObjects(connected, self._clock, NullSink()), self._known, self.plan, self._clock
         )
         if self._settings.repository:
-            self._say(f"installing the packages of Kubernetes {version}")
+            self._say(f"Installing the Kubernetes {version} packages")
             copy.install(self._settings.repository)
         self._match_versions(copy)
         copy.set_flags()
-        self._say(f"starting {count(len(self.plan.applications), 'application')}, for up to {READY_S:.0f} s")
+        self._say(f"Starting {count(len(self.plan.applications), 'workload')} (up to {elapsed(READY_S)})")
         copy.fill()
         for name in copy.wait():
-            self._say(f"warning: {name} is not ready on the copy after {READY_S:.0f} s")
+            self._say(f"warning: {name} is not ready on the copy after {elapsed(READY_S)}")
         return connected
 
     def _match_versions(self, copy: ClusterCopy) -> None:
@@ -152,13 +153,13 @@ class Rehearsal:
             return
         version, of_image = self.plan.version, next(iter(others.values()))
         if self._settings.repository:
-            self._say(f"upgrading the copy's control plane from {of_image} to {version}")
+            self._say(f"Upgrading the copy's control plane from {of_image} to {version}")
             copy.match_versions(others)
         else:
             self.left_out.append(f"version {version}: with --files, the copy starts at the node image's {of_image}")
 
     def run(self, api: Session, steps: Sequence[dict[str, Any]], title: str) -> RunDetails:
-        """Run the steps on the copy, as `play` does. Return how that went."""
+        """Run the steps on the copy with `play`, and return the result."""
         began = self._clock.wall()
         with AvailabilityRecorder(api, EventLog(self.directory, NullSink(), self._clock)):
             code, error = self._play(steps, title)
@@ -186,7 +187,7 @@ class Rehearsal:
         )
 
     def _play(self, steps: Sequence[dict[str, Any]], title: str) -> tuple[int, str]:
-        """Return the exit code, and what was written from the first error on."""
+        """Return the exit code, and the output from the first error onwards."""
         playbook = self.directory / "playbook.yaml"
         playbook.write_text(json.dumps({"name": title, "steps": steps}, indent=1), encoding="utf-8")  # JSON is YAML
         argv = own_command("play", str(playbook), "--yes", f"--kubeconfig={self._cluster.kubeconfig}")
@@ -197,7 +198,7 @@ class Rehearsal:
         ) as program:
             try:
                 for line in program.stdout or ():
-                    if not self._settings.keep and line.startswith(_GO_ON):  # the copy will be gone
+                    if not self._settings.keep and _NEEDS_COPY.match(line):
                         continue
                     if errors or line.startswith("error:"):
                         errors.append(line)
@@ -223,7 +224,7 @@ class Rehearsal:
         return run.runs
 
     def _environment(self) -> dict[str, str]:
-        """Return an environment without this user's settings: they name the real hosts and destinations."""
+        """Return an environment without this user's settings, which point to the real hosts and destinations."""
         settings = self.directory / "settings.yaml"
         settings.touch()
         kept = {name: value for name, value in os.environ.items() if not name.startswith(_NOT_FOR_COPY)}

@@ -1,4 +1,4 @@
-"""Make a copy of a cluster: the same versions, labels, taints, flags, budgets and applications."""
+"""Turn a kind cluster into a copy: the same versions, labels, taints, flags, PDBs and workloads."""
 
 from __future__ import annotations
 
@@ -14,15 +14,16 @@ from orchestrator.rehearse import production
 from orchestrator.rehearse.copy_plan import CopyPlan, version_key
 from orchestrator.rehearse.kind import KindCluster
 from orchestrator.rehearse.production import APPLICATIONS, BUDGETS, KUBEADM_CONFIG, Production
+from orchestrator.text import elapsed
 
 _MANIFESTS = "/etc/kubernetes/manifests"
 _PAUSE_S = 2.0
-#: How long control planes take to start again with other flags, and applications to start.
+#: How long to wait for the control plane to restart with new flags, and for workloads to start.
 READY_S = 300.0
 
 
 def read_production(api: ApiObjects, name: str) -> Production:
-    """Read what a rehearsal needs to know of a cluster. Nothing is changed."""
+    """Read what a rehearsal needs to know about a cluster. Nothing is changed."""
     pods = api.listed(*production.CONTROL_PLANE_PODS)
     config = (api.found(KUBEADM_CONFIG) or {}).get("data", {}).get("ClusterConfiguration", "")
     return Production(
@@ -37,7 +38,7 @@ def read_production(api: ApiObjects, name: str) -> Production:
 
 
 class ClusterCopy:
-    """Fills a new cluster of kind with a copy of `known`."""
+    """Fills a new kind cluster with a copy of `known`."""
 
     def __init__(self, cluster: KindCluster, api: ApiObjects, known: Production, plan: CopyPlan, clock: Clock) -> None:
         self._cluster = cluster
@@ -78,8 +79,8 @@ class ClusterCopy:
             cluster_version = version
 
     def set_flags(self) -> None:
-        """Give control planes the same flags: in kubeadm's settings, and in manifests that were edited by hand."""
-        # By the API: whoever makes a cluster may change everything in it.
+        """Copy the control plane flags: those in kubeadm's configuration, and manual edits of the manifests."""
+        # The kubeconfig of a new kind cluster has admin rights.
         config = self._api.found(KUBEADM_CONFIG) or {}
         changed = production.with_arguments(config["data"]["ClusterConfiguration"], self._known.arguments)
         self._api.merge(KUBEADM_CONFIG, {"data": {"ClusterConfiguration": changed}})
@@ -91,7 +92,7 @@ class ClusterCopy:
                 if new != manifest:
                     self._cluster.write(name, path, new)
                     restarted = partial(self._runs_with, name, component, flags)
-                    self._wait(f"{component} of {name} with the flags of {node.name}", restarted)
+                    self._wait(f"{component} on {name} (with the flags of {node.name})", restarted)
 
     def _runs_with(self, node: str, component: str, flags: Mapping[str, str]) -> bool:
         pod = self._api.found(f"/api/v1/namespaces/kube-system/pods/{component}-{node}") or {}
@@ -103,11 +104,11 @@ class ClusterCopy:
         )
 
     def fill(self) -> None:
-        """Give nodes their labels and taints, and create budgets and applications."""
+        """Give nodes their labels and taints, and create the PDBs and workloads."""
         for name, node in self._plan.nodes.items():
             spec = {"taints": node.taints, "unschedulable": node.cordoned}
             self._api.merge(f"/api/v1/nodes/{name}", {"metadata": {"labels": node.labels}, "spec": spec})
-        image = self._stand_in()
+        image = self._placeholder_image()
         objects = [
             *self._known.budgets,
             *(self._plan.renamed(_with_image(each, image)) for each in self._plan.applications),
@@ -119,9 +120,9 @@ class ClusterCopy:
             self._api.created(f"/apis/{group}/namespaces/{each['metadata']['namespace']}/{plural}", each)
 
     def wait(self) -> list[str]:
-        """Wait until all applications are ready. Return those that do not become ready on the copy."""
+        """Wait until all workloads are ready. Return those that do not become ready on the copy."""
         try:
-            self._wait("applications", lambda: not self._waiting())
+            self._wait("the workloads", lambda: not self._waiting())
         except GoalNotReached:
             return self._waiting()
         return []
@@ -134,8 +135,8 @@ class ClusterCopy:
             if not _ready(item)
         ]
 
-    def _stand_in(self) -> str:
-        """Return an image that every node has, and that runs until it is stopped: Kubernetes' own for empty pods."""
+    def _placeholder_image(self) -> str:
+        """Return an image that every node has, and that runs until it is stopped: the pause image."""
         node = self._api.found(f"/api/v1/nodes/{next(iter(self._plan.nodes))}") or {}
         images = [name for each in node["status"].get("images", []) for name in each.get("names", [])]
         return next((name for name in images if "/pause" in name and "@" not in name), "registry.k8s.io/pause:3.10")
@@ -145,13 +146,15 @@ class ClusterCopy:
         while not ready():
             if self._clock.now() > end:
                 raise GoalNotReached(
-                    f"the copy has no {what} after {READY_S:.0f} s", remedy="look into it: rehearse with --keep"
+                    f"timed out after {elapsed(READY_S)} waiting for {what} on the copy",
+                    remedy="keep the copy, so that you can inspect it",
+                    with_flags=("--keep-cluster",),
                 )
             self._clock.sleep(_PAUSE_S)
 
 
 def _with_image(application: Mapping[str, Any], image: str) -> dict[str, Any]:
-    """Return an application that can run: with a container that does nothing."""
+    """Return a workload with a placeholder container, so that it can run."""
     spec = application["spec"]
     pod = {**spec["template"]["spec"], "containers": [{"name": "stand-in", "image": image}]}
     return {**application, "spec": {**spec, "template": {**spec["template"], "spec": pod}}}

@@ -1,4 +1,4 @@
-"""Choose what a copy of a cluster has: some nodes of each sort, and the applications that fit on them. Pure."""
+"""Choose what goes into a copy: some nodes of each type, and the workloads that fit on them. Pure."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 from orchestrator.rehearse.production import Production, ProductionNode
 
-#: A kubelet runs 110 pods by default; the rest is for system pods, and for those that move.
+#: A kubelet runs 110 pods by default; the rest is for system pods, and for pods that a drain moves.
 PODS_OF_A_NODE = 60
 _MOST_CONTROL_PLANES = 3
 
@@ -17,20 +17,20 @@ _MOST_CONTROL_PLANES = 3
 class CopyPlan:
     """A copy of a cluster."""
 
-    #: The name of a node of the copy -> the node that it stands for. Control planes come first.
+    #: Node name in the copy -> the real node that it represents. Control plane nodes come first.
     nodes: Mapping[str, ProductionNode]
-    names: Mapping[str, str]  # each node of the cluster -> its copy, or that of a node of the same sort
-    applications: Sequence[Mapping[str, Any]]  # the objects of the applications that fit
-    left_out: int  # how many applications do not fit
+    names: Mapping[str, str]  # each real node -> its copy, or the copy of a node of the same type
+    applications: Sequence[Mapping[str, Any]]  # the workloads that fit
+    left_out: int  # how many workloads do not fit
 
     @property
     def version(self) -> str:
-        """The oldest version of a control plane."""
+        """The oldest version of a control plane node."""
         versions = (node.version for node in self.nodes.values() if node.control_plane)
         return min(versions, key=version_key)
 
     def renamed(self, value: Any) -> Any:
-        """Return a value of an object with the names of the copy's nodes."""
+        """Return a JSON value with real node names replaced by those of the copy."""
         if isinstance(value, dict):
             return {key: self.renamed(each) for key, each in value.items()}
         if isinstance(value, (list, tuple)):
@@ -53,7 +53,7 @@ def plan(production: Production, name: str, most: int) -> CopyPlan:
              for number, node in zip(("", *range(2, len(chosen) + 1)), chosen, strict=False)}  # fmt: skip
     names: dict[str, str] = {}
     for node in production.nodes:
-        same = [copy for copy, of in nodes.items() if _sort(of) == _sort(node)]
+        same = [copy for copy, of in nodes.items() if _node_type(of) == _node_type(node)]
         alike = same or [copy for copy, of in nodes.items() if of.control_plane == node.control_plane]
         exact = [copy for copy in alike if nodes[copy] is node]
         names[node.name] = (exact or [alike[len(names) % len(alike)]])[0]
@@ -61,24 +61,24 @@ def plan(production: Production, name: str, most: int) -> CopyPlan:
     return CopyPlan(nodes, names, applications, len(production.applications) - len(applications))
 
 
-def _sort(node: ProductionNode) -> object:
-    """Return what nodes of the same sort have in common."""
+def _node_type(node: ProductionNode) -> object:
+    """Return what nodes of the same type have in common."""
     return node.control_plane, sorted(node.labels.items()), [sorted(taint.items()) for taint in node.taints]
 
 
 def _some_of_each(nodes: Sequence[ProductionNode], most: int) -> list[ProductionNode]:
-    """Choose nodes: one of each sort, then the next of each sort. Cordoned nodes come last: they have no room."""
+    """Choose nodes: one of each type, then a second of each type, and so on. Cordoned nodes come last."""
     seen: list[object] = []
     order = []
     for place, node in sorted(enumerate(nodes), key=lambda each: each[1].cordoned):
-        sort = _sort(node)
-        order.append((seen.count(sort), place))
-        seen.append(sort)
+        node_type = _node_type(node)
+        order.append((seen.count(node_type), place))
+        seen.append(node_type)
     return [nodes[place] for _, place in sorted(sorted(order)[:most], key=lambda each: each[1])]
 
 
 def _fitting(production: Production, room: int) -> list[Mapping[str, Any]]:
-    """Choose the applications that fit, those in namespaces with budgets first. DaemonSets always fit."""
+    """Choose the workloads that fit, starting with namespaces that have PDBs. DaemonSets always fit."""
     guarded = {budget["metadata"]["namespace"] for budget in production.budgets}
     chosen: list[Mapping[str, Any]] = []
     by_need = sorted(

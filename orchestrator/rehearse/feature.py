@@ -4,7 +4,7 @@ from orchestrator.features import Command, Feature
 from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
-    commands=(Command("rehearse", "Run an upgrade or a playbook on a copy", "rehearse.cli:rehearse"),),
+    commands=(Command("rehearse", "Run an upgrade or a playbook on a copy of the cluster", "rehearse.cli:rehearse"),),
     permissions={
         "rehearse": (
             *need.FINDING,

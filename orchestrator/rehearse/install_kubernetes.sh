@@ -1,5 +1,5 @@
 # $1 the repository of a minor version; $2 the version, such as 1.36.3
-# Nodes of kind have the programs of Kubernetes as plain files. An upgrade changes packages, as on real nodes.
+# kind's nodes have unpackaged binaries. Install packages, so that the upgrade works as it does on real nodes.
 set -eu
 key=/etc/apt/keyrings/rehearsal.asc
 mkdir -p -m 755 /etc/apt/keyrings

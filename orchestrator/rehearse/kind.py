@@ -1,4 +1,4 @@
-"""Create and delete the clusters of rehearsals, with kind and a container engine."""
+"""Create and delete the cluster for a rehearsal, with kind and a container engine."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from orchestrator.shell import script
 
 _INSTALL = script(__file__, "install_kubernetes.sh")
 _MATCH_VERSION = script(__file__, "match_version.sh")
-#: What registries answer for a tag that does not exist. Source: distribution's `manifest unknown`; docker's own texts.
+#: What registries respond for a tag that does not exist. Source: distribution's `manifest unknown`; docker's own texts.
 _NO_IMAGE = re.compile(r"manifest (for .* )?(unknown|not found)|: not found|No such (image|manifest)", re.IGNORECASE)
 _LAST_LINES = 12
 _WATCHES = Path("/proc/sys/fs/inotify/max_user_instances")
@@ -29,7 +29,7 @@ _EVERYWHERE = "0.0.0.0"  # noqa: S104  only the nodes of a copy, which has no se
 
 
 class KindCluster:
-    """A cluster of kind. Its kubeconfig is in `directory`."""
+    """A kind cluster. Its kubeconfig is in `directory`."""
 
     def __init__(self, name: str, directory: Path) -> None:
         self.name = name
@@ -41,11 +41,11 @@ class KindCluster:
         self._engine_host = urlsplit(os.environ.get("DOCKER_HOST", "")).hostname or ""
 
     def check(self) -> None:
-        """Refuse to begin without the programs."""
+        """Raise BadUsage unless kind and a container engine are installed."""
         for program in ("kind", self._engine):
             if shutil.which(program) is None:
                 raise BadUsage(
-                    f"a rehearsal needs {program}, which is not on this machine",
+                    f"a rehearsal needs {program}, which is not installed",
                     remedy=f"install {program}: https://kind.sigs.k8s.io/docs/user/quick-start",
                 )
 
@@ -53,7 +53,7 @@ class KindCluster:
         """Return kind's node image of a version, or of the next older patch version that was published."""
         minor, _, patch = version.rpartition(".")
         for older in range(int(patch), -1, -1):
-            # Whole: podman has no default registry.
+            # Fully qualified, because podman has no default registry.
             image = f"docker.io/kindest/node:v{minor}.{older}"
             known = _run([self._engine, "image", "inspect", image])
             pulled = known if known.returncode == 0 else _run([self._engine, "pull", "--quiet", image])
@@ -61,12 +61,12 @@ class KindCluster:
                 return image
             if not _NO_IMAGE.search(pulled.stderr):
                 raise _failed(
-                    pulled, f"{image} cannot be pulled", "see the lines above, or name a mirror: --node-image"
+                    pulled, f"cannot pull {image}", "fix the error above, or use a mirror with --node-image IMAGE"
                 )
-        raise CommandFailed(f"kind has no node image for Kubernetes {version}", remedy="name one with --node-image")
+        raise CommandFailed(f"kind has no node image for Kubernetes {version}", remedy="pass one with --node-image IMAGE")
 
     def create(self, roles: Sequence[str], image: str) -> None:
-        """Create the cluster, instead of one that an earlier rehearsal left behind."""
+        """Create the cluster, replacing any that an earlier rehearsal left behind."""
         self.delete()
         settings = {
             "kind": "Cluster",
@@ -78,7 +78,7 @@ class KindCluster:
         argv = ["kind", "create", "cluster", f"--name={self.name}", f"--config={self._settings}", f"--image={image}"]
         created = _run([*argv, f"--kubeconfig={self.kubeconfig}", "--wait=3m"])
         if created.returncode:
-            newer = "see the lines above; new node images need a new kind: kind version"
+            newer = "see the error above. Recent node images need a recent kind; to check yours: kind version"
             raise _failed(created, "kind could not create the copy", "\n".join(self.shortcomings(len(roles))) or newer)
         if self._engine_host:
             text = self.kubeconfig.read_text(encoding="utf-8")
@@ -86,7 +86,7 @@ class KindCluster:
             self.kubeconfig.write_text(text.replace(f"server: https://{_EVERYWHERE}:", server), encoding="utf-8")
 
     def shortcomings(self, nodes: int, watches: Path = _WATCHES, cgroups: Path = _CGROUPS) -> list[str]:
-        """Return why so many nodes may not start on this machine, each with the remedy."""
+        """Return the reasons why this number of nodes may not start on this machine, each with its fix."""
         # Source: kind, "Known Issues": each node needs inotify instances, and the default of 128 is too few for
         # several. Kubernetes 1.35, release notes: kubelets do not start on cgroup v1.
         found: list[str] = []
@@ -98,7 +98,7 @@ class KindCluster:
                 found.append(f"this machine allows too few inotify instances for several nodes: {more}")
         if cgroups.exists() and not (cgroups / "cgroup.controllers").exists():
             found.append(
-                "this machine has cgroup v1, where kubelets of 1.35 and later do not start: use a newer system"
+                "this machine uses cgroup v1, on which kubelet 1.35 and later does not start; use cgroup v2"
             )
         return found
 
@@ -109,7 +109,7 @@ class KindCluster:
             raise _failed(deleted, "kind could not delete the copy")
 
     def install(self, node: str, repository: str, version: str) -> None:
-        """Install the packages of Kubernetes on a node, over kind's plain programs."""
+        """Install the Kubernetes packages on a node, replacing kind's unpackaged binaries."""
         self._execute(node, _INSTALL, repository, version, what=f"install Kubernetes {version}")
 
     def upgrade(self, node: str, version: str, *, first: bool) -> None:
@@ -122,7 +122,7 @@ class KindCluster:
         return self._execute(node, 'cat -- "$1"', path, what=f"read {path}")
 
     def write(self, node: str, path: str, text: str) -> None:
-        """Replace a text file of a node. The kubelet must not see half a manifest, nor a second file beside it."""
+        """Replace a text file of a node. The kubelet must not see half a manifest, or a second file next to it."""
         new = f"/etc/kubernetes/{path.rpartition('/')[2]}.new"
         self._execute(
             node, 'cat > "$1" && chmod 600 "$1" && mv -- "$1" "$2"', new, path, what=f"write {path}", stdin=text
@@ -143,7 +143,7 @@ def _run(argv: Sequence[str], stdin: str = "") -> subprocess.CompletedProcess[st
 
 
 def _failed(done: subprocess.CompletedProcess[str], what: str, remedy: str = "") -> CommandFailed:
-    err = CommandFailed(what, remedy=remedy or "the lines above say why", rc=done.returncode)
+    err = CommandFailed(what, remedy=remedy or "see the error above", rc=done.returncode)
     for line in (done.stderr or done.stdout).strip().splitlines()[-_LAST_LINES:]:
         err.add_note(line)
     return err

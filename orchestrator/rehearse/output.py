@@ -10,7 +10,8 @@ from orchestrator.output.text import columns, count
 from orchestrator.rehearse.copy_plan import CopyPlan
 from orchestrator.rehearse.production import Production
 from orchestrator.runs.schema import RunDetails, RunShortage
-from orchestrator.runs.words import SHORTAGE_COLUMNS, shortages, span
+from orchestrator.runs.words import SHORTAGE_COLUMNS, shortages
+from orchestrator.text import elapsed
 
 _BUDGET = "PodDisruptionBudget"
 
@@ -23,24 +24,24 @@ class RehearsalResult(Document):
 
     cluster: str  # The context of the copied cluster.
     what: str  # `upgrade`, or the playbook.
-    ok: bool  # Whether the run succeeded, and no application fell below its budget.
-    wrong: list[str]  # What went wrong. Texts.
-    error: str  # What the run printed from its first error on. Empty without an error.
+    ok: bool  # Whether the run succeeded, and no PodDisruptionBudget was violated.
+    wrong: list[str]  # What went wrong, as text.
+    error: str  # The run's output from its first error onwards. Empty without an error.
     took_s: float  # Seconds that the run took, without the time to create the copy.
-    control_planes: int  # The number of control planes of the copy.
-    workers: int  # The number of workers of the copy.
-    applications: int  # The number of applications of the copy.
-    left_out: list[str]  # Steps, flags and applications that were not rehearsed. Texts.
-    availability: list[RunShortage]  # Applications and budgets that had fewer ready pods than they want.
+    control_planes: int  # The number of control plane nodes in the copy.
+    workers: int  # The number of workers in the copy.
+    applications: int  # The number of workloads in the copy.
+    left_out: list[str]  # The steps, flags and workloads that were not rehearsed, as text.
+    availability: list[RunShortage]  # Workloads and PDBs that had fewer ready pods than desired.
 
 
 def result(known: Production, plan: CopyPlan, what: str, run: RunDetails, left_out: Sequence[str]) -> RehearsalResult:
-    """Build the result. It went well if the run did, and took no more pods than budgets allow."""
+    """Build the result. A rehearsal passes if the run succeeds without violating a PDB."""
     planes = sum(node.control_plane for node in plan.nodes.values())
-    room = f"{count(plan.left_out, 'application')}: no room; raise --max-nodes"
-    wrong = [f"the run ended with exit code {run.exit_code}"] if run.exit_code else []
+    room = f"{count(plan.left_out, 'workload')} that did not fit; increase --max-nodes"
+    wrong = [f"the run exited with code {run.exit_code}"] if run.exit_code else []
     wrong += [
-        f"budget {each.name} had {each.lowest} of {each.wanted} pods that it needs, for {span(each.below_s)}"
+        f"PDB {each.name} had only {each.lowest} of {each.wanted} required pods for {elapsed(each.below_s)}"
         for each in run.availability or ()
         if each.kind == _BUDGET and not each.before
     ]
@@ -59,16 +60,16 @@ def result(known: Production, plan: CopyPlan, what: str, run: RunDetails, left_o
 
 
 def text(result: RehearsalResult) -> str:
-    """Format the result."""
-    copy = f"{count(result.control_planes, 'control plane')}, {count(result.workers, 'worker')}"
+    """Format the result, with the verdict first."""
+    verdict = "passed in" if result.ok else "FAILED after"
+    nodes = f"{count(result.control_planes, 'control plane node')}, {count(result.workers, 'worker')}"
+    lines = [f"Rehearsal of {result.what} {verdict} {elapsed(result.took_s)}."]
+    lines += [f"  Problem: {problem}" for problem in result.wrong]
+    lines.append(f"  Copy of {result.cluster}: {nodes}, {count(result.applications, 'workload')}")
+    lines += [f"  Not rehearsed: {each}" for each in result.left_out]
     rows, more = shortages(result.availability)
-    return "\n".join(
-        (
-            f"rehearsal of {result.what}: {'went well' if result.ok else 'FAILED'} in {span(result.took_s)}",
-            f"  copy of {result.cluster}: {copy}, {count(result.applications, 'application')}",
-            *(f"  WRONG: {each}" for each in result.wrong),
-            *(f"  not rehearsed: {each}" for each in result.left_out),
-            *(["", *columns(SHORTAGE_COLUMNS, rows, most=1 << 20)] if rows else []),
-            *([more] if more else []),
-        )
-    )
+    if rows:
+        lines += ["", *columns(SHORTAGE_COLUMNS, rows)]
+    if more:
+        lines.append(more)
+    return "\n".join(lines)

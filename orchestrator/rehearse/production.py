@@ -1,4 +1,4 @@
-"""What a rehearsal knows of a cluster: nodes, applications, budgets, and flags of control planes. Pure.
+"""What a rehearsal knows about a cluster: nodes, workloads, PDBs and control plane flags. Pure.
 
 Images, commands, environments, volumes and annotations are left out, so a saved cluster has no secrets.
 """
@@ -22,7 +22,7 @@ APPLICATIONS = {
     "DaemonSet": "/apis/apps/v1/daemonsets",
 }
 BUDGETS = "/apis/policy/v1/poddisruptionbudgets"
-#: The static pods of control planes, as kubeadm labels them.
+#: The control plane's static pods, as kubeadm labels them.
 CONTROL_PLANE_PODS = ("/api/v1/namespaces/kube-system/pods", "tier=control-plane")
 KUBEADM_CONFIG = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config"
 
@@ -30,8 +30,8 @@ CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
 #: Labels that each kubelet sets itself.
 _OWN_LABELS = re.compile(r"(beta\.)?kubernetes\.io/(hostname|os|arch)")
 #: Taints that Kubernetes sets while something is wrong, or a cloud has not started the node yet.
-_PASSING_TAINTS = ("node.kubernetes.io/", "node.cloudprovider.kubernetes.io/")
-#: What decides where pods run, and how they end.
+_TRANSIENT_TAINTS = ("node.kubernetes.io/", "node.cloudprovider.kubernetes.io/")
+#: The fields that affect scheduling and termination.
 _SCHEDULING = (
     "affinity", "nodeSelector", "terminationGracePeriodSeconds", "tolerations", "topologySpreadConstraints",
 )  # fmt: skip
@@ -47,7 +47,7 @@ _NOT_PORTABLE = re.compile(
     r"(admission-control-config|audit|authentication|cloud|cluster-name|egress|encryption|node-cidr-mask-size|oidc"
     r"|secure-port)\b"
 )
-#: What lists of the API server can name, and what needs a file, too. Source: kubernetes 1.37,
+#: Admission plugins and authorizers that need a file. Source: kubernetes 1.37,
 #: `plugin/pkg/admission/eventratelimit`, `imagepolicy/admission.go`, `pkg/kubeapiserver/options/authorization.go`.
 _NEED_FILES = ("EventRateLimit", "ImagePolicyWebhook", "Webhook")
 _ADDRESS = re.compile(r"/|\d+\.\d+\.\d+\.\d+|:.*:")
@@ -61,11 +61,11 @@ class ProductionNode(msgspec.Struct, frozen=True):
     labels: dict[str, str] = {}
     taints: list[dict[str, str]] = []
     cordoned: bool = False
-    flags: dict[str, dict[str, str]] = {}  # component -> flag -> value, on control planes
+    flags: dict[str, dict[str, str]] = {}  # component -> flag -> value, on control plane nodes
 
     @property
     def control_plane(self) -> bool:
-        """Whether it is a control plane."""
+        """Whether it is a control plane node."""
         return CONTROL_PLANE in self.labels
 
 
@@ -75,8 +75,8 @@ class Production(msgspec.Struct, frozen=True):
     name: str  # the name of its context, or of its cluster
     nodes: list[ProductionNode]
     arguments: dict[str, dict[str, str]] = {}  # component -> flag -> value, as in kubeadm's settings
-    applications: list[dict[str, Any]] = []  # their objects, with a stand-in for each pod's containers
-    budgets: list[dict[str, Any]] = []  # their objects
+    applications: list[dict[str, Any]] = []  # the workloads, without their containers
+    budgets: list[dict[str, Any]] = []  # the PDBs
 
 
 class _SavedName(msgspec.Struct):
@@ -108,7 +108,7 @@ class _SavedApplication(msgspec.Struct, rename="camel"):
 
 
 def load(content: bytes) -> Production:
-    """Read a saved cluster. Raise ValueError if the text is none."""
+    """Read a saved cluster. Raise ValueError if the content is not one."""
     production = decoder(Production).decode(decode_text(content))
     msgspec.convert(production.applications, list[_SavedApplication])
     msgspec.convert(production.budgets, list[_SavedBudget])
@@ -116,7 +116,7 @@ def load(content: bytes) -> Production:
 
 
 def node(item: Mapping[str, Any], pods: Iterable[Mapping[str, Any]]) -> ProductionNode:
-    """Reduce a node. `pods` has the static pods of all control planes."""
+    """Reduce a node. `pods` contains the static pods of all control plane nodes."""
     name, spec = item["metadata"]["name"], item.get("spec", {})
     labels = item["metadata"].get("labels", {})
     return ProductionNode(
@@ -126,7 +126,7 @@ def node(item: Mapping[str, Any], pods: Iterable[Mapping[str, Any]]) -> Producti
         taints=[
             {key: taint[key] for key in ("key", "value", "effect") if key in taint}
             for taint in spec.get("taints", [])
-            if not taint["key"].startswith(_PASSING_TAINTS)
+            if not taint["key"].startswith(_TRANSIENT_TAINTS)
         ],
         cordoned=spec.get("unschedulable", False),
         flags={
@@ -144,7 +144,7 @@ def flags(command: Iterable[str]) -> dict[str, str]:
 
 
 def _portable(flags: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """Return the flags that name no file, no address and no server, nor anything that needs one."""
+    """Return the flags that do not depend on a file, an address or a server."""
     kept = {}
     for name, value in flags:
         words = value.split(",")
@@ -179,7 +179,7 @@ def _pairs(given: Any) -> Iterable[tuple[str, str]]:
 
 
 def with_flags(manifest: str, wanted: Mapping[str, str]) -> str:
-    """Give a static pod flags, instead of those of the same name. Return the same text if it has them all."""
+    """Set flags on a static pod. Return the text unchanged if it already has them all."""
     pod = yaml.safe_load(manifest)
     command: list[str] = pod["spec"]["containers"][0]["command"]
     added = {f"--{name}": f"--{name}={value}" for name, value in wanted.items()}
@@ -198,7 +198,7 @@ def manifest_version(manifest: str) -> str:
 
 
 def application(kind: str, item: Mapping[str, Any]) -> dict[str, Any]:
-    """Reduce an application to what decides where its pods run, how many they are, and how they end."""
+    """Reduce a workload to its replicas and the fields that affect scheduling and termination."""
     spec = item["spec"]
     template = spec["template"]
     pod = {key: template["spec"][key] for key in _SCHEDULING if key in template["spec"]}
@@ -221,7 +221,7 @@ def application(kind: str, item: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def budget(item: Mapping[str, Any]) -> dict[str, Any]:
-    """Reduce a budget to its rule."""
+    """Reduce a PDB to its name and spec."""
     return {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": _name(item), "spec": item["spec"]}
 
 

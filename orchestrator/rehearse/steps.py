@@ -1,4 +1,8 @@
-"""Change the steps of a playbook so that they touch nothing but the copy. Pure."""
+"""Rewrite the steps of a playbook so that they only touch the copy. Pure.
+
+Flags are matched by their primary name, so aliases need no entry. tests/unit/rehearse/test_steps.py fails if a flag
+here is renamed, or if a new command or a new flag that takes a host or a destination is not covered.
+"""
 
 from __future__ import annotations
 
@@ -8,25 +12,30 @@ from typing import Any
 
 from orchestrator.playbook.file import Task
 
-#: Flags that name programs, files and directories of the real cluster or of this machine, or that wait for people. The
-#: nodes of the copy are containers: they have other packages than the real hosts, and cannot reboot.
-#: By SSH, the address of a node of the copy could lead to another machine: through a jump host, or in another network.
+#: Flags that refer to real hooks, files or machines, or that wait for a person. The copy's nodes are containers, so
+#: they have different packages and cannot reboot. Over SSH, the address of one of them could lead to a real machine:
+#: through a jump host, or in another network.
 LEFT_OUT = frozenset(
     {"before-node", "after-node", "hooks-on-node", "hook-timeout", "metrics-file", "os-packages", "patches",
      "pause-after", "reboot", "ssh", "window", "machines", "create-machine", "destroy-machine"}
 )  # fmt: skip
-#: Flags of `etcd` commands that name where snapshots are.
-_DESTINATIONS = ("to", "from")
+#: Flags that take a host to connect to. They are only kept if the host is a node, which has a copy.
+ENTRY_POINTS = frozenset({"via"})
+#: Flags that take the location of binaries. A node name in such a path is not replaced.
+BINARIES = frozenset({"files", "binaries"})
+#: Flags that take a backup destination, and the commands for which they do.
+DESTINATIONS = ("to", "from")
+_USE_BACKUPS = ("etcd ", "resources ", "cluster ")
 _WORD = re.compile(r"[\w.-]+")
 
 
 def rehearsed(
     tasks: Iterable[Task], options: Callable[[str], frozenset[str]], names: Mapping[str, str], backups: str
 ) -> tuple[list[dict[str, Any]], list[str]]:
-    """Return the steps for the copy, as they stand in a playbook, and what is left out.
+    """Return the playbook steps for the copy, and a description of everything that was left out.
 
-    `tasks` have the full names of flags, and arguments without a key. `options` returns the flags of a command, and
-    `names` has the copy of each node. Snapshots go to the directory `backups`, instead of the real destinations.
+    In `tasks`, flags have their primary names, and positional arguments have an empty key. `options` returns the flags
+    of a command, and `names` maps each node to its copy. The directory `backups` replaces all backup destinations.
     """
 
     def renamed(text: str) -> str:
@@ -34,36 +43,55 @@ def rehearsed(
 
     steps, left_out = [], []
     for task in tasks:
-        if why := _beyond_copy(task):
+        if why := _why_left_out(task, names):
             left_out.append(f"step `{task.name}`: {why}")
             continue
-        # The copy has no other machines: its workers are upgraded in place.
-        replaces = any(value.text == "replace" for value in task.flags.get("strategy", ()))
-        unused = LEFT_OUT | {"strategy"} if replaces else LEFT_OUT
-        left_out += [f"`{flag}` of `{task.command}`" for flag in task.flags if flag in unused]
+        dropped = _dropped_flags(task, names)
+        left_out += [f"`{flag}` of `{task.command}`" for flag in dropped]
         flags = {
-            flag: list(dict.fromkeys(value.text if flag == "files" else renamed(value.text) for value in values))
+            flag: list(dict.fromkeys(value.text if flag in BINARIES else renamed(value.text) for value in values))
             for flag, values in task.flags.items()
-            if flag not in unused
+            if flag not in dropped
         }
-        if task.command.startswith("etcd "):
-            flags |= {flag: [backups] for flag in _DESTINATIONS if f"--{flag}" in options(task.command)}
+        for flag in DESTINATIONS:
+            is_given = flag in flags and task.command.startswith(_USE_BACKUPS)
+            if is_given or (task.command.startswith("etcd ") and f"--{flag}" in options(task.command)):
+                flags[flag] = [backups]
         steps.append({"name": task.name, task.command: flags, "when": task.when})
     return steps, left_out
 
 
-def _beyond_copy(task: Task) -> str:
-    """Return why a step would touch more than the copy, or ""."""
+def _dropped_flags(task: Task, names: Mapping[str, str]) -> list[str]:
+    """Return the flags of a step that must not be passed to the copy."""
+    dropped = []
+    for flag, values in task.flags.items():
+        texts = {value.text for value in values}
+        is_other_host = flag in ENTRY_POINTS and not texts <= names.keys()
+        needs_machines = flag == "strategy" and "replace" in texts  # the copy's workers are upgraded in place
+        if flag in LEFT_OUT or is_other_host or needs_machines:
+            dropped.append(flag)
+    return dropped
+
+
+def _why_left_out(task: Task, names: Mapping[str, str]) -> str:
+    """Return why a step cannot run on the copy, or ""."""
     if task.shell:
-        return "it runs a line of the shell"
+        return "it runs a shell command"
     if task.command.startswith(("hosts ", "node add")):
-        return "it connects to hosts by SSH"
+        return "it connects to real hosts over SSH"
     if task.command in ("node lost", "node found"):
-        return "all nodes of the copy run"
+        return "the copy has no lost nodes"
     if task.command in ("os-upgrade", "reboot"):
-        return "the nodes of the copy are containers, without your hosts' packages"
-    # The copy would have the real nodes with their addresses, and the real applications with their Secrets.
-    snapshots = [value.text for value in task.flags.get("", ())]
-    if task.command == "etcd restore" and (snapshots != ["last"] or "onto" in task.flags):
-        return "it restores the real cluster"
+        return "the copy's nodes are containers, without your hosts' packages"
+    if task.command == "etcd cleanup" or "confirm" in task.flags:
+        return "it refers to a run on the real cluster"
+    arguments = [value.text for value in task.flags.get("", ())]
+    # The copy would get the real nodes with their addresses, and the real workloads with their Secrets.
+    if task.command in ("etcd restore", "resources restore") and (arguments != ["last"] or "onto" in task.flags):
+        return "it restores a backup of the real cluster"
+    if task.command == "resources export" and arguments:
+        return "it would overwrite an export of the real cluster"
+    hosts = {argument.partition(":")[0] for argument in arguments if ":" in argument}  # HOST:/path, or a URL
+    if task.command.startswith(_USE_BACKUPS) and not hosts <= names.keys():
+        return "it reads a backup from another machine"
     return ""

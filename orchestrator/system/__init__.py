@@ -1,1 +1,1 @@
-"""Packages of the operating system, and reboots."""
+"""Operating system updates and reboots."""

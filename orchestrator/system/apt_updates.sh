@@ -1,6 +1,6 @@
-# What apt would do, with lists that are up to date. These lists, and all else that the question needs, are in the
-# temporary directory: the host's own stay as they are.
-# $1 `all`, `security` or `names`; $2 excluded packages; $3 packages that stay unless they are named; $4 … the names
+# Simulate an upgrade with fresh package lists. The lists and all other state are kept in the temporary directory, so
+# the host's own files do not change.
+# $1 `all`, `security` or `names`; $2 excluded packages; $3 packages that are only updated by name; $4 … the names
 . ./cluster/facts/temp_dir.sh
 updates_of_apt() {
   how=$1 excluded=$2 stays=$3; shift 3
@@ -28,7 +28,7 @@ prepare_lists() {
   head failed; grep '^[EW]' "$dir/said" | body
   return 1
 }
-# For `security`, only versions from archives of security updates count.
+# For `security`, only versions from security archives count.
 # Source: `50unattended-upgrades`: on Debian the label Debian-Security, on Ubuntu the suites `…-security`.
 # apt_preferences(5): of several general forms the first one counts, and specific forms count more. `now` are the
 # installed versions.
@@ -54,12 +54,12 @@ would() {
   fi
   asked apt-get -y --no-remove --allow-change-held-packages -o Dir::State::status="$dir/status" "$@"
 }
-# The installed packages of these names and patterns.
+# Print the installed packages that match these names and patterns.
 installed() (
   set -f
   [ -z "$1" ] || dpkg-query -W -f='${db:Status-Status} ${Package}\n' $1 2> /dev/null | sed -n 's/^installed //p' | sort -u
 )
-# The status of dpkg, in which packages that stay are held, and named ones are not.
+# Rewrite dpkg's status file: hold the packages that are kept back, and unhold the named ones.
 hold_some() {
   awk -v stays="$dir/stays" -v named="$dir/named" '
     BEGIN { while ((getline name < named) > 0) to[name] = "install"; while ((getline name < stays) > 0) to[name] = "hold" }
@@ -67,7 +67,7 @@ hold_some() {
     /^Status: / && (name in to) { $2 = to[name] }
     { print }'
 }
-# The packages whose scripts have this text.
+# Print the packages whose maintainer scripts match this pattern.
 asks_for() {
   grep -lE "$1" /var/lib/dpkg/info/*.postinst /var/lib/dpkg/info/*.prerm 2> /dev/null |
     sed 's|.*/||; s/\.[a-z]*$//; s/:.*//' | sort -u

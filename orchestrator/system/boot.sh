@@ -10,7 +10,7 @@ rules_written() {
     timeout 5 bash -c 'exec 3<> "/dev/tcp/$1/10249" && printf "GET /metrics HTTP/1.0\r\n\r\n" >&3 && cat <&3' bash "$address"
   done | grep -q '^kubeproxy_sync_proxy_rules_last_timestamp_seconds[^ ]* [1-9]'
 }
-# A service of that name is active before it has written them.
+# A kube-proxy service is active before it has written its rules.
 if rules_written 2> /dev/null; then
   head unit kube-proxy active
 elif [ "$(unit_of kube-proxy)" = kube-proxy ] && systemctl is-active -q kube-proxy; then

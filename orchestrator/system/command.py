@@ -1,4 +1,4 @@
-"""Prepare `os-upgrade` and `reboot`: read what the hosts need, refuse what is impossible, and make the plan."""
+"""Prepare `os-upgrade` and `reboot`: read what each host needs, run the safety checks, and build the plan."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from typing import TypeVar
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.facts.queries import REBOOT
 from orchestrator.cluster.facts.reboot import parse_reboot
@@ -35,22 +36,22 @@ from orchestrator.system.containers import find_unbootable
 from orchestrator.system.facts import HostUpdates, UpdateSelection
 from orchestrator.system.package_steps import read_updates
 from orchestrator.system.plan import HostTask, NewWorkers, RebootPolicy
-from orchestrator.system.readiness import OTHERS_S, PASSING, READINESS, cluster_findings, host_findings
+from orchestrator.system.readiness import BUSY_WAIT_S, TRANSIENT, READINESS, cluster_findings, host_findings
 from orchestrator.system.servers import only_servers, quorum_findings
 from orchestrator.text import names
 from orchestrator.upgrade.preflight.facts import Finding
 
 Options = TypeVar("Options", bound=MaintenanceOptions)
 
-#: Between two looks at hosts on which others work.
-LOOK_S = 5.0
+#: How often busy hosts are checked again.
+POLL_S = 5.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostOptions:
-    """What is done to hosts."""
+    """Which updates to install, and when to reboot."""
 
-    selection: UpdateSelection | None = None  # which packages; None for a reboot alone
+    selection: UpdateSelection | None = None  # None for a reboot without updates
     policy: RebootPolicy = RebootPolicy.NEVER
     #: Whether a node runs on this machine.
     here: Callable[[Node], bool] = shares_kernel
@@ -62,27 +63,27 @@ class SystemOptions(MaintenanceOptions):
 
     lasts_s: float = planner.LASTS_S
     kind: str = "os-upgrade"  # or `reboot`
-    reason: str = "operating system updates"  # for the cordons
+    reason: str = "operating system updates"  # recorded on the cordons
     hosts: HostOptions = HostOptions()
-    canary: int = 0  # so many nodes go first; the others follow when the cluster has been healthy for `soak_s`
+    canary: int = 0  # how many nodes go first; the rest follow once the cluster has been healthy for `soak_s`
     soak_s: float = 0.0
-    files: tuple[str, ...] = ()  # where the plain programs for new workers are
+    files: tuple[str, ...] = ()  # where to find the binaries for new workers
 
 
 @dataclass(frozen=True, slots=True)
 class HostWork:
-    """What the hosts need, and what is done there."""
+    """The pending updates of each host, and what the run does about them."""
 
     hosts: Mapping[str, HostUpdates] = field(default_factory=dict)
     targets: tuple[HostTask, ...] = ()
-    #: The control planes that may reboot and take the API down meanwhile, and which ones these are.
+    #: The control plane nodes whose reboot causes API downtime, and the reason.
     outages: tuple[str, ...] = ()
-    outage_of: str = ""
-    replaced: Mapping[str, str] = field(default_factory=dict)  # old worker -> the node that takes its place
+    outage_reason: str = ""
+    replaced: Mapping[str, str] = field(default_factory=dict)  # old worker -> its replacement
 
     @property
     def idle(self) -> bool:
-        """There is nothing to do on any host."""
+        """Whether there is nothing to do on any host."""
         return all(target.idle for target in self.targets)
 
 
@@ -93,7 +94,7 @@ class PreparedMaintenance:
     plan: Plan
     work: HostWork
     strategy: str
-    why: str  # why `auto` chose it
+    why: str  # why `auto` chose this strategy
     findings: tuple[Finding, ...] = ()  # problems of the hosts and the cluster
 
 
@@ -105,7 +106,7 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     nodes = {node.name: node for node in reader.nodes()}
     selected = [nodes[name] for name in options.nodes]
     app.machines.add_nodes(selected)
-    say(f"asking {names(options.nodes)}")
+    say(f"Checking {names(options.nodes)}")
     refuse_unfinished(reader, options.kind, options.nodes, nodes.values())
     control_planes = find_control_planes(reader, nodes, options.nodes)
     etcd = read_members(reader, control_planes) if set(control_planes) & set(options.nodes) else EtcdFacts()
@@ -117,7 +118,7 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     if rancher.distribution(selected) and len(control_planes) > 1:
         needed = only_servers(nodes.values(), etcd)
         outages = tuple(t.name for t in work.targets if t.name in needed and t.reboot is not False)
-        work = replace(work, outages=outages, outage_of="a server that no other stands in for")
+        work = replace(work, outages=outages, outage_reason="no other server can take over")
     new = _new_workers(app, options, work, nodes, ReleaseFiles(options.files, say)) if replaces else None
     if new:
         work = replace(work, replaced={one.old: one.new.name for one in new.replacements})
@@ -126,16 +127,16 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     rebooting = [target.name for target in stays if target.reboot is not False]
     found = check_hosts(app, [target.name for target in stays], options.accept, say, rebooting=rebooting)
     found += tuple(quorum_findings((nodes[t.name] for t in stays if t.restarts or t.name in rebooting), etcd))
-    # An installation finishes what was interrupted.
-    mended = {target.name for target in stays if target.updates}
-    findings = tuple(f for f in found if f.check != "UnfinishedPackages" or f.where not in mended)
+    # Installing updates also completes an interrupted installation.
+    repaired = {target.name for target in stays if target.updates}
+    findings = tuple(f for f in found if f.check != "UnfinishedPackages" or f.where not in repaired)
     return PreparedMaintenance(plan, work, options.strategy, why, findings)
 
 
 def find_control_planes(reader: ClusterReader, nodes: Mapping[str, Node], selected: Sequence[str]) -> tuple[str, ...]:
-    """Return the nodes that have etcd or an API server, and so are out of service one at a time.
+    """Return the nodes that run etcd or an API server, and so must be taken out of service one at a time.
 
-    Where nobody has labelled them, their hosts tell. Other hosts are asked only if a selected one is such a node.
+    Unlabeled nodes are recognized by their services. Unselected hosts are only checked if a selected one is unlabeled.
     """
     found = {name for name, node in nodes.items() if node.control_plane or rancher.ETCD_ROLE in node.roles}
 
@@ -150,10 +151,10 @@ def find_control_planes(reader: ClusterReader, nodes: Mapping[str, Node], select
 
 
 def resolve_strategy(options: Options, nodes: Iterable[Node], workers: int) -> tuple[Options, str]:
-    """Return the options with the strategy for so many workers, and the reason if `auto` chose it."""
+    """Return the options with the strategy for this number of workers, and the reason if `auto` chose it."""
     schedulable = sum(1 for node in nodes if not node.unschedulable and not node.taints)
     strategy, why = choose_strategy(options.strategy, workers, schedulable, machines=bool(options.machines))
-    at_once = strategy == "all-at-once"  # all workers are drained together, whatever their budgets say
+    at_once = strategy == "all-at-once"  # all workers are drained together, ignoring PDBs
     flags = msgspec.structs.replace(options.flags, disable_eviction=at_once)
     size = max(1, workers) if at_once else options.max_unavailable
     return replace(options, strategy=strategy, flags=flags, max_unavailable=size), why
@@ -168,13 +169,13 @@ def check_hosts(
     rebooting: Collection[str],
     all_answer: bool = True,
 ) -> tuple[Finding, ...]:
-    """Find what a boot would change on hosts, and others who work there. Wait for these, but not in a dry run.
+    """Find what a reboot would break, and other activity on the hosts. Except in a dry run, wait for that to finish.
 
-    Without `all_answer`, hosts that do not answer are left out.
+    Without `all_answer`, unreachable hosts are skipped.
     """
     if not names:
         return ()
-    end, told = app.clock.now() + OTHERS_S, ""
+    deadline, reported = app.clock.now() + BUSY_WAIT_S, ""
     while True:
         outcomes = attempt_all(names, lambda name: app.reader.ask(name, READINESS))
         if all_answer and (errors := [outcome.error for outcome in outcomes if outcome.error]):
@@ -183,13 +184,13 @@ def check_hosts(
         found = [*cluster_findings(nodes.values(), app.reader.workloads(), app.clock.wall())]
         for each in outcomes:
             found += host_findings(nodes[each.item], each.value or "", reboots=each.item in rebooting)
-        others = [f"{f.where}: {f.text}" for f in found if f.check in PASSING and f.check not in accept]
-        if not others or app.settings.dry_run is not DryRun.NONE or app.clock.now() >= end:
+        busy = [f"{f.where}: {f.text}" for f in found if f.check in TRANSIENT and f.check not in accept]
+        if not busy or app.settings.dry_run is not DryRun.NONE or app.clock.now() >= deadline:
             return tuple(found)
-        if others[0] != told:
-            told = others[0]
-            say(f"waits for others to finish: {told}")
-        app.clock.sleep(LOOK_S)
+        if busy[0] != reported:
+            reported = busy[0]
+            say(f"Waiting for {reported}")
+        app.clock.sleep(POLL_S)
 
 
 def _new_workers(
@@ -206,7 +207,7 @@ def _new_workers(
         options.machines,
         request,
         options.hosts.selection or UpdateSelection(),
-        # The new machines are of the same kind as the old ones.
+        # Assume that the new machines are like the old ones.
         reboots=options.hosts.policy is not RebootPolicy.NEVER and not _cannot_reboot(app.reader, old, options.hosts),
     )
 
@@ -220,7 +221,7 @@ def read_work(
     *,
     replaces_workers: bool = False,
 ) -> HostWork:
-    """Read what the hosts of `nodes` need. Refuse a reboot that cannot work; workers that are replaced get none."""
+    """Read what the hosts of `nodes` need. Refuse a reboot that cannot work. Replaced workers are not rebooted."""
     staying = [node for node in nodes if node.name in control_planes or not replaces_workers]
     refusals = _cannot_reboot(reader, staying, options) if options.policy is not RebootPolicy.NEVER else {}
     hosts = run_all([node.name for node in nodes], partial(_read_host, reader, options, refusals))
@@ -238,14 +239,17 @@ def read_work(
             etcd_leader=name in leaders,
         )
         targets.append(target)
-    # Two members of etcd are a quorum only together. Without a leader on a control plane, etcd runs elsewhere.
-    of = {1: "the only control plane", 2: "one of two control planes" if leaders else ""}.get(len(control_planes), "")
-    outages = tuple(t.name for t in targets if of and t.control_plane and t.reboot is not False)
-    return HostWork(hosts, tuple(targets), outages, of)
+    reason = ""
+    if len(control_planes) == 1:
+        reason = "the only control plane node"
+    elif len(control_planes) == 2 and leaders:  # without a leader among them, etcd runs elsewhere
+        reason = "etcd needs both of its members"
+    outages = tuple(t.name for t in targets if reason and t.control_plane and t.reboot is not False)
+    return HostWork(hosts, tuple(targets), outages, reason)
 
 
 def _read_host(reader: ClusterReader, options: HostOptions, refusals: Mapping[str, Refused], name: str) -> HostUpdates:
-    """Return what the host has to update, and whether it needs a reboot already."""
+    """Return the host's pending updates, and whether it already needs a reboot."""
     if options.selection:
         return read_updates(reader, name, options.selection)
     if options.policy is not RebootPolicy.IF_REQUIRED:
@@ -253,26 +257,27 @@ def _read_host(reader: ClusterReader, options: HostOptions, refusals: Mapping[st
     answer = parse_reboot(reader.ask(name, REBOOT))
     if answer.required is None:
         raise refusals.get(name) or Refused(
-            f"{name}: it is not known whether it needs a reboot: {answer.unknown}",
-            remedy=f"fix that on {name}, or reboot it in any case: orchestrator reboot {name}",
+            f"{name}: cannot determine whether it needs a reboot: {answer.unknown}",
+            remedy=f"fix that on {name}, or reboot it anyway: {suggest.orchestrator('reboot', name)}",
         )
     return HostUpdates("", reboot=answer.required, reboots=answer.packages)
 
 
 def _cannot_reboot(reader: ClusterReader, nodes: Sequence[Node], options: HostOptions) -> dict[str, Refused]:
     """Return the error for each of these nodes whose host must not be rebooted."""
-    flags = ("--reboot", "never") if options.selection else ()
-    update_only = "; or update it without a reboot" if flags else ""
+    without_reboot = ("--reboot", "never") if options.selection else ()
     containers = find_unbootable(reader, [node.name for node in nodes])
     found = {}
     for node in nodes:
         if node.name in containers:
-            problem = f"{node.name} cannot reboot: it is a container that shares the kernel of its machine"
-            remedy = f"leave {node.name} out"
+            problem = f"{node.name} cannot reboot: it is a container that shares its host's kernel"
+            remedy = f"exclude it with --skip-node {node.name}"
         elif options.here(node):
-            problem = f"{node.name} would reboot, and this command runs there: the reboot would end it"
-            remedy = f"run this on another machine, or leave {node.name} out"
+            problem = f"{node.name} cannot reboot while this command is running on it"
+            remedy = f"run the command on another machine, or exclude the node with --skip-node {node.name}"
         else:
             continue
-        found[node.name] = Refused(problem, remedy=remedy + update_only, with_flags=flags)
+        if without_reboot:
+            remedy += "; or update it without a reboot"
+        found[node.name] = Refused(problem, remedy=remedy, with_flags=without_reboot)
     return found

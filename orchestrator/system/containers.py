@@ -1,4 +1,4 @@
-"""Find the hosts that cannot reboot or power off, because they are containers that use another machine's boot."""
+"""Find the hosts that cannot reboot or power off, because they are containers that share their host's boot ID."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from orchestrator.engine.parallel import run_all
 def find_unbootable(reader: ClusterReader, hosts: Iterable[str]) -> tuple[str, ...]:
     """Return the containers among `hosts` that keep their boot ID when they restart, as those of kind and minikube do.
 
-    Nothing shows that such a host has rebooted, and its container engine may not start it again.
+    A reboot of such a host cannot be detected, and its container engine may not start it again.
     """
 
     def is_unbootable(host: str) -> bool:

@@ -1,5 +1,5 @@
-# `upgrade_with_dnf OPTION… NAME=VERSION…` upgrades to these versions, also if a repository excludes the packages.
-# New packages come because others need them. dnf 4 passes over their names, and dnf 5 has to be told.
+# `upgrade_with_dnf OPTION… NAME=VERSION…` upgrades to these versions, even if a repository excludes the packages.
+# New packages are pulled in as dependencies. dnf 4 ignores their names; dnf 5 has to be told to.
 . ./programs/dnf/dnf.sh
 leniently() { ! is_dnf5 || echo --setopt=skip_unavailable=1; }
 upgrade_with_dnf() (

@@ -1,10 +1,10 @@
-# What dnf would do, with the arguments of `updates_of_apt`.
+# Simulate an upgrade with dnf. The arguments are those of `updates_of_apt`.
 . ./cluster/facts/temp_dir.sh; . ./system/dnf_changes.sh
 updates_of_dnf() {
   how=$1 excluded=$2 stays=$3; shift 3
   link_cache "$dir/cache"
   if ! ask_dnf makecache --refresh > "$dir/said" 2>&1; then head failed; tail -n 3 "$dir/said" | without_credentials | body; return; fi
-  # What is named is updated, or it is an error. Of all others, those that can be are updated.
+  # Failing to update a named package is an error. Other packages are updated where possible.
   # Source: Kubernetes' documentation, "Installing kubeadm": `exclude=` of its repository holds its packages.
   case $how in
     security) only='--nobest --security' ;;
@@ -26,15 +26,15 @@ updates_of_dnf() {
   rpm -qa --qf '@%{NAME}\n%{PREIN}\n%{POSTIN}\n%{PREUN}\n%{POSTUN}\n%{POSTTRANS}\n' |
     awk -v restarts="$RESTARTS" '/^@/ { name = substr($0, 2) } $0 ~ restarts { print name }' | sort -u | body
 }
-# Amazon Linux gets updates only of the release that it is locked to.
+# Amazon Linux only gets updates from the release that it is locked to.
 # Source: its User Guide, "Deterministic upgrades through versioned repositories".
 newer_release() {
   newest=$(ask_dnf -q check-release-update --latest-only --version-only 2> /dev/null | tail -n 1)
   now=$(cat /etc/dnf/vars/releasever 2> /dev/null || rpm -q --qf '%{VERSION}' system-release)
   [ "$newest" = "$now" ] || echo "$newest"
 }
-# Source: dnf.conf(5): some distributions skip repositories that do not answer. Then updates would seem not to exist.
-# The setting of a repository counts more than the general one.
+# Source: dnf.conf(5): some distributions skip unreachable repositories, which would hide updates.
+# A repository's own setting overrides the global one.
 ask_dnf() { in_copy dnf "$@"; }
 in_copy() {
   program=$1; shift

@@ -1,4 +1,4 @@
-"""What a host has to update: the question, and the parser of its answer. Pure."""
+"""The queries for a host's pending updates, and their parsers. Pure."""
 
 from __future__ import annotations
 
@@ -13,24 +13,24 @@ from orchestrator.errors import BadUsage, CommandFailed, FactUnreadable, Refused
 from orchestrator.shell import script
 from orchestrator.text import size
 
-#: All updates, or those that fix security holes. Anything else is the name of a package.
+#: All updates, or only security updates. Any other value is a package name.
 ALL, SECURITY = "all", "security"
 
-#: The container runtime, and what it runs containers with.
+#: Container runtimes and their helpers.
 RUNTIME = (
     *("containerd", "containerd.io", "runc", "crun", "cri-o", "cri-o-runc", "conmon", "cri-dockerd"),
     *("docker.io", "docker-ce", "docker-ce-cli", "docker-engine", "moby-engine", "moby-containerd", "moby-runc"),
 )
 #: The packages of k3s and RKE2. Source: their `install.sh`: the repositories stay enabled, and exclude nothing.
 RANCHER = ("rke2-server", "rke2-agent", "rke2-common", "rke2-selinux", "k3s-selinux")
-#: The packages that stay as they are unless they are named.
+#: Packages that are only updated if `--packages` lists them.
 STAYS = (*KUBERNETES, *DEPENDENCIES, *RUNTIME, *RANCHER)
-#: The packages whose programs run containers, or are the kubelet. `runc` ends once a container has started.
+#: Packages that provide the kubelet or a runtime daemon. `runc` exits once a container has started.
 _SERVICES = frozenset(
     {"kubelet", *RUNTIME, *RANCHER} - {"runc", "crun", "cri-o-runc", "conmon", "docker-ce-cli", "moby-runc"}
 )
 
-#: The packages whose update may take the network of the host and its pods away for a while.
+#: Packages whose update may briefly interrupt the network of the host and its pods.
 _NETWORK = frozenset(
     {
         *("netplan.io", "ifupdown", "ifupdown2", "network-manager", "NetworkManager", "systemd-networkd"),
@@ -38,9 +38,9 @@ _NETWORK = frozenset(
     }
 )
 
-#: Packages that are in use until the host boots again. Others ask for a reboot in their own scripts.
+#: Packages whose update only takes effect after a reboot. Others request a reboot in their maintainer scripts.
 #: Source: `/etc/kernel/postinst.d/unattended-upgrades` for kernels; `NEED_REBOOT` in `needs_restarting.py` of
-#: dnf-plugins-core 4.3, with Debian's names beside its own; needrestart 3.6, which compares the microcode.
+#: dnf-plugins-core 4.3, plus Debian's names for them; needrestart 3.6, which compares the microcode.
 _REBOOTS = re.compile(
     r"linux-image-.*|kernel(-rt)?(-core)?|libc6|glibc|systemd|dbus(-broker|-daemon)?|linux-firmware"
     r"|intel-microcode|amd64-microcode|microcode_ctl"
@@ -49,14 +49,14 @@ _REBOOTS = re.compile(
 #: A package's name, or a pattern with `*` and `?`. Source: Debian Policy 5.6.1; rpm allows capitals and `_`, too.
 _NAME = re.compile(r"[A-Za-z0-9*?][A-Za-z0-9+._*?-]*")
 
-#: Source: Debian and RHEL: what has a kernel, and makes its initrd.
+#: Source: Debian and RHEL: the packages that contain a kernel and generate its initrd.
 _KERNEL = re.compile(r"linux-image-.*|kernel(-rt)?(-core)?")
 
 _UNITS = {"": 1.0, "k": 1e3, "M": 1e6, "G": 1e9, "Ki": 2.0**10, "Mi": 2.0**20, "Gi": 2.0**30}
 #: Source: apt 2.6, `private-install.cc`.
 _GROWS = re.compile(r"^After this operation, ([\d.,]+) ([kMG]?)B of additional", re.MULTILINE)
 
-#: What a host would install. `ask_for` has the arguments.
+#: What a host would install. `ask_for` returns the arguments.
 UPDATES = define("updates", script(__file__, "updates.sh"), 300.0)
 #: The state of packages. The arguments are `NAME=VERSION`.
 INSTALLED = define("installed", script(__file__, "installed.sh"), 120.0)
@@ -64,10 +64,10 @@ INSTALLED = define("installed", script(__file__, "installed.sh"), 120.0)
 
 @dataclass(frozen=True, slots=True)
 class UpdateSelection:
-    """Which updates are wanted. `select` makes selections of what users type."""
+    """Which updates to install. `select` builds one from the command line."""
 
     packages: tuple[str, ...] = (ALL,)  # `all`, `security`, or names of packages
-    exclude: tuple[str, ...] = ()  # names of packages that stay as they are
+    exclude: tuple[str, ...] = ()  # packages that are not updated
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,10 +75,10 @@ class Update:
     """One package that gets a newer version."""
 
     name: str
-    old: str  # "" for a new package that an update needs; like `new` if dpkg was interrupted, and has to finish
+    old: str  # "" for a new dependency; equal to `new` if an interrupted dpkg has to finish the package
     new: str
-    size: int  # what is to be downloaded, in bytes; 0 if it is there already
-    security: bool  # the version comes from an archive of security updates
+    size: int  # the download size in bytes; 0 if the package is cached
+    security: bool  # the version comes from a security archive
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,23 +87,24 @@ class HostUpdates:
 
     system: str  # the name of the operating system, such as `Debian GNU/Linux 12 (bookworm)`
     updates: tuple[Update, ...] = ()
-    #: Packages with a newer version that stay: held, excluded, Kubernetes' and the container runtime's.
+    #: Packages that are kept back: held or excluded ones, Kubernetes, and the container runtime.
     kept: tuple[str, ...] = ()
-    reboot: bool | None = None  # the host needs a reboot already; None if it cannot tell
+    reboot: bool | None = None  # the host already needs a reboot; None if unknown
     reboots: tuple[str, ...] = ()  # the updates after which the host needs a reboot
-    release: str = ""  # a newer release of the system, if updates come only from the one that the host is locked to
+    release: str = ""  # a newer OS release, if the host is locked to an older one
     #: The updates that restart the container runtime, the kubelet or the network.
     restarts: tuple[str, ...] = ()
 
 
 def select(packages: str, exclude: str = "") -> UpdateSelection:
-    """Parse the values of `--packages` and `--exclude`: names with commas between them."""
+    """Parse the values of `--packages` and `--exclude`, which are comma-separated lists."""
     wanted = _names("--packages", packages)
     if not wanted:
         raise BadUsage("--packages is empty", remedy="use `all`, `security`, or names such as `openssl,curl`")
     if len(wanted) > 1 and {ALL, SECURITY} & set(wanted):
         raise BadUsage(
-            f"--packages {packages}: `all` and `security` stand alone", remedy="name one of them, or packages"
+            f'invalid --packages "{packages}": `all` and `security` cannot be combined with other values',
+            remedy="use `all`, `security`, or a list of package names",
         )
     return UpdateSelection(wanted, _names("--exclude", exclude))
 
@@ -112,7 +113,7 @@ def _names(flag: str, text: str) -> tuple[str, ...]:
     names = tuple(dict.fromkeys(name for part in text.split(",") if (name := part.strip())))
     for name in names:
         if not _NAME.fullmatch(name):
-            raise BadUsage(f'{flag}: "{name}" is no name of a package', remedy="use names such as `openssl,curl`")
+            raise BadUsage(f'invalid {flag} "{name}": not a package name', remedy="use names such as `openssl,curl`")
     return names
 
 
@@ -124,7 +125,7 @@ def ask_for(selection: UpdateSelection) -> tuple[str, ...]:
 
 
 def needs_reboot(names: Iterable[str]) -> tuple[str, ...]:
-    """Return the packages that are in use until the host boots again."""
+    """Return the packages whose update only takes effect after a reboot."""
     return tuple(name for name in names if _REBOOTS.fullmatch(name))
 
 
@@ -133,23 +134,24 @@ def parse_updates(node: str, answer: str) -> HostUpdates:
     parts = sections(answer)
     system = parts.text("system")
     if not system:
-        raise FactUnreadable(f"{node} did not name its operating system", remedy=f"see /etc/os-release on {node}")
+        raise FactUnreadable(f"{node} did not report its operating system", remedy=f"check /etc/os-release on {node}")
     if not parts["system"][0].words:
         raise Refused(
-            f"{node} runs {system}: packages are updated with apt or dnf, and it has neither",
-            remedy=f"leave {node} out, and update it as {system} does it",
+            f"{node} runs {system}, which has neither apt nor dnf",
+            remedy=f"exclude it with --skip-node {node}, and update it with its own tools",
         )
     family = parts["system"][0].words[0]
     if "failed" in parts:
         why = " ".join(parts.text("failed").split()) or "no reason was given"
-        remedy = f"see `{'apt-get update' if family == 'apt' else 'dnf makecache'}` on {node}"
-        raise CommandFailed(f"{node}: the package lists cannot be updated: {why}", remedy=remedy)
+        remedy = f"run `{'apt-get update' if family == 'apt' else 'dnf makecache'}` on {node}"
+        raise CommandFailed(f"{node}: cannot refresh the package lists: {why}", remedy=remedy)
     if "unmarked" in parts:
         raise Refused(
-            f"{node}: no package source tells which updates are for security",
-            remedy="take all updates: --packages all",
+            f"{node}: none of its repositories marks security updates",
+            remedy="install all updates instead",
+            with_flags=("--packages all",),
         )
-    updates, kept = (_of_apt if family == "apt" else _of_dnf)(node, parts)
+    updates, kept = (_parse_apt if family == "apt" else _parse_dnf)(node, parts)
     _check_space(node, parts, updates)
     asking, restarting = parts.text("reboots").split(), parts.text("restarts").split()
     names = [update.name for update in updates]
@@ -166,14 +168,15 @@ def parse_updates(node: str, answer: str) -> HostUpdates:
 
 def _check_known(node: str, absent: list[str]) -> None:
     if absent:
-        raise BadUsage(f"{node} knows no package {', '.join(absent)}", remedy="correct --packages or --exclude")
+        raise BadUsage(f"{node}: unknown package {', '.join(absent)}", remedy="check the names in --packages and --exclude")
 
 
 def _check_space(node: str, parts: Sections, updates: Iterable[Update]) -> None:
-    """Refuse updates that do not fit. `df` has a line each for the directories of downloads, programs and kernels."""
+    """Refuse updates that do not fit. `df` prints one line each for the package cache, /usr and /boot."""
     download = sum(update.size for update in updates)
-    # A new kernel stands beside the old ones, and so does a new initrd until it is whole.
-    kernel = any(_KERNEL.fullmatch(update.name) for update in updates) * int(parts.text("kernel") or 0) * 1024
+    # A new kernel and its initrd are installed next to the old ones.
+    has_kernel = any(_KERNEL.fullmatch(update.name) for update in updates)
+    kernel = int(parts.text("kernel") or 0) * 1024 if has_kernel else 0
     grows = _GROWS.search(parts.text("download"))
     growth = int(float(grows[1].replace(",", "")) * _UNITS[grows[2]]) if grows else 0
     disks = [line.split() for line in parts.text("free").splitlines()[1:]]
@@ -184,9 +187,9 @@ def _check_space(node: str, parts: Sections, updates: Iterable[Update]) -> None:
         if needed[mount] > (free := int(available) * 1024):
             raise Refused(
                 f"{node}: the updates need {size(needed[mount])} in {mount}, which has {size(free)} free",
-                remedy="remove old kernels: apt-get autoremove --purge; with dnf: dnf remove --oldinstallonly"
+                remedy="remove old kernels with `apt-get autoremove --purge` or `dnf remove --oldinstallonly`"
                 if mount == "/boot"
-                else f"free space on {node}: see `df -h`, `apt-get clean` or `dnf clean packages`",
+                else f"free up space on {node}, for example with `apt-get clean` or `dnf clean packages`",
             )
 
 
@@ -194,7 +197,7 @@ def parse_installed_updates(answer: str, updates: Sequence[str]) -> dict[str, li
     """Parse the answer of `INSTALLED` for updates such as `curl=8.1`, as JSON values.
 
     `missing` are the packages that do not have their version yet, or are half installed. New packages count as
-    installed automatically, because only others need them. dnf knows that by itself.
+    installed automatically, because they are only dependencies. dnf tracks that by itself.
     """
     parts = sections(answer)
     names = [update.partition("=")[0] for update in updates]
@@ -223,7 +226,7 @@ def no_longer_offered(output: str) -> list[str]:
 
 
 def explain(output: str) -> str:
-    """Return the errors in the output of apt, dpkg or dnf as one line, and what a failed package said before them.
+    """Return the errors in the output of apt, dpkg or dnf as one line, after the output of a failed package.
 
     Without errors, return the last line.
     """
@@ -232,7 +235,7 @@ def explain(output: str) -> str:
         line for line in lines if line.startswith(("E: ", "dpkg: error", "Error", "Problem", "Transaction failed"))
     ]
     said = [line.strip() for text in _FAILED.findall(output) for line in text.splitlines() if line.strip()]
-    return "; ".join([*said[-_SAID:], *errors] or lines[-1:]) or "the command failed, and said nothing"
+    return "; ".join([*said[-_SAID:], *errors] or lines[-1:]) or "the command failed without any output"
 
 
 # ---- apt ------------------------------------------------------------------------------------------------------------
@@ -242,26 +245,26 @@ _INSTALLS = re.compile(r"^Inst (\S+) (?:\[(\S+)\] )?\((\S+) (.*?) ?\[(\w+)\]\)",
 #: Without `Inst`, the package was unpacked before, and dpkg was interrupted.
 _CONFIGURES = re.compile(r"^Conf (\S+) \((\S+) ", re.MULTILINE)
 _FILE = re.compile(r"^'[^']*' ([^_ ]+)_[^_ ]+_(\w+)\.deb (\d+)", re.MULTILINE)
-#: Source: apt since 2.7 has a list of its own for updates that Ubuntu offers to some hosts first.
+#: Source: apt since 2.7 lists Ubuntu's phased updates separately.
 _KEPT = re.compile(
     r"^The following (?:packages have been kept back|upgrades have been deferred due to phasing):\n((?: .*\n?)*)",
     re.MULTILINE,
 )
-#: What the script of a package says before it fails.
+#: The output of a maintainer script that failed.
 _FAILED = re.compile(r"^Setting up [^\n]*\n((?:(?!Setting up |dpkg: )[^\n]*\n)*)dpkg: error processing", re.MULTILINE)
-#: How many lines of that are told.
+#: How many lines of that output are shown.
 _SAID = 4
 _SECURITY = re.compile(r"(^|, )Debian-Security:|-security(,|$)")
 
 
-def _of_apt(node: str, parts: Sections) -> tuple[tuple[Update, ...], tuple[str, ...]]:
+def _parse_apt(node: str, parts: Sections) -> tuple[tuple[Update, ...], tuple[str, ...]]:
     _check_known(node, parts.text("absent").split())
     simulated = parts["simulated"][0]
     if simulated.words != ("0",):
         why = simulated.text.rpartition("unmet dependencies:")[2]
         raise Refused(
             f"{node}: apt cannot install the updates: {' '.join(why.split())}",
-            remedy=f"see `apt-get -s upgrade` on {node}, or choose other packages with --packages and --exclude",
+            remedy=f"run `apt-get -s upgrade` on {node} to see why, or select other packages with --packages and --exclude",
         )
     sizes = {(name, arch): int(size) for name, arch, size in _FILE.findall(parts.text("download"))}
     updates = tuple(
@@ -279,7 +282,7 @@ def _of_apt(node: str, parts: Sections) -> tuple[tuple[Update, ...], tuple[str, 
 # ---- dnf ------------------------------------------------------------------------------------------------------------
 
 # Source of the format: dnf 4.14 and 5.4, seen. In dnf 4, a long name has a line of its own. dnf 5 prints an epoch
-# of 0, and the sizes of installed packages; of the download it tells the sum.
+# of 0, and the sizes of installed packages; for the download it prints only the total.
 _TABLE = re.compile(r"^(Installing|Upgrading)[\w ]*:\n((?: .*\n)*)", re.MULTILINE)
 _ROW = re.compile(r"^ (\S+)\s+(\w+)\s+(?:0:)?(\S+)\s+\S+\s+([\d.]+) *([kKMG]?i?)B?$", re.MULTILINE)
 _DOWNLOAD = re.compile(r"Need to download ([\d.]+) ([KMG]i|)B")
@@ -289,13 +292,13 @@ _ERROR = re.compile(
 )
 
 
-def _of_dnf(node: str, parts: Sections) -> tuple[tuple[Update, ...], tuple[str, ...]]:
+def _parse_dnf(node: str, parts: Sections) -> tuple[tuple[Update, ...], tuple[str, ...]]:
     said = parts["simulated"][0].text + "\n"
     _check_known(node, [n for n in _NO_MATCH.findall(said) if f"Package {n} available, but not installed" not in said])
     if failed := _ERROR.search(said):
         raise Refused(
             f"{node}: dnf cannot install the updates: {' '.join(failed[1].split())}",
-            remedy=f"see `dnf upgrade --assumeno` on {node}, or choose other packages with --packages and --exclude",
+            remedy=f"run `dnf upgrade --assumeno` on {node} to see why, or select other packages with --packages and --exclude",
         )
     installed = dict(line.split() for line in parts.text("installed").splitlines())
     secure = set(parts.text("security").split())

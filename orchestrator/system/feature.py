@@ -13,15 +13,15 @@ def _actions(tools: Tools) -> Actions:
 
 FEATURE = Feature(
     commands=(
-        Command("os-upgrade", "Update packages of the hosts, reboot if needed", "system.cli:os_upgrade"),
-        Command("reboot", "Drain nodes and reboot their hosts", "system.cli:reboot"),
+        Command("os-upgrade", "Install OS updates, and reboot where needed", "system.cli:os_upgrade"),
+        Command("reboot", "Drain and reboot nodes", "system.cli:reboot"),
     ),
     permissions={"os-upgrade": MAINTENANCE, "reboot": MAINTENANCE},
     steps={
-        "system.fetch": "fetch updates",
+        "system.fetch": "download updates",
         "system.install": "install updates",
-        "system.update": "update the machine",
-        "system.check": "ask whether a reboot is needed",
+        "system.update": "update the new machine",
+        "system.check": "check if a reboot is needed",
         "system.reboot": "reboot",
     },
     actions=_actions,

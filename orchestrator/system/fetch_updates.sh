@@ -1,11 +1,10 @@
 # $1 … packages with versions
-# Each package is named, so apt has nothing to resolve, and neither a lock of dpkg nor an interrupted installation is in
-# the way.
+# Every package is listed, so apt has nothing to resolve, and a dpkg lock or an interrupted installation does not matter.
 . ./system/os_family.sh; . ./system/dnf_changes.sh; . ./programs/apt/update.sh
 set -u
 umask 022
 if [ "$family" = dnf ]; then upgrade_with_dnf --refresh --downloadonly "$@"; exit; fi
-# What an interrupted dpkg has unpacked needs no file, and perhaps no repository offers it any more.
+# A package that an interrupted dpkg has unpacked needs no download, and may no longer be in any repository.
 for item; do
   shift
   case $(dpkg-query -W -f='${db:Status-Status}=${Version}' "${item%%=*}" 2> /dev/null) in

@@ -1,5 +1,5 @@
-# $1 packages to hold afterwards; $2 packages that stay marked as installed automatically; $3 packages that are in use
-# until the host boots again; $4 … packages with versions
+# $1 packages to hold afterwards; $2 packages that stay marked as installed automatically; $3 packages that require
+# a reboot; $4 … packages with versions
 set -u
 held=$1 auto=$2; export IN_USE="$3"; shift 3
 . ./system/os_family.sh; . ./system/dnf_changes.sh; . ./at_exit.sh; . ./programs/apt/update.sh; . ./programs/apt/changes.sh
@@ -12,7 +12,7 @@ change() {
   apt-get install -y -q --no-remove --fix-broken --allow-change-held-packages -o DPkg::Lock::Timeout=300 \
     -o DPkg::Pre-Invoke::="$NOTE" -o Dpkg::Use-Pty=0 -o Dpkg::Options::=--force-confold "$@"
 }
-# The repository may have replaced a version since. Then the file is there that was fetched.
+# The repository may have replaced a version since the download. In that case, install the downloaded file.
 fetched() {
   version=$(echo "${1#*=}" | sed 's/:/%3a/g') name=${1%%=*}
   set -- "$1" /var/cache/apt/archives/"${name%:*}_${version}"_*.deb

@@ -1,5 +1,5 @@
 # $1 … packages with versions
-# Their state, and those that have at least this version. A version is compared only if it differs.
+# Print their state, and which of them have at least that version. A version is compared only if it differs.
 . ./cluster/facts/frame.sh; . ./system/os_family.sh; . ./system/dnf_changes.sh; . ./cluster/facts/temp_dir.sh
 wanted=" $* "
 tab=$(printf '\t')
@@ -28,7 +28,7 @@ case $family in
 esac
 head packages; echo "$state" | body
 head reached; echo "$state" | reached | sort -u > "$dir/reached"; body < "$dir/reached"
-# needrestart takes seconds, and tells something only after the installation.
+# needrestart takes seconds, and is only useful after the installation.
 if [ "$(wc -l < "$dir/reached")" -ge $# ] && command -v needrestart > /dev/null; then
   head services; needrestart -b -l -r l 2> /dev/null | sed -n 's/^NEEDRESTART-SVC: //p' | body
 fi

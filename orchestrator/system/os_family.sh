@@ -1,4 +1,4 @@
-# `$family` is apt, dnf, or nothing for systems whose packages are changed in another way, or not at all.
+# `$family` is apt, dnf, or empty for systems with another package manager, or none.
 # Source: os-release(5): ID, and ID_LIKE for derivatives. ostree(1): a system whose packages are one image.
 family=$(
   ID='' ID_LIKE=''

@@ -1,6 +1,6 @@
 """The plans of `os-upgrade` and `reboot`. Pure.
 
-Workers come first, so that a bad update or a node that does not come back meets a worker, and no control plane.
+Workers come first, so that a bad update or a node that does not come back never affects the control plane.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from orchestrator.steps.baseline import BaselineParams
 from orchestrator.steps.hooks import TidyParams
 from orchestrator.steps.soak import SoakParams
 from orchestrator.system.package_steps import FetchParams, InstallUpdatesParams, UpdateMachineParams
-from orchestrator.system.readiness import PASSING
+from orchestrator.system.readiness import TRANSIENT
 from orchestrator.system.reboot_steps import CheckRebootParams, RebootParams
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 #: Timeouts in seconds.
 FETCH_S = 1800.0
 INSTALL_S = 3600.0
-#: How long every API server has to answer without a break before the next node is touched.
+#: How long every API server must respond without interruption before the next node is touched.
 LASTS_S = 5.0
 
 
@@ -61,28 +61,28 @@ class HostTask:
 
     @property
     def idle(self) -> bool:
-        """There is nothing to do."""
+        """Whether there is nothing to do."""
         return not self.updates and self.reboot is False
 
     @property
     def disturbed(self) -> bool:
-        """The pods of the node would notice, so it is drained."""
+        """Whether the work would disrupt pods, so that the node must be drained."""
         return self.restarts or bool(self.reboot)
 
 
 @dataclass(frozen=True, slots=True)
 class NewWorkers:
-    """The machines that take the place of workers, and what they get."""
+    """The machines that replace workers, and their updates."""
 
     replacements: tuple[Replacement, ...]  # for each worker that has something to do
     machines: Machines
     request: AddRequest
     selection: UpdateSelection  # the updates that a machine gets before it joins
-    reboots: bool  # a machine that needs a reboot then gets one
+    reboots: bool  # reboot a machine if its updates require it
 
 
 def needs_reboot(host: HostUpdates, policy: RebootPolicy) -> bool | None:
-    """Return whether a host reboots after its updates; None if only the host can tell, after them."""
+    """Return whether a host reboots after its updates; None if that is only known once they are installed."""
     if policy is not RebootPolicy.IF_REQUIRED:
         return policy is RebootPolicy.ALWAYS
     if host.reboot or host.reboots:
@@ -96,7 +96,7 @@ def system(
     options: SystemOptions,
     new: NewWorkers | None = None,
 ) -> Plan:
-    """Plan the maintenance of `hosts`; `control_planes` are all of the cluster. With `new`, workers are replaced."""
+    """Plan the maintenance of `hosts`; `control_planes` has all of the cluster's. `new` replaces workers."""
     steps = MaintenanceSteps(PlanBuilder(plan=options.name), tuple(control_planes), options, options.reason)
     todo = [host for host in hosts if not host.idle]
     order = in_order(todo)
@@ -114,7 +114,7 @@ def system(
 
 
 def in_order(hosts: Iterable[HostTask]) -> list[HostTask]:
-    """Return workers, then control planes; the leader of etcd comes last."""
+    """Return workers, then control plane nodes, with the etcd leader last."""
     return sorted(hosts, key=lambda host: (host.control_plane, host.etcd_leader))
 
 
@@ -128,10 +128,10 @@ def download(steps: MaintenanceSteps, hosts: Sequence[HostTask], order: Sequence
 
 
 def maintain(steps: MaintenanceSteps, hosts: Sequence[HostTask], last: str = "", new: NewWorkers | None = None) -> None:
-    """Add workers in groups, and control planes one by one. After the node `last`, no other is drained.
+    """Add workers in batches, and control plane nodes one by one. `last` is the last node that is drained.
 
-    While workers are out of service, the next nodes install their updates. While a control plane is, the others do
-    not: etcd may need every one of them.
+    While workers are out of service, the next nodes install their updates. While a control plane node is out of
+    service they wait, because etcd may need all of the other members.
     """
     done, size = 0, steps.options.max_unavailable
     while group := _next(steps, hosts[done : done + size]):
@@ -148,12 +148,12 @@ def maintain(steps: MaintenanceSteps, hosts: Sequence[HostTask], last: str = "",
 
 
 def _next(steps: MaintenanceSteps, hosts: Sequence[HostTask]) -> Sequence[HostTask]:
-    """Return the first of the nodes: those that are out of service together."""
+    """Return the next batch: the nodes that are out of service together."""
     return [host for host in hosts[: steps.options.max_unavailable] if not host.control_plane] or hosts[:1]
 
 
 def _node(steps: MaintenanceSteps, host: HostTask, last: str) -> Iterator[Step[Any]]:
-    """Install what is downloaded, and reboot. Only nodes whose pods would notice are drained."""
+    """Install the downloaded updates, and reboot. A node is only drained if its pods would be disrupted."""
     node = host.name
     yield steps.baseline(node)
     if node in steps.control_planes:
@@ -165,7 +165,7 @@ def _node(steps: MaintenanceSteps, host: HostTask, last: str) -> Iterator[Step[A
     if check := steps.build.latest(node, CheckRebootParams):
         for step in _out_of_service(steps, host, last):
             yield replace(step, params=msgspec.structs.replace(step.params, only_if=check))
-    # A node that rebooted has passed its gates already.
+    # A node that rebooted has already passed its health checks.
     yield steps.gate(node, "updated", *steps.node_checks(node), unless=check)
 
 
@@ -177,7 +177,7 @@ def _out_of_service(steps: MaintenanceSteps, host: HostTask, last: str) -> Itera
     yield steps.drain(node)
     yield from install(steps, host)
     yield from reboot(steps, host)
-    # The next drain needs an API that lasts.
+    # The next drain needs a stable API.
     lasting = node in steps.control_planes and node != last
     yield steps.gate(node, "back", *steps.node_checks(node), lasting=lasting)
     yield steps.uncordon(node)
@@ -191,13 +191,13 @@ def fetch(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
 
 
 def install_in_service(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
-    """Install the updates of a host before its drain, if its pods do not notice them."""
+    """Install the updates of a host before its drain, if they do not disrupt pods."""
     if not host.restarts:
         yield from install(steps, host)
 
 
 def install(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
-    """Install the updates of a host, unless an earlier step does. Then ask whether it has to reboot, if it may."""
+    """Install the updates of a host, unless an earlier step does. Then check whether it needs a reboot."""
     node, build = host.name, steps.build
     if host.updates and not build.latest(node, InstallUpdatesParams):
         control_planes = steps.control_planes if host.restarts else ()
@@ -211,7 +211,7 @@ def reboot(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     if host.reboot is not False:
         params = RebootParams(
             control_planes=steps.control_planes,
-            accept=tuple(name for name in steps.options.accept if name in PASSING),
+            accept=tuple(name for name in steps.options.accept if name in TRANSIENT),
             only_if=steps.build.latest(host.name, CheckRebootParams),
         )
         yield steps.build.step(host.name, params, steps.options.reboot_timeout_s)
@@ -231,7 +231,7 @@ def _update_machine(steps: MaintenanceSteps, new: NewWorkers, machine: NewMachin
 
 
 def _soak(steps: MaintenanceSteps, old: str, node: str, soak_s: float) -> Step[SoakParams]:
-    """Wait until the cluster has been healthy for this time, with `node`, which may have taken the place of `old`."""
+    """Wait until the cluster has been healthy for this time, with `node`, which may have replaced `old`."""
     params = SoakParams(
         checks=(*steps.node_checks(node), "owners", "budgets"),
         version="",
@@ -240,4 +240,4 @@ def _soak(steps: MaintenanceSteps, old: str, node: str, soak_s: float) -> Step[S
         noted=steps.build.latest(old, BaselineParams),
         soak_s=soak_s,
     )
-    return steps.build.step(node, params, 2 * soak_s + GATE_S)  # a problem may begin the time anew
+    return steps.build.step(node, params, 2 * soak_s + GATE_S)  # a problem restarts the timer

@@ -1,4 +1,4 @@
-# Each running service, with what starts it.
+# Pre-reboot checks. First, each running service and what starts it.
 . ./cluster/facts/frame.sh; . ./cluster/facts/temp_dir.sh; . ./programs/apt/audit.sh; . ./system/os_family.sh
 . ./system/dnf_changes.sh; . ./cluster/facts/node_programs.sh; . ./cluster/facts/layout.sh
 head services
@@ -8,7 +8,7 @@ head needed; echo "$units" | cut -d ' ' -f 2 | body
 pid=$(process_of kubelet)
 if [ -n "$pid" ]; then ask kubelet tr '\0' '\n' < "/proc/$pid/cmdline"; fi
 ask settings grep -E '^ *"?failSwapOn"?:' "$kubelet_config"
-# k3s and RKE2 accept swap. They name the node like the host at each start, unless their settings have a name.
+# k3s and RKE2 accept swap. They use the hostname as the node name at each start, unless one is configured.
 # Source: k3s, `pkg/agent/config`, `get`; `pkg/daemons/agent`, `FailSwapOn`.
 names_node() {
   unit=$(unit_of "$rancher")
@@ -18,7 +18,7 @@ names_node() {
 }
 if find_rancher && ! names_node; then ask named uname -n; fi
 
-# systemd knows the swap of fstab as it was when it read that last, and all other swap.
+# systemd knows all swap units, but its view of fstab is from the last time that it read the file.
 masked() { [ "$(systemctl show "$1" -p LoadState --value 2> /dev/null)" = masked ]; }
 returning_swap() {
   if masked swap.target; then return; fi
@@ -31,11 +31,11 @@ returning_swap() {
   done
 }
 ask swap returning_swap
-# Source: cloud-init 22.4, `Distro.update_hostname`: at a boot, it leaves a name there that somebody has written.
+# Source: cloud-init 22.4, `Distro.update_hostname`: at boot, it keeps a hostname that was set manually.
 ask hostname sed -n '/^[^#]/ { p; q }' /etc/hostname
 
-# What is mounted by hand, and holds data of the node. A container gets mounts from outside, and zfs mounts its own. The
-# source of a part of another file system ends with its directory in brackets.
+# Manual mounts that hold node data. A container gets its mounts from outside, and zfs mounts its own. The source of a
+# bind mount ends with its directory in brackets.
 by_hand() {
   if systemd-detect-virt -cq; then return; fi
   for directory in /var/lib/etcd /var/lib/containerd /var/lib/containers /var/lib/docker /var/lib/kubelet \
@@ -51,7 +51,7 @@ by_hand() {
 }
 ask mounts by_hand
 # Without such a device, the host boots into emergency mode. Source: systemd.mount(5), `nofail`. systemd waits for no
-# device of the root directory (`mount.c`), and goes on without swap (systemd.special(7), swap.target).
+# device of the root directory (`mount.c`), and continues without swap (systemd.special(7), swap.target).
 absent_devices() {
   findmnt -s -n -r -o SOURCE,TARGET,OPTIONS | while read -r source target options; do
     case $target in / | [!/]*) continue ;; esac
@@ -65,13 +65,13 @@ absent_devices() {
 }
 ask absent absent_devices
 
-# From here on, a tab stands between what is wrong and what mends that.
+# From here on, a tab separates each problem from its fix.
 
-# What would not start any more, in its own words: somebody has changed its settings since it started.
+# Report a running service whose current configuration is invalid, with its own error message.
 refused() {
   what=$1; shift
   command -v "$1" > /dev/null || return
-  said=$("$@" 2>&1 > /dev/null) || printf '%s would not start again: %s\tcorrect what this says: %s\n' "$what" \
+  said=$("$@" 2>&1 > /dev/null) || printf '%s would not start again: %s\tfix the error that this command reports: %s\n' "$what" \
     "$(echo "$said" | tr -d '\r' | grep -v -e WARNING -e '^$' | sed "s#$dir##g; 1q")" "$*"
 }
 would_not_start() {
@@ -79,9 +79,9 @@ would_not_start() {
   if systemctl is-active -q containerd && [ -e "$containerd_config" ]; then
     refused containerd containerd --config "$containerd_config" config dump
   fi
-  # Source: netplan, `src/generate.c`: at a boot, it is a generator of systemd.
+  # Source: netplan, `src/generate.c`: at boot, it runs as a systemd generator.
   netplan=$(readlink -f /usr/lib/systemd/system-generators/netplan)
-  # Since netplan 1.2, another program beside it reads the settings, and the generator fails unless systemd starts it.
+  # Since netplan 1.2, a separate binary reads the configuration, and the generator fails unless systemd starts it.
   if [ -x "${netplan%/*}/configure" ]; then netplan=${netplan%/*}/configure; fi
   if [ -x "$netplan" ]; then
     cp -r --parents /lib/netplan /etc/netplan /run/netplan "$dir"
@@ -112,10 +112,10 @@ planned() {
 }
 ask planned planned
 
-# What somebody has set until the next boot only.
+# Settings that only last until the next boot.
 version_of() { "$1" --version < /dev/null | grep -o -E 'v?[0-9]+\.[0-9]+\.[0-9]+[^ ]*' | sed 1q; }
 other_version() {
-  # A script that starts the program is never run.
+  # Never run a wrapper script.
   if [ "$3" = - ] || [ "$(dd if="$3" bs=2 count=1)" = '#!' ]; then
     set -- "$1" "$2" "$(readlink "/proc/$2/exe" | sed 's/ (deleted)$//')"
   fi
@@ -127,22 +127,22 @@ other_version() {
     kubelet,*) dpkg -s kubelet > /dev/null &&
       remedy="apt-get install --allow-downgrades --allow-change-held-packages kubelet='${running#v}-*'" ;;
     *) false ;;
-  esac || remedy="unless that is meant, put $running back at $3"
-  printf '%s is %s, and would be %s\t%s\n' "$(echo "$1" | sed 's/^kubelet$/the &/')" "$running" "$installed" "$remedy"
+  esac || remedy="if that is not intended, restore $running at $3"
+  printf '%s is %s, but would be %s\t%s\n' "$(echo "$1" | sed 's/^kubelet$/the &/')" "$running" "$installed" "$remedy"
 }
 until_boot() {
   echo "$units" | while read -r program _ _ process path; do other_version "$program" "$process" "$path"; done
   forward=$(/usr/lib/systemd/systemd-sysctl --cat-config | sed -n 's#^-*net[./]ipv4[./]ip_forward *= *##p' | tail -n 1)
   # Source: k3s, `pkg/agent/syssetup`: k3s and RKE2 turn it on themselves.
   if [ "$(cat /proc/sys/net/ipv4/ip_forward)$forward$rancher" = 10 ]; then
-    printf 'net.ipv4.ip_forward is 1, and would be 0\techo net.ipv4.ip_forward=1 > /etc/sysctl.d/zz-kubernetes.conf\n'
+    printf 'net.ipv4.ip_forward is 1, but would be 0\techo net.ipv4.ip_forward=1 > /etc/sysctl.d/zz-kubernetes.conf\n'
   fi
   if [ "$(getenforce)" = Permissive ] && grep -q '^SELINUX=enforcing' /etc/selinux/config; then
-    printf 'SELinux is permissive, and would be enforcing\tsed -i s/^SELINUX=.*/SELINUX=permissive/ /etc/selinux/config\n'
+    printf 'SELinux is permissive, but would be enforcing\tsed -i s/^SELINUX=.*/SELINUX=permissive/ /etc/selinux/config\n'
   fi
   for unit in firewalld nftables iptables; do
     [ "$(systemctl is-enabled "$unit")$(systemctl is-active "$unit")" != enabledinactive ] ||
-      printf '%s is stopped, and would start\tsystemctl disable %s\n' "$unit" "$unit"
+      printf '%s is stopped, but would start\tsystemctl disable %s\n' "$unit" "$unit"
   done
 }
 ask temporary until_boot
@@ -151,4 +151,4 @@ case $family in
   apt) ask unfinished audit ;;
   dnf) ask doubled doubled ;;
 esac
-. ./system/others_at_work.sh
+. ./system/other_activity.sh

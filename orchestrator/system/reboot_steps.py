@@ -1,4 +1,4 @@
-"""Steps that find out whether a node needs a reboot, and reboot it."""
+"""The steps that check whether a node needs a reboot, and reboot it."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import math
 from datetime import UTC, datetime
 from typing import Any
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.queries import REBOOT
 from orchestrator.cluster.facts.reboot import parse_reboot
 from orchestrator.cluster.facts.sections import define, sections
@@ -20,24 +21,24 @@ from orchestrator.etcd.quorum import wait_for_quorum_without
 from orchestrator.shell import script
 from orchestrator.steps.health_gate import MOST_PROBLEMS, LeaseAge, node_problem
 from orchestrator.steps.poll import poll_until_clear
-from orchestrator.system.readiness import OTHERS, OTHERS_S, PASSING, others_at_work
+from orchestrator.system.readiness import ACTIVITY, BUSY_WAIT_S, TRANSIENT, other_activity
 
-#: The boot id, and the units of the container runtime and of Kubernetes that are not stopped, with their states.
-#: kube-proxy is active once it has written its rules: without them, the node reaches no Service.
-#: Source: kube-proxy has its metrics at port 10249 of the host, and sets this one after it has written all rules.
+#: The boot ID, and the units of the container runtime and of Kubernetes that are not stopped, with their states.
+#: kube-proxy is active once it has written its rules: until then, the node cannot reach any Service.
+#: Source: kube-proxy serves metrics on port 10249 of the host, and sets the checked one after it has written all rules.
 BOOT = define("boot", script(__file__, "boot.sh"), 30.0)
-#: A control plane's leaders give their leases back first.
-#: Source: kube-scheduler does so when it ends (`ReleaseOnCancel`). kube-controller-manager does not, unless the feature
+#: On a control plane node, the leaders release their leases first.
+#: Source: kube-scheduler does so on exit (`ReleaseOnCancel`). kube-controller-manager does not, unless the feature
 #: ControllerManagerReleaseLeaderElectionLockOnExit is on: 1.36 to 1.38 have it off. Its identity is the host's name,
 #: `_`, and a UUID. client-go's leader election takes a lease without a holder at once.
 _SCRIPT = script(__file__, "reboot.sh")
-#: Begins after the connection that asks for it has ended in good order. An argument `-i` ignores inhibitors.
+#: Starts after a delay, so that the SSH command can return cleanly. The argument `-i` ignores inhibitors.
 #: Source: systemd.service(5), "Command lines": `$$` is a dollar sign.
 REBOOT_COMMAND = ("systemd-run", "--collect", "sh", "-c", f"sleep 0.5\n{_SCRIPT}".replace("$", "$$"))
 
 
 class CheckRebootParams(Params, frozen=True):
-    """The node's host is asked."""
+    """The check needs no parameters besides the node."""
 
     ACTION = "system.check"
 
@@ -51,49 +52,51 @@ class CheckReboot:
         self._recorded: set[str] = set()
 
     def probe(self, reader: ClusterReader, step: Step[CheckRebootParams]) -> Facts:
-        """Ask the host. If it cannot tell, no reboot is needed."""
+        """Query the host. An unknown result counts as no reboot needed."""
         answer = parse_reboot(reader.ask(step.node, REBOOT))
         return {"needed": answer.required is True, "packages": list(answer.packages)}
 
     def decide(self, facts: Facts, step: Step[CheckRebootParams], previous: Past) -> Decision:
         if step.id not in self._recorded:
-            return Needed("asks the host whether it needs a reboot now")
+            return Needed("check whether the host needs a reboot")
         return Done("a reboot is needed" if previous[step.id]["needed"] else "no reboot is needed")
 
     def apply(self, writer: ClusterWriter, step: Step[CheckRebootParams], facts: Facts, run: StepContext) -> None:
-        """Change nothing: the journal has the facts of the probe."""
+        """Change nothing: the journal records the probe's facts."""
         self._recorded.add(step.id)
 
 
 class RebootParams(Params, frozen=True):
-    """The node's host reboots."""
+    """How to reboot a host."""
 
     ACTION = "system.reboot"
 
-    bare: bool = False  # the host is no node yet
-    accept: tuple[str, ...] = ()  # findings about others who work on the host that do not matter
+    bare: bool = False  # the host has not joined the cluster yet
+    accept: tuple[str, ...] = ()  # accepted findings about other activity on the host
 
 
 class Reboot:
-    """Reboot a host, and wait until the node serves again."""
+    """Reboot a host, and wait until the node is Ready again."""
 
     params = RebootParams
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._leases = LeaseAge(clock)
-        self._seen: dict[str, float] = {}  # node -> when its host answered last
+        self._seen: dict[str, float] = {}  # node -> when its host last responded
 
     def probe(self, reader: ClusterReader, step: Step[RebootParams]) -> Facts:
-        """Read the boot id, the units that run, and what the API server says. `away` tells why the host is silent."""
+        """Read the boot ID, the running units and the node's status. `away` is why the host is unreachable."""
         try:
             parts = sections(reader.ask(step.node, BOOT))
         except OtherMachine:
             raise
         except HostError as err:
             last = self._seen.get(step.node)
-            since = f" since {datetime.fromtimestamp(last, UTC):%H:%M:%S} UTC" if last else ""
-            return {"boot": "", "units": {}, "away": f"does not answer{since}: {err}", "problem": "", "pods": {}}
+            away = f"is unreachable: {err}"
+            if last:
+                away = f"has been unreachable since {datetime.fromtimestamp(last, UTC):%H:%M:%S} UTC: {err}"
+            return {"boot": "", "units": {}, "away": away, "problem": "", "pods": {}}
         self._seen[step.node] = self._clock.wall()
         units = {section.words[0]: section.words[1] for section in parts.get("unit", ())}
         boot = parts.text("boot")
@@ -110,30 +113,28 @@ class Reboot:
         except OrchestratorError as err:
             if not err.retryable:
                 raise
-            return f"the API server does not answer: {err}", {}
+            return f"the API server is unreachable: {err}", {}
 
     def decide(self, facts: Facts, step: Step[RebootParams], previous: Past) -> Decision:
-        """Done when the host has another boot id, and what ran before runs again."""
+        """Done when the host has a new boot ID, and everything that ran before is running again."""
         before = previous.get(step.id)
         if before is None:
             if facts["away"]:
-                return Blocked(f"{step.node} {facts['away']}", f"orchestrator hosts check {step.node}")
-            return Needed("reboots")
+                return Blocked(f"{step.node} {facts['away']}", str(suggest.orchestrator("hosts check", step.node)))
+            return Needed("reboot the host")
         if facts["away"]:
             return Needed(f"{step.node} {facts['away']}")
         if facts["boot"] == before["boot"]:
-            return Needed("has not gone down yet")
+            return Needed("the host has not shut down yet")
         down = [f"{unit} is {facts['units'].get(unit, 'inactive')}" for unit, state in before["units"].items()
                 if state == "active" and facts["units"].get(unit) != "active"]  # fmt: skip
         # A kubelet reports its node Ready before its pods run again, such as those of the pod network.
         old = [pod for pod, containers in facts["pods"].items() if {*containers} & {*before["pods"].get(pod, ())}]
-        waiting = [f"has not started these pods again: {', '.join(old[:MOST_PROBLEMS])}"] if old else []
+        waiting = [f"these pods have not restarted yet: {', '.join(old[:MOST_PROBLEMS])}"] if old else []
         problems = [*down, *filter(None, [facts["problem"]]), *waiting]
-        return (
-            Needed(f"{step.node} booted, but {'; '.join(problems)}")
-            if problems
-            else Done("booted" if step.params.bare else "booted, and Ready")
-        )
+        if problems:
+            return Needed(f"{step.node} booted, but {'; '.join(problems)}")
+        return Done("booted" if step.params.bare else "booted and Ready")
 
     def apply(self, writer: ClusterWriter, step: Step[RebootParams], facts: Facts, run: StepContext) -> None:
         """Reboot, unless an earlier attempt did, and wait for the node."""
@@ -148,16 +149,16 @@ class Reboot:
         poll_until_clear(run, waits_for, step.timeout_s or math.inf)
 
     def _reboot(self, writer: ClusterWriter, step: Step[RebootParams], run: StepContext) -> None:
-        def others() -> str:
-            found = others_at_work(step.node, sections(writer.ask(step.node, OTHERS)))
-            return next((f.text for f in found if f.check in PASSING and f.check not in step.params.accept), "")
+        def busy() -> str:
+            found = other_activity(step.node, sections(writer.ask(step.node, ACTIVITY)))
+            return next((f.text for f in found if f.check in TRANSIENT and f.check not in step.params.accept), "")
 
-        if why := poll_until_clear(run, others, OTHERS_S):
-            remedy = f"when that has ended: orchestrator resume {run.run}"
-            raise Refused(f"{step.node} is not rebooted: {why}", remedy=remedy)
+        if why := poll_until_clear(run, busy, BUSY_WAIT_S):
+            remedy = f"once that has finished, run: {suggest.orchestrator('resume', run.run)}"
+            raise Refused(f"{step.node} was not rebooted: {why}", remedy=remedy)
         wait_for_quorum_without(writer, step, {"trace": ""}, run)
         run.guard()
         host = writer.host(step.node)
         command = (*REBOOT_COMMAND, "sh", "-i") if "ShutdownBlocked" in step.params.accept else REBOOT_COMMAND
-        with contextlib.suppress(HostConnectionLost):  # the host may go down already; if it does not, the wait says so
+        with contextlib.suppress(HostConnectionLost):  # the host may be going down; if it is not, the wait reports that
             check_result(host, host.run(command, timeout_s=30.0))

@@ -1,4 +1,4 @@
-# Those of the packages that stay which no argument names.
+# Print the kept-back packages that no argument matches.
 . ./cluster/facts/frame.sh; . ./system/os_family.sh; . ./system/apt_updates.sh; . ./system/dnf_updates.sh
 unnamed() (
   set -f
@@ -8,20 +8,20 @@ unnamed() (
     echo "$name"
   done
 )
-# The disks of a directory for downloads, which may not exist yet, of programs, and of kernels.
+# Print the free space of the download directory (which may not exist yet), /usr and /boot.
 disks() {
   at=$1; until [ -d "$at" ]; do at=${at%/*}; done
   boot=/boot; [ -d /boot ] || boot=/
   df -kP "$at" /usr "$boot"
 }
-# What a kernel takes there in kB, with its initrd.
+# Print the size of a kernel and its initrd, in kB.
 kernel_size() {
   find /boot/ -maxdepth 1 '(' -name 'vmlinuz-*' -o -name 'initr*' ')' ! -name '*rescue*' -exec du -k {} + | awk '
     { kind = substr($2, 7, 5); if ($1 > most[kind]) most[kind] = $1 }
     END { for (kind in most) sum += most[kind]; print sum + 0 }'
 }
-# How packages' scripts restart the container runtime, the kubelet or a network service that runs here. These take the
-# pods' network with them: they remove addresses, routes and rules that they do not know.
+# How maintainer scripts restart the container runtime, the kubelet or an active network service. Network services break
+# the pod network when they restart: they remove addresses, routes and rules that they did not create.
 # Source: networkd.conf(5), `ManageForeignRoutes`; Debian's systemd.postinst; systemd.macros of RHEL 9.
 networks=$(systemctl list-units --plain --no-legend --state=active \
   systemd-networkd.service NetworkManager.service networking.service nftables.service iptables.service \

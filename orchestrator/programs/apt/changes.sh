@@ -1,6 +1,6 @@
-# Prepares a script that changes packages with apt. $held has the packages that are held afterwards.
+# Prepares a script that changes packages with apt. $held lists the packages to hold afterwards.
 # - apt removes the hold of a held package that it installs (seen with dpkg 1.21). So packages are held again whatever
-#   happens, also after a timeout.
+#   happens, even after a timeout.
 # - needrestart would restart services, and apt-listbugs and apt-listchanges would wait for an answer.
 again() { [ -z "$held" ] || apt-mark hold $held; }
 at_exit again

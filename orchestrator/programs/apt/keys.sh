@@ -1,4 +1,4 @@
-# The keys that apt checks the repository of Kubernetes with. `keys_in FILE` prints a keyring, or the keys within the
+# The keys that apt verifies the Kubernetes repository with. `keys_in FILE` prints a keyring, or the keys within the
 # stanzas of Kubernetes if it is a source file.
 # Source: sources.list(5), Signed-By: files and fingerprints, separated by commas or spaces; in a stanza also a key.
 . ./programs/apt/sources.sh
@@ -8,7 +8,7 @@ keys_in() {
     *) cat -- "$1" ;;
   esac
 }
-# `key_files` prints the files. Without Signed-By, all that apt trusts count; those of the distribution have a package.
+# `key_files` prints the files. Without Signed-By, these are all trusted keyrings that no package owns.
 key_files() {
   own=$(echo "$known" | sed -n 's/^@@source \([^ ]*\).*/\1/p')
   [ -n "$own" ] || return 0

@@ -4,16 +4,16 @@
 # kube-proxy pulls its own. Dependencies are downloaded if the repository has newer ones.
 . ./programs/apt/sandbox.sh; . ./programs/images.sh
 version=$2 images=$3; shift 3
-newest() { beside apt-cache madison cri-tools kubernetes-cni | awk '!known[$1]++ { print $1 "=" $3 }'; }
-beside apt-get update || exit
+newest() { sandboxed apt-cache madison cri-tools kubernetes-cni | awk '!known[$1]++ { print $1 "=" $3 }'; }
+sandboxed apt-get update || exit
 mkdir -p /var/cache/apt/archives && cd /var/cache/apt/archives || exit
 # apt's new solver ignores `--ignore-hold`, and pins count for both: see `install.sh`.
-uris() { beside apt-get install -y -qq --print-uris --ignore-hold --allow-change-held-packages "$@" 2> /dev/null; }
+uris() { sandboxed apt-get install -y -qq --print-uris --ignore-hold --allow-change-held-packages "$@" 2> /dev/null; }
 # shellcheck disable=SC2046 # one argument for each package
 fetched=$(uris "$@") || fetched=$(uris "$@" $(newest))
 needed=$(echo "$fetched" | sed -n "s/^'[^']*' \([^_ ]*\)_\([^_ ]*\)_[^_ ]*\.deb .*/\1=\2/p" |
   grep -E '^(cri-tools|kubernetes-cni)=')
-beside apt-get download "$@" $needed || exit
+sandboxed apt-get download "$@" $needed || exit
 [ "$images" = yes ] || exit 0
 for deb in kubeadm_"$(echo "${version#v}" | tr - '~')"-*.deb; do :; done  # the latest of several revisions
 dpkg-deb -x "$deb" "$dir/new" || exit

@@ -1,5 +1,5 @@
 # $1 minor version
-# Change apt's source files to the repository of that minor version. Where only apt's lists tell which repository has
+# Change apt's source files to the repository of that minor version. If only apt's lists show which repository has
 # Kubernetes, they are updated first.
 . ./programs/apt/sandbox.sh; . ./programs/apt/update.sh; . ./programs/move_sources.sh
 if [ "$how" = apt ]; then

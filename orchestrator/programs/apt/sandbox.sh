@@ -1,5 +1,5 @@
 # $1 a minor version
-# `beside apt-get …` runs apt with the package lists of that minor, in the temporary directory `$dir`. It uses the
+# `sandboxed apt-get …` runs apt with the package lists of that minor, in the temporary directory `$dir`. It uses the
 # host's keys and settings.
 set -u
 . ./programs/apt/sources.sh; . ./cluster/facts/temp_dir.sh
@@ -10,7 +10,7 @@ for file in $(echo "$known" | sed -n 's/^@@source \([^ ]*\).*/\1/p'); do
   in_sources only "$1" "$file" > "$dir/parts/$(part "$file")"
 done
 trust=
-# `with_key BASE64` has `beside` check the repository with this key alone, which the host gets later. "" changes nothing.
+# `with_key BASE64` makes `sandboxed` verify the repository with only this key, which the host gets later. "" is a no-op.
 with_key() {
   [ -n "$1" ] || return 0
   mkdir "$dir/keys"; echo "$1" | base64 -d > "$dir/keys/new.gpg"
@@ -23,7 +23,7 @@ with_key() {
       mv "$dir/part" "$file"
   done
 }
-beside() {
+sandboxed() {
   program=$1; shift
   "$program" -q -o Dir::Etc::sourcelist="$dir/none.list" -o Dir::Etc::sourceparts="$dir/parts" \
     -o Dir::State::lists="$dir/lists" -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache= \

@@ -1,9 +1,9 @@
 # `in_sources MODE MINOR FILE…` prints the entries of Kubernetes in apt source files, with their minor changed to MINOR.
 # The mode `only` prints these entries, `all` the whole file, and `told` a section for each file that has any. `$known`
 # has these sections, `$files` all source files. Credentials in the files do not leave the host. The entries have the
-# layout of pkgs.k8s.io; or they offer kubeadm, as apt tells; or they have a fitting name.
+# layout of pkgs.k8s.io; or they offer kubeadm, according to apt; or they have a matching name.
 # Source: sources.list(5): an entry is a line, or a stanza (deb822) in a file that ends with `.sources`. Options do not
-# tell the repository, and a stanza may be disabled. Kubernetes documentation, "Changing The Kubernetes Package
+# identify the repository, and a stanza may be disabled. Kubernetes documentation, "Changing The Kubernetes Package
 # Repository": only the minor in the URL changes. Mirrors have the minor elsewhere in the path, in the suite or in a
 # component. Busybox and mawk do not support `{2}`.
 . ./programs/minors.sh
@@ -26,6 +26,6 @@ for how in layout apt name; do
   known=$(in_sources told "" $files)
   [ -z "$known" ] || break
 done
-# Switched off (an upgrade of Ubuntu does so), or of before 2024. Source: Kubernetes' documentation, "Changing The
+# Disabled (an Ubuntu release upgrade does that), or from before 2024. Source: Kubernetes' documentation, "Changing The
 # Kubernetes Package Repository".
 [ -n "$known" ] || known=$(grep -l -i -E "$former" /dev/null $files | sed 's/^/@@unused /')

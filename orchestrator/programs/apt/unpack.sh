@@ -1,14 +1,14 @@
 # $1 the minor version; $2 the package revision; $3 the version; $4 a key for `with_key`, if any
-# With these arguments, `unpack` puts that kubeadm below `$dir/new`, and `installable` prints what prevents the packages.
+# With these arguments, `unpack` puts that kubeadm below `$dir/new`, and `installable` prints what blocks the packages.
 . ./programs/apt/sandbox.sh
 with_key "${4:-}"
 unpack() {
-  beside apt-get update && cd "$dir" && beside apt-get download "kubeadm=$2" && dpkg-deb -x kubeadm_*.deb "$dir/new"
+  sandboxed apt-get update && cd "$dir" && sandboxed apt-get download "kubeadm=$2" && dpkg-deb -x kubeadm_*.deb "$dir/new"
 }
-# What stands in the way of the kubelet's package would show when its node is drained: apt is asked now, with all of the
-# host's sources and lists, as `install.sh` does it.
+# Otherwise, a problem with the kubelet package would only show after the drain. So simulate the installation now, with
+# all of the host's sources and lists, as `install.sh` does.
 simulated() {
-  beside apt-get install -s -y --ignore-hold --allow-change-held-packages --no-remove \
+  sandboxed apt-get install -s -y --ignore-hold --allow-change-held-packages --no-remove \
     -o Dir::Etc::sourceparts="$dir/all" "kubeadm=$1" "kubelet=$1" "kubectl=$1" $2
 }
 installable() {
@@ -17,6 +17,6 @@ installable() {
   cp -s /var/lib/apt/lists/*_* "$dir/lists/" 2> /dev/null
   some="${2%-*}-*"
   simulated "$some" "" > "$dir/apt" 2>&1 || simulated "$some" "cri-tools kubernetes-cni" > /dev/null 2>&1 ||
-    echo "[ERROR Packages]: apt would not install them: $(awk '/REMOVED:$|unmet dependencies:$/ { on = 1; print; next }
+    echo "[ERROR Packages]: apt cannot install the packages: $(awk '/REMOVED:$|unmet dependencies:$/ { on = 1; print; next }
       /^ / && on { print; next } { on = 0 } /^E: / { print }' "$dir/apt" | tr -s '\n ' ' ')"
 }

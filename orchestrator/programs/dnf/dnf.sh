@@ -13,14 +13,14 @@ link_cache() {
 unheld() {
   if is_dnf5; then dnf --setopt='disable_excludes=*' "$@"; else dnf --disableexcludes=all --disableplugin=versionlock "$@"; fi
 }
-# `in_turn COMMAND…` is `patient`, and first waits for a transaction of rpm: dnf 5 does not tell that it failed for that.
+# `in_turn COMMAND…` is `patient`, and first waits for a transaction of rpm: dnf 5 does not report that as the cause.
 # Source: proc_locks(5): `…: POSIX ADVISORY WRITE PID MAJOR:MINOR:INODE …`.
 in_turn() {
   n=0 inode=$(stat -c %i "$(rpm --eval '%{_dbpath}')/.rpm.lock" 2> /dev/null) || inode=none
   while [ "$n" -lt 300 ] && grep -q "WRITE .*:$inode " /proc/locks; do n=$((n + 1)); sleep 1; done
   patient "$@"
 }
-# `rpm_names NAME=VERSION…` prints packages as dnf takes them.
+# `rpm_names NAME=VERSION…` prints packages in dnf's syntax.
 rpm_names() { printf '%s\n' "$@" | tr '=' -; }
 # `without_credentials` hides those in URLs, which dnf prints in its errors.
 without_credentials() { sed -E 's#//[^/@ ]*@#//…@#g'; }

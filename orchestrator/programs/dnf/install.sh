@@ -1,4 +1,4 @@
-# As apt/install.sh. Excludes are only switched off for this command, and version locks follow the packages.
+# Like apt/install.sh. Excludes are only switched off for this command, and version locks follow the packages.
 # Source: dnf(8), "Install Command": an exact version is installed whether it is newer or older.
 set -u
 shift 2
@@ -16,7 +16,7 @@ change() (
 )
 undouble kubeadm kubelet kubectl cri-tools kubernetes-cni || exit
 change install $(rpm_names "$@") || exit
-# An installation that was interrupted may have replaced a program, and rpm's database still has the other version.
+# An installation that was interrupted may have replaced a binary while rpm's database still has the other version.
 for package; do
   case $package in kube*=*) ;; *) continue ;; esac
   ! rpm --verify --nodeps --noscripts "${package%%=*}" | grep -q -E '^(..5|missing).*/bin/' ||

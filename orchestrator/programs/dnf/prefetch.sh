@@ -1,4 +1,4 @@
-# As apt/prefetch.sh. The packages go to dnf's own cache, where the installation finds them without a network.
+# Like apt/prefetch.sh. The packages go to dnf's own cache, where the installation finds them without a network.
 # Source: libdnf, `Repo::Impl::getHash`: the cache of a repository is named after its id and its URL. dnf.conf(5): without
 # `keepcache`, the next installation deletes all that was downloaded before, so that of kubeadm would delete the kubelet.
 . ./programs/dnf/sandbox.sh; . ./programs/images.sh

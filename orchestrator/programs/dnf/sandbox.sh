@@ -1,5 +1,5 @@
 # $1 a minor version
-# `beside REPOSITORIES ARGUMENT…` runs dnf with the repository of that minor, and a cache in the temporary directory `$dir`.
+# `sandboxed REPOSITORIES ARGUMENT…` runs dnf with the repository of that minor, and a cache in the temporary directory `$dir`.
 # REPOSITORIES is `only` for those of Kubernetes, or `all`. No key is imported: see `check_signature`.
 set -u
 . ./programs/dnf/sources.sh; . ./cluster/facts/temp_dir.sh
@@ -8,12 +8,12 @@ mkdir "$dir/only" "$dir/all" "$dir/cache"
 for file in $files; do
   for mode in only all; do (umask 077; in_sources "$mode" "$1" "$file" > "$dir/$mode/${file##*/}"); done
 done
-beside() {
+sandboxed() {
   repositories=$1; shift
   despite_others --setopt=reposdir="$dir/$repositories" --setopt=cachedir="$dir/cache" --setopt=system_cachedir="$dir/cache" \
     --setopt=logdir="$dir" --setopt=timeout=15 --setopt=retries=2 "$@"
 }
-# `check_signature FILE` passes if dnf would install the package: it wants no signature, or the package is signed by a key
+# `check_signature FILE` passes if dnf would install the package: no signature is required, or the package is signed by a key
 # that rpm has, or by one of `gpgkey`, which dnf would import.
 # Source: rpmkeys(8): a package without a signature passes, with "digests OK".
 check_signature() {

@@ -1,6 +1,6 @@
-# As apt/sources.sh, for the sections of dnf's `.repo` files. `setting KEY MINOR` prints the words of a
+# Like apt/sources.sh, for the sections of dnf's `.repo` files. `setting KEY MINOR` prints the words of a
 # setting of these sections; KEY is a regular expression. The mode `held` is `all` with an `exclude=` for the packages.
-# Source: dnf.conf(5): a value goes on in lines that begin with a space. Kubernetes documentation, "Changing The
+# Source: dnf.conf(5): a value continues on lines that begin with a space. Kubernetes documentation, "Changing The
 # Kubernetes Package Repository": the minor is in `baseurl` and in `gpgkey`.
 . ./programs/minors.sh; . ./programs/dnf/dnf.sh
 sections='
@@ -12,8 +12,8 @@ in_sources() {
 }
 setting() { in_sources "^($1)\$" "${2:-}" $files; }
 repository_ids() { echo "$known" | sed -n 's/^ \[\([^]]*\)\].*/\1/p'; }
-# `despite_others ARGUMENT…` is `unheld`, and only the repositories of Kubernetes have to answer.
-# Source: dnf.conf(5): the setting of a repository counts more than the general one.
+# `despite_others ARGUMENT…` is `unheld`, and only the Kubernetes repositories must be reachable.
+# Source: dnf.conf(5): a repository's own setting overrides the global one.
 despite_others() {
   unheld --setopt='*.skip_if_unavailable=1' $(repository_ids | sed 's/.*/--setopt=&.skip_if_unavailable=0/') "$@"
 }

@@ -1,1 +1,1 @@
-"""Programs as plain files: where they are found, how they are checked, and how they replace those of a host."""
+"""Unpackaged binaries: where they are found, how they are verified, and how they replace those on a host."""

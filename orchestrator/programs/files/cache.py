@@ -1,4 +1,4 @@
-"""What was downloaded or unpacked on this machine. Runs that are resumed need it again."""
+"""The local cache of downloaded and unpacked files. A resumed run needs them again."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from orchestrator.programs.files.facts import PROGRAMS
 
 #: Entries that nothing used for this long are deleted.
 KEPT_S = 30 * 86400.0
-#: More is no release of Kubernetes: its server archive has about 1 GiB.
+#: Anything larger is not a Kubernetes release: the server archive holds about 1 GiB.
 MOST_BYTES = 16 << 30
 MOST_FILES = 100_000
 
@@ -42,21 +42,21 @@ def cached(key: str, fill: Callable[[Path], None]) -> Path:
             if not entry.is_dir():
                 files.rename(entry)
     except OSError as err:
-        text = f"{root} cannot be written: {err.strerror or err}"
-        raise BadUsage(text, remedy="make room there, or name another place: XDG_CACHE_HOME") from err
+        text = f"cannot write to {root}: {err.strerror or err}"
+        raise BadUsage(text, remedy="free up space there, or set XDG_CACHE_HOME to another directory") from err
     return entry
 
 
 def unpack(archive: Path, shown: str, into: Path) -> None:
-    """Unpack the programs, image archives and `version` files of a tar archive. Links and all else are left out."""
-    remedy = "name an archive of a release, such as kubernetes-server-linux-amd64.tar.gz"
+    """Unpack the binaries, image archives and `version` files of a tar archive. Links and other files are skipped."""
+    remedy = "use a release archive, such as kubernetes-server-linux-amd64.tar.gz"
     size_bytes = 0
     try:
         with tarfile.open(archive, "r|*") as tar:
             for number, member in enumerate(tar):
                 size_bytes += member.size
                 if size_bytes > MOST_BYTES or number > MOST_FILES:
-                    text = f"{shown} has more than {MOST_BYTES >> 30} GiB or {MOST_FILES} files"
+                    text = f"{shown} contains more than {MOST_BYTES >> 30} GiB or {MOST_FILES} files"
                     raise BadUsage(text, remedy=remedy)
                 path = PurePosixPath(member.name.lstrip("/"))
                 wanted = path.name in (*PROGRAMS, "version") or path.suffix == ".tar"
@@ -65,4 +65,4 @@ def unpack(archive: Path, shown: str, into: Path) -> None:
                     with (into / path).open("wb") as file:
                         shutil.copyfileobj(content, file, 1 << 20)
     except (tarfile.TarError, EOFError, zlib.error) as err:
-        raise BadUsage(f"{shown} is no tar archive, or is damaged: {err}", remedy=remedy) from err
+        raise BadUsage(f"{shown} is damaged, or is not a tar archive: {err}", remedy=remedy) from err

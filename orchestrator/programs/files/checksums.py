@@ -10,7 +10,7 @@ from orchestrator.errors import Refused
 from orchestrator.programs.files.facts import listed_checksum
 from orchestrator.text import decode_text
 
-#: A larger file of checksums is something else.
+#: A larger file is not a checksum file.
 MOST_BYTES = 4 << 20
 _LISTS = ("SHA256SUMS", "SHA512SUMS", "sha256sums", "sha256sums.txt", "SHA256SUMS.txt")
 
@@ -22,9 +22,9 @@ def digest(path: Path, algorithm: str = "sha256") -> str:
 
 
 def expected_checksum(path: str, read: Callable[[str], bytes | None], shown: str) -> str:
-    """Find the checksum of a file: beside it, or in a list in its directory or above.
+    """Find the checksum of a file: next to it, or in a list in its directory or above.
 
-    `read` returns a file by a path like `path`, or None. `shown` is what people call the file.
+    `read` returns a file by a path like `path`, or None. `shown` is the file's name in messages.
     """
     for name, listed in _places(path):
         try:
@@ -36,7 +36,7 @@ def expected_checksum(path: str, read: Callable[[str], bytes | None], shown: str
     name = path.rpartition("/")[2]
     raise Refused(
         f"{shown} has no checksum; nothing was changed",
-        remedy=f"put its publisher's {name}.sha256 beside it, or a SHA256SUMS that lists it",
+        remedy=f"put the publisher's {name}.sha256 next to it, or a SHA256SUMS that lists it",
     )
 
 
@@ -54,7 +54,7 @@ def verify(file: Path, expected: str, shown: str) -> str:
     actual = sha256 if len(expected) == len(sha256) else digest(file, "sha512")
     if actual != expected:
         raise Refused(
-            f"{shown} has a wrong checksum: {actual[:16]}…, and not {expected[:16]}…; nothing was changed",
-            remedy="fetch the file and its checksum again from their publisher",
+            f"{shown} has the wrong checksum: got {actual[:16]}…, expected {expected[:16]}…; nothing was changed",
+            remedy="download the file and its checksum again",
         )
     return sha256

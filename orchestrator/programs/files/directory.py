@@ -1,4 +1,4 @@
-"""Programs and image archives in a directory of this machine, in any layout."""
+"""Binaries and image archives in a local directory, in any layout."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ ARCHIVES = (".tar.gz", ".tgz", ".tar.xz", ".tar.bz2")
 
 @dataclass(frozen=True, slots=True)
 class FoundFile:
-    """A program or an image archive, not verified yet."""
+    """A binary or an image archive, not verified yet."""
 
-    name: str  # of the program; "" for an image archive
-    version: Version | None  # None if nothing tells it
-    architecture: str  # "" for an image archive whose path names none
+    name: str  # of the binary; "" for an image archive
+    version: Version | None  # None if unknown
+    architecture: str  # "" for an image archive without one in its path
     path: Path
     root: Path | None  # checksums are searched up to here; None if the file is from something that was verified
 
@@ -35,20 +35,20 @@ class FoundFile:
 
 
 def read_directory(root: Path, *, trusted: bool = False, label: str = "") -> Iterator[FoundFile]:
-    """Find programs and image archives, also in the archives of releases. `label` may tell their version."""
+    """Find binaries and image archives, including those in release archives. `label` may contain their version."""
     seen = 0
     for directory, directories, names in os.walk(root):
         directories.sort()
         seen += len(names) + 1
         if seen > cache.MOST_FILES:
-            raise BadUsage(f"{root} has more than {cache.MOST_FILES} files", remedy="name the directory of a release")
+            raise BadUsage(f"{root} has more than {cache.MOST_FILES} files", remedy="pass only the release's directory")
         for name in sorted(names):
             path = Path(directory, name)
             if name.endswith(ARCHIVES) and name.startswith(("kubernetes", "etcd")):
                 yield from read_archive(path, root)
             elif (name in PROGRAMS or name.endswith(".tar")) and path.is_file():
-                told = f"{label or root.resolve().name}/{path.relative_to(root)}"
-                yield from _describe(path, root, told, trusted=trusted)
+                labeled_path = f"{label or root.resolve().name}/{path.relative_to(root)}"
+                yield from _describe(path, root, labeled_path, trusted=trusted)
 
 
 def read_archive(path: Path, root: Path) -> Iterator[FoundFile]:
@@ -61,15 +61,15 @@ def read_archive(path: Path, root: Path) -> Iterator[FoundFile]:
     return read_directory(cache.cached(sha256, partial(cache.unpack, path, str(path))), trusted=True, label=label)
 
 
-def _describe(path: Path, root: Path, told: str, *, trusted: bool) -> Iterator[FoundFile]:
+def _describe(path: Path, root: Path, labeled_path: str, *, trusted: bool) -> Iterator[FoundFile]:
     name = "" if path.suffix == ".tar" else path.name
     try:
         with path.open("rb") as file:
-            architecture = architecture_of(file.read(20)) if name else architecture_in(told)
+            architecture = architecture_of(file.read(20)) if name else architecture_in(labeled_path)
     except OSError as err:
         raise _unreadable(path, err) from err
     # The name of an image archive may have the image's own version, as `coredns-v1.12.1.tar`.
-    version = version_in(told.rpartition("/")[0], name)
+    version = version_in(labeled_path.rpartition("/")[0], name)
     if name not in ETCD:
         version = _stated_version(path, root) or version
     if architecture or not name:
@@ -97,4 +97,4 @@ def _read(root: Path, name: str) -> bytes | None:
 
 
 def _unreadable(path: Path, err: OSError) -> BadUsage:
-    return BadUsage(f"{path} cannot be read: {err.strerror or err}", remedy="let this user read it")
+    return BadUsage(f"cannot read {path}: {err.strerror or err}", remedy="check the file's permissions")

@@ -1,5 +1,5 @@
-# Runs in a container of a node image of kind, and prints a tar archive of its programs and of kubeadm's images.
-# Source: kind 0.33, `pkg/build/nodeimage`: programs are in /usr/bin, and images in the store of the image's containerd,
+# Runs in a container of a kind node image, and prints a tar archive of its binaries and of kubeadm's images.
+# Source: kind 0.33, `pkg/build/nodeimage`: binaries are in /usr/bin, and images in the store of the image's containerd,
 # which starts without privileges.
 set -eu
 version=$(kubeadm version -o short) out=$(mktemp -d)
@@ -8,7 +8,7 @@ for name in kubeadm kubelet kubectl; do ln -s "$(command -v "$name")" "$name"; d
 containerd > /dev/null 2>&1 &
 n=0
 until ctr --namespace k8s.io images ls -q > "$out/there" 2> /dev/null; do
-  n=$((n + 1)); [ "$n" -lt 300 ] || { echo "the image's containerd does not start" >&2; exit 1; }
+  n=$((n + 1)); [ "$n" -lt 300 ] || { echo "the image's containerd did not start" >&2; exit 1; }
   sleep 0.2
 done
 for image in $(kubeadm config images list --kubernetes-version "$version" 2> /dev/null | grep -xF -f "$out/there"); do

@@ -1,4 +1,4 @@
-"""Programs and image archives on this machine, as plans store them. Pure."""
+"""Binaries and image archives on this machine, as plans store them. Pure."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ _ARCHITECTURE = re.compile(rf"(?<![a-z])({'|'.join(_MACHINES.values())})(?![a-z0
 
 
 class ProgramFile(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A program whose checksum was verified."""
+    """A binary whose checksum was verified."""
 
     name: str
     version: str
     path: str  # on this machine
     sha256: str
-    place: str = ""  # the path of the program that it replaces on a host; "" if the host finds that by the name
+    place: str = ""  # the path of the binary that it replaces on a host; "" to look it up by name
 
 
 class ImageArchive(msgspec.Struct, frozen=True):
@@ -41,12 +41,12 @@ class ImageArchive(msgspec.Struct, frozen=True):
 
     @property
     def for_workers(self) -> bool:
-        """The archive has an image that is not one of a control plane's static pods."""
+        """Whether the archive contains an image other than those of the control plane's static pods."""
         return any(name.rpartition("/")[2].partition(":")[0] not in ("etcd", *CONTROL_PLANE) for name in self.names)
 
 
 def version_in(path: str, program: str) -> Version | None:
-    """Return the last version in a path that the program can have: 1.x for Kubernetes, others for etcd."""
+    """Return the last version in a path that the binary can have: 1.x for Kubernetes, others for etcd."""
     found = [v for text in _VERSION.findall(path) if (v := parse(text)) and (v.major == 1) != (program in ETCD)]
     return found[-1] if found else None
 
@@ -60,20 +60,20 @@ def qualified_image(name: str) -> str:
 
 
 def architecture_in(path: str) -> str:
-    """Return the last architecture that a path names, or ""."""
+    """Return the last architecture in a path, or ""."""
     found: list[str] = ["", *_ARCHITECTURE.findall(path)]
     return found[-1]
 
 
 def architecture_of(header: bytes) -> str:
-    """Return the architecture of a Linux program by its first 20 bytes; "" for any other file."""
+    """Return the architecture of a Linux binary from its first 20 bytes; "" for any other file."""
     if header[:4] != b"\x7fELF":
         return ""
     return _MACHINES.get(int.from_bytes(header[18:20], "big" if header[5:6] == b"\x02" else "little"), "another")
 
 
 def listed_checksum(text: str, path: str, *, alone: bool) -> str:
-    """Return the SHA-256 or SHA-512 of `path` in a file of checksums, or "". `alone`: the file is of `path` only."""
+    """Return the SHA-256 or SHA-512 of `path` in a file of checksums, or "". `alone`: it is only for `path`."""
     # Source: sha256sum(1): `SUM  PATH`, `SUM *PATH`, and with --tag `SHA256 (PATH) = SUM`. dl.k8s.io has only the sum.
     for line in text.splitlines():
         if match := re.search(r"(?<![0-9a-z])([0-9a-f]{128}|[0-9a-f]{64})(?![0-9a-z])", line, re.IGNORECASE):

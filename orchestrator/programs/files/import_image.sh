@@ -3,7 +3,7 @@
 # `registry.k8s.io/kube-proxy-amd64:v1.37.2`; kubeadm asks for the name without it.
 set -eu
 . ./programs/containerd.sh
-command -v ctr > /dev/null || { echo "images are imported with containerd's ctr, which this host lacks" >&2; exit 1; }
+command -v ctr > /dev/null || { echo "cannot import images: containerd's ctr is not installed" >&2; exit 1; }
 # Source: kind 0.33, `nodeutils.LoadImageArchive`: ctr does not know the snapshotter that the kubelet's containers use.
 snapshotter=$(containerd_setting snapshotter)
 # Source: containerd 2.3, `plugins/transfer/plugin_defaults_linux.go`: the transfer service, which ctr 2 imports with,

@@ -1,4 +1,4 @@
-# As apt/install.sh. The programs are on the host already: `steps/stage_files.py` sent them, or an upgrade kept them.
+# Like apt/install.sh. The binaries are already on the host: `steps/stage_files.py` sent them, or an upgrade kept them.
 set -u
 shift 2
 . ./programs/files/switch.sh

@@ -1,4 +1,4 @@
-# Plain programs are described as dpkg describes packages.
+# Describe unpackaged binaries in the same format as dpkg's packages.
 . ./cluster/facts/frame.sh; . ./programs/files/places.sh
 from_files() { true; }
 installed_by_files() {

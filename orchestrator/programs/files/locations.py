@@ -1,4 +1,4 @@
-"""The programs and images that `--files` names: directories, archives, mirrors and node images."""
+"""The binaries and images that `--files` provides: directories, archives, mirrors and node images."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _MANIFEST_BYTES = 1 << 20
 
 
 class ReleaseFiles:
-    """What these locations have. The first one that has a file counts. Only what is asked for is verified."""
+    """The files in these locations. The first location with a file wins. Files are verified when they are used."""
 
     def __init__(self, locations: Sequence[str], say: Callable[[str], None]) -> None:
         self.shown = ", ".join(locations)
@@ -54,13 +54,13 @@ class ReleaseFiles:
         elif path.is_file():
             self._found += read_archive(path, path.parent)
         else:
-            raise BadUsage(f'invalid --files "{location}": there is no such file', remedy=f"name {FORMS}")
+            raise BadUsage(f'invalid --files "{location}": no such file or directory', remedy=f"use {FORMS}")
 
     def versions(self, name: str, wanted: Iterable[str] = ()) -> frozenset[Version]:
-        """Return the versions of a program. `wanted` has the minor or exact versions that are of interest.
+        """Return the versions of a binary. `wanted` lists the minor or exact versions of interest.
 
-        A mirror can be asked only for these. A file whose place tells no version is taken for an exact one among them:
-        the host checks that before it uses the program.
+        A mirror can only be queried for these. A file without a version in its path is assumed to have an exact one
+        among them; the host verifies that before it uses the binary.
         """
         asked = list(wanted)
         exact = [parse(text) for text in asked if text.count(".") > 1]
@@ -69,19 +69,19 @@ class ReleaseFiles:
         return frozenset(version for version in found if version)
 
     def program(self, name: str, version: Version, architecture: str) -> ProgramFile:
-        """Return a verified program."""
+        """Return a verified binary."""
         self._read_node_images(architecture)
         fitting = [f for f in self._found if (f.name, f.architecture) == (name, architecture)]
-        file = next((f for told in (version, None) for f in fitting if f.version == told), None)
+        file = next((f for wanted in (version, None) for f in fitting if f.version == wanted), None)
         if file := file or self._from_mirror(name, version, architecture):
             return ProgramFile(name, str(version), str(file.path), self._verified(file))
         raise Refused(
-            f"{self.shown} has no {name} {version} for Linux on {architecture}; nothing was changed",
+            f"{self.shown} does not contain {name} {version} for linux/{architecture}; nothing was changed",
             remedy=f"add it with its checksum, as {version}/bin/linux/{architecture}/{name} and {name}.sha256",
         )
 
     def images(self, version: Version, architecture: str) -> tuple[ImageArchive, ...]:
-        """Return the verified image archives of a version of Kubernetes, and those of no certain version."""
+        """Return the verified image archives of a Kubernetes version, and those without a version."""
         self._read_node_images(architecture)
         files = [f for f in self._found if not f.name and f.version in (version, None)]
         files = [file for file in files if file.architecture in (architecture, "")]
@@ -90,7 +90,7 @@ class ReleaseFiles:
         return tuple(ImageArchive(names, str(file.path), self._verified(file)) for file, names in named)
 
     def images_of_node(self, version: Version, architecture: str, *, control_plane: bool) -> tuple[ImageArchive, ...]:
-        """Return the image archives that a control plane or a worker needs."""
+        """Return the image archives that a control plane node or a worker needs."""
         return tuple(each for each in self.images(version, architecture) if control_plane or each.for_workers)
 
     def _read_node_images(self, architecture: str) -> None:
@@ -117,5 +117,5 @@ def _image_names(path: Path) -> tuple[str, ...]:
             entries = json.loads(manifest.read(_MANIFEST_BYTES)) if manifest else []
             names = [str(name) for entry in entries for name in entry["RepoTags"] or ()]
     except (OSError, tarfile.TarError, EOFError, ValueError, KeyError, TypeError) as err:
-        raise BadUsage(f"{path} is no archive of images: {err}", remedy="write it again with `docker save`") from err
+        raise BadUsage(f"{path} is not an image archive: {err}", remedy="create it again with `docker save`") from err
     return tuple(map(qualified_image, names))

@@ -1,4 +1,4 @@
-"""Download programs from a web server with the layout of dl.k8s.io/release, or one archive from any."""
+"""Download binaries from a web server with the layout of dl.k8s.io/release, or one archive from any."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from orchestrator.programs.files import checksums
 from orchestrator.programs.files.cache import MOST_BYTES, cached, unpack
 from orchestrator.programs.files.directory import FoundFile, read_directory
 
-#: The archives of images that are looked for. Kubernetes publishes the first four.
+#: The image archives that are looked for. Kubernetes publishes the first four.
 IMAGES = (*CONTROL_PLANE, "kube-proxy", "etcd", "coredns", "pause")
 _TIMEOUT = urllib3.Timeout(connect=15.0, read=60.0)
 _RETRIES = urllib3.Retry(3, redirect=False, backoff_factor=0.5, status_forcelist=(429, 500, 502, 503, 504))
@@ -33,10 +33,10 @@ class Mirror:
         if not proxies.is_url(url):
             raise BadUsage(f'invalid --files "{url}"', remedy="a URL looks like https://dl.k8s.io/release")
         if "@" in urlsplit(url).netloc:
-            remedy = "put the user and the password into ~/.netrc"
-            raise BadUsage("--files has credentials, which other users of this machine can see", remedy=remedy)
+            remedy = "put the user name and password in ~/.netrc"
+            raise BadUsage("the --files URL contains credentials, which other local users can see", remedy=remedy)
         self.url, self._say = url.rstrip("/"), say
-        self._read = cache(self._read_anew)
+        self._read = cache(self._read_uncached)
 
     def version(self, wanted: str) -> Version | None:
         """Return the version if the server has it, or its newest of a minor version such as `1.37`."""
@@ -47,7 +47,7 @@ class Mirror:
         return version
 
     def file(self, name: str, version: Version, architecture: str) -> FoundFile | None:
-        """Download a program, or the image archive `NAME.tar`; None if the server does not have it."""
+        """Download a binary, or the image archive `NAME.tar`; None if the server does not have it."""
         path = f"{version}/bin/linux/{architecture}/{name}"
         if not self._has(path):
             return None
@@ -58,7 +58,7 @@ class Mirror:
         """Download a tar archive, and find what is in it."""
         shown = f"{self.url}/{name}"
         if not self._has(name):
-            raise Refused(f"{shown} is not on that server", remedy="check the URL")
+            raise Refused(f"{shown} was not found", remedy="check the URL")
         directory = self._fetch(name, lambda file, into: unpack(file, shown, into))
         return read_directory(directory, trusted=True, label=unquote(urlsplit(shown).path))
 
@@ -67,7 +67,7 @@ class Mirror:
         expected = checksums.expected_checksum(path, self._read, shown)
 
         def fill(into: Path) -> None:
-            self._say(f"downloading {shown}")
+            self._say(f"Downloading {shown}")
             file = into.with_name("download")
             with file.open("wb") as output:
                 self._get("GET", path, MOST_BYTES, output.write)
@@ -79,14 +79,14 @@ class Mirror:
     def _has(self, path: str) -> bool:
         return self._get("HEAD", path, 0, len)
 
-    def _read_anew(self, path: str) -> bytes | None:
+    def _read_uncached(self, path: str) -> bytes | None:
         content = bytearray()
         return bytes(content) if self._get("GET", path, checksums.MOST_BYTES, content.extend) else None
 
     def _get(self, method: str, path: str, most_bytes: int, write: Callable[[bytes], object]) -> bool:
         """Send a request. Return False if the file does not exist."""
         url = shown = f"{self.url}/{path}"
-        remedy = "see that this machine reaches that server; HTTPS_PROXY, SSL_CERT_FILE and ~/.netrc count"
+        remedy = "check that this machine can reach the server; HTTPS_PROXY, SSL_CERT_FILE and ~/.netrc are used"
         try:
             for _ in range(_REDIRECTS):
                 with _connections(url) as pool:
@@ -107,7 +107,7 @@ class Mirror:
                         write(piece)
                     return True
         except urllib3.exceptions.HTTPError as err:
-            raise Refused(f"{shown} cannot be fetched: {getattr(err, 'reason', err)}", remedy=remedy) from err
+            raise Refused(f"cannot download {shown}: {getattr(err, 'reason', err)}", remedy=remedy) from err
         raise Refused(f"{shown} redirects more than {_REDIRECTS} times", remedy="check the URL")
 
 
@@ -125,7 +125,7 @@ def _connections(url: str) -> urllib3.PoolManager:
 
 
 def _login(url: str) -> dict[str, str]:
-    """Return the header with the credentials that `~/.netrc` has for the server, as curl and apt take them."""
+    """Return the header with the credentials that `~/.netrc` has for the server, as curl and apt do."""
     import netrc  # noqa: PLC0415  rare
 
     try:
@@ -133,7 +133,7 @@ def _login(url: str) -> dict[str, str]:
     except FileNotFoundError:
         return {}
     except (OSError, netrc.NetrcParseError):  # its message may have a password
-        raise BadUsage("~/.netrc cannot be read", remedy="check its lines, and chmod 600 ~/.netrc") from None
+        raise BadUsage("cannot read ~/.netrc", remedy="check its syntax, and run: chmod 600 ~/.netrc") from None
     return {"Authorization": _basic(found[0], found[2] or "")} if found else {}
 
 

@@ -1,4 +1,4 @@
-"""Take programs and images out of a node image of kind, with the container engine of this machine."""
+"""Extract binaries and images from a kind node image, with the local container engine."""
 
 from __future__ import annotations
 
@@ -35,16 +35,16 @@ def read_node_image(image: str, say: Callable[[str], None], architecture: str = 
     """
     engine = container_engine()
     if not image or image.startswith("-"):
-        raise BadUsage(f'invalid --files "image:{image}"', remedy="name a node image: image:kindest/node:v1.37.2")
+        raise BadUsage(f'invalid --files "image:{image}"', remedy="use a node image, such as image:kindest/node:v1.37.2")
     if shutil.which(engine) is None:
-        raise BadUsage(f"--files image:… needs {engine} on this machine", remedy="install it, or name a directory")
+        raise BadUsage(f"--files image:… needs {engine} on this machine", remedy="install it, or pass a directory")
 
     def run(*words: str, what: str = "", **how: Any) -> str:
         how.setdefault("stdout", subprocess.PIPE)
         done = child_process.run([engine, *words], stderr=subprocess.PIPE, stdin=subprocess.DEVNULL, **how)
         if done.returncode and what:
             said = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-            remedy = "kind's releases list the node images that exist"
+            remedy = "kind's release notes list the available node images"
             if architecture:
                 remedy = "use the release's binaries instead: --files https://dl.k8s.io/release"
             raise Refused(f"{image} {what}: {said}", remedy=remedy)
@@ -54,7 +54,7 @@ def read_node_image(image: str, say: Callable[[str], None], architecture: str = 
     platform = [f"--platform=linux/{architecture}"] if architecture else []
     identity = present = run(*inspect, image)
     if platform or not present:
-        say(f"pulling {image} for {architecture}" if architecture else f"pulling {image}")
+        say(f"Pulling {image} for {architecture}" if architecture else f"Pulling {image}")
         name = qualified_image(image)  # podman has no default registry
         run("pull", "--quiet", *platform, name, what="cannot be pulled")
         identity = run(*inspect, name, what="cannot be read")
@@ -62,12 +62,12 @@ def read_node_image(image: str, say: Callable[[str], None], architecture: str = 
             run("tag", present, name)  # the pull has moved the tag, and kind needs this machine's architecture
 
     def fill(into: Path) -> None:
-        say(f"copying programs and images from {image}")
+        say(f"Copying binaries and images from {image}")
         archive = into.with_name("image.tar")
         with archive.open("wb") as output:
             # The engine would also write the archive to its log.
             flags = ("--rm", "--log-driver=none", "--network=none", "--entrypoint=sh", *platform)
-            what = f"cannot run as {architecture} on this machine" if architecture else "is not a node image of kind"
+            what = f"cannot run as {architecture} on this machine" if architecture else "is not a kind node image"
             run("run", *flags, identity, "-c", _EXPORT, what=what, stdout=output)
         unpack(archive, image, into)
 

@@ -1,6 +1,6 @@
-# `place_of NAME` prints the path by which a program is started: that of the kubelet's unit, or the first on PATH. A
-# program that the host lacks belongs beside the kubelet.
-# `kept_at PATH VERSION` prints where that version of the program waits: on the same file system, for an atomic rename.
+# `place_of NAME` prints the path of a binary: the one in the kubelet's unit, or the first on PATH. A missing binary
+# goes next to the kubelet.
+# `kept_at PATH VERSION` prints where that version of the binary is stored: on the same file system, for an atomic rename.
 . ./cluster/facts/layout.sh
 place_of() (
   started=$(systemctl show kubelet --property=ExecStart --value 2> /dev/null | sed -n 's#^{ path=\(/[^ ]*/kubelet\) .*#\1#p')
@@ -8,7 +8,7 @@ place_of() (
   if [ "$1" = kubelet ]; then echo "$kubelet"; else command -v "$1" || echo "${kubelet%/*}/$1"; fi
 )
 kept_at() { echo "${1%/*}/.orchestrator/$2/${1##*/}"; }
-# `version_of FILE` prints the version of a program of Kubernetes or etcd, such as v1.37.2.
+# `version_of FILE` prints the version of a Kubernetes or etcd binary, such as v1.37.2.
 version_of() {
   case ${1##*/} in
     kubeadm) "$1" version -o short ;;

@@ -1,4 +1,4 @@
-# $1 … programs, each as VERSION:PATH, or as VERSION:NAME if the host knows its path
+# $1 … binaries, each as VERSION:PATH, or as VERSION:NAME if the host knows its path
 . ./cluster/facts/frame.sh; . ./programs/files/places.sh
 for program; do
   path=${program#*:}

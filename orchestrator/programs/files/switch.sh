@@ -1,5 +1,5 @@
-# `switch_program PATH VERSION` makes the program at PATH the one that waits at `kept_at PATH VERSION`, by one rename.
-# The program that it replaces is kept there, too; older ones are deleted. A process that runs the old file goes on.
+# `switch_program PATH VERSION` atomically replaces the binary at PATH with the one at `kept_at PATH VERSION`.
+# The old binary is kept in the same way; older ones are deleted. A process that runs the old file keeps running.
 # A symbolic link at PATH is replaced, and its target stays.
 # Source: rename(2); restorecon(8): a file keeps its SELinux label when it gets another name.
 . ./programs/files/places.sh

@@ -1,4 +1,4 @@
-# As apt/unpack.sh. kubeadm comes on standard input.
+# Like apt/unpack.sh. kubeadm comes on standard input.
 set -- kubeadm "$@"
 . ./programs/files/receive.sh
 unpack() { :; }

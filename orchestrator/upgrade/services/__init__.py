@@ -1,1 +1,1 @@
-"""Upgrades of components that run as services of systemd: clusters from scratch, and the etcd of Kubespray."""
+"""Upgrades of components that run as systemd services: hand-built clusters, and Kubespray's etcd."""

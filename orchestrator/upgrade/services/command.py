@@ -1,4 +1,4 @@
-"""Prepare an upgrade of services: recognise them, ask the new programs about the flags, and make the plan."""
+"""Prepare an upgrade of systemd services: detect them, check their flags with the new binaries, and build the plan."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.services import API_SERVER, COMPONENTS, ETCD, KUBELET, ClusterServices
 from orchestrator.cluster.topology import Topology
 from orchestrator.engine.parallel import attempt_all, run_all
@@ -38,7 +39,7 @@ if TYPE_CHECKING:
     from orchestrator.programs.files.facts import ProgramFile
     from orchestrator.upgrade.options import UpgradeOptions
 
-#: The checks of kubeadm's clusters that need no kubeadm.
+#: The checks for kubeadm clusters that also apply without kubeadm.
 _USUAL = (cluster.nodes, cluster.pods, hosts.clocks, hosts.ready, settings.apis, *applications.CHECKS)
 #: The findings of other checks that need none of kubeadm's files.
 _ALSO = ("EtcdSize", "Containerd")
@@ -57,7 +58,7 @@ class PreparedServices:
     behind: tuple[str, ...]  # hosts older than `current` that were not selected, if there is nothing to do
 
 
-# ---- recognition ----------------------------------------------------------------------------------------------------
+# ---- detection ------------------------------------------------------------------------------------------------------
 
 
 def recognise(app: Connection, survey: HostSurvey, *, with_files: bool) -> ClusterServices:
@@ -66,28 +67,29 @@ def recognise(app: Connection, survey: HostSurvey, *, with_files: bool) -> Clust
     if any(host.machines for host in seen) or not seen:
         return ClusterServices()
     if not any(API_SERVER in host.manifests for host in seen):
-        # A control plane of kubeadm that does not answer is no reason to ask it again.
+        # Do not connect again to a kubeadm control plane node that was just unreachable.
         silent = any(node.control_plane and node.name in survey.unreachable for node in survey.nodes)
         by_kubeadm = silent and not any(API_SERVER in host.services for host in seen)
         return ClusterServices() if by_kubeadm else Topology(app, survey.nodes).services()
     if any(ETCD in host.manifests for host in seen) or not (with_files or any(ETCD in h.services for h in seen)):
         return ClusterServices()
     found = Topology(app, survey.nodes).services(all_nodes=False)
-    # Beside kubeadm's, an API server that is a service is an application's.
+    # In a kubeadm cluster, an API server that runs as a service belongs to some application.
     etcds = {name: replace(h, services=tuple(filter(None, [h.of(ETCD)]))) for name, h in found.hosts.items()}
     return replace(found, hosts=etcds)
 
 
 def check_reached(found: ClusterServices) -> None:
-    """Raise if no API server was found, and a host that should have one did not answer."""
-    for name, (why, remedy) in found.unreached.items() if not found.hosts_of(API_SERVER) else ():
-        raise Refused(f"no node runs an API server, and {name} cannot be asked: {why}", remedy=remedy)
+    """Raise if no API server was found, and a host that should have one is unreachable."""
+    if found.unreached and not found.hosts_of(API_SERVER):
+        name, (why, remedy) = next(iter(found.unreached.items()))
+        raise Refused(f"no node runs an API server, and {name} is unreachable: {why}", remedy=remedy)
 
 
 def read_layout(
     reader: ClusterReader, found: ClusterServices, selected: Collection[str], components: Collection[str] = COMPONENTS
 ) -> tuple[ServiceLayout, EtcdFacts]:
-    """Read the programs of the services, and the members of etcd."""
+    """Read the binaries of the services, and the etcd members."""
     used = list(facts.in_use(found, components))
 
     def programs(name: str) -> dict[str, HostProgram]:
@@ -121,18 +123,18 @@ def read_layout(
 
 
 def with_leaders(reader: ClusterReader, layout: ServiceLayout) -> ServiceLayout:
-    """Add which components have a leader: `--leader-elect=false` is common with a single control plane."""
+    """Add which components have a leader: `--leader-elect=false` is common with one control plane node."""
     leases = {component: reader.leader_lease(component) for component in MANAGERS}
     fresh = (name for name, lease in leases.items() if lease and lease.age_s < 6 * LEADER_LEASE_S)
     return replace(layout, elected=frozenset(fresh))
 
 
-# ---- etcd, also beside kubeadm --------------------------------------------------------------------------------------
+# ---- etcd, also in kubeadm clusters --------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class EtcdUpgrade:
-    """The services of a cluster, and what the files mean for its etcd."""
+    """The services of a cluster, and the etcd versions that `--files` provides."""
 
     found: ClusterServices
     layout: ServiceLayout
@@ -141,7 +143,7 @@ class EtcdUpgrade:
     path: tuple[Version, ...]
 
     def files_for(self, placed: PlacedService, to: Version) -> tuple[ProgramFile, ...]:
-        """Return the verified program of a service, and those of its tools that the files have."""
+        """Return the verified binary of a service, and those of its client tools that `--files` provides."""
         tools = {name: path for name, path in placed.tools.items() if to in self.files.versions(name, [str(to)])}
         architecture = self.found.hosts[placed.host].architecture
         return tuple(
@@ -161,7 +163,7 @@ class EtcdUpgrade:
     def with_findings(
         self, reader: ClusterReader, plan: Plan, of_kubeadm: Sequence[Finding], say: Callable[[str], None]
     ) -> tuple[Finding, ...]:
-        """Add the findings of etcd to those of kubeadm's checks, in place of what these say about etcd."""
+        """Replace the etcd findings of the kubeadm checks with those for an etcd service."""
         if not self.layout.services or not (self.members.members or self.path):
             return tuple(of_kubeadm)
         situation = self.situation(reader, plan, say)
@@ -170,35 +172,35 @@ class EtcdUpgrade:
         return all_checks.worst_first([*others, *own, *self.unused()])
 
     def situation(self, reader: ClusterReader, plan: Plan, say: Callable[[str], None]) -> ServiceSituation:
-        """Have each new program check the flags on the host that gets it, and read etcd's membership data."""
+        """Have each new binary check the flags on its host, and read etcd's membership data."""
         situation = ServiceSituation(self.found, self.layout, plan, self.members, self.files.versions(ETCD))
         switches: dict[str, list[tuple[PlacedService, Version]]] = {}
         for placed, to in situation.switches():
             switches.setdefault(placed.host, []).append((placed, to))
         if switches:
-            say("asking the new programs about the flags")
-        tried = run_all(switches, lambda host: [self._try(reader, *switch) for switch in switches[host]])
-        trials = {
+            say("Checking the flags with the new binaries")
+        rejected = run_all(switches, lambda host: [self._check_flags(reader, *switch) for switch in switches[host]])
+        flag_checks = {
             (host, placed.component, to): said
             for host in switches
-            for (placed, to), said in zip(switches[host], tried[host], strict=True)
+            for (placed, to), said in zip(switches[host], rejected[host], strict=True)
         }
         membership = survey_membership(reader, checks.hosts_to_check_for_stale_members(situation))
-        return replace(situation, trials=trials, membership=membership)
+        return replace(situation, flag_checks=flag_checks, membership=membership)
 
-    def _try(self, reader: ClusterReader, placed: PlacedService, to: Version) -> tuple[RefusedSetting, ...]:
+    def _check_flags(self, reader: ClusterReader, placed: PlacedService, to: Version) -> tuple[RefusedSetting, ...]:
         service, program = placed.service, Path(self.files_for(placed, to)[0].path)
         words = (service.component, service.unit, str(0 if service.direct else service.pid), service.program)
         try:
-            return facts.parse_trial(reader.ask(placed.host, facts.TRIAL, *words, stdin=program))
+            return facts.parse_flag_check(reader.ask(placed.host, facts.CHECK_FLAGS, *words, stdin=program))
         except OrchestratorError as err:
-            return (RefusedSetting("other", "", "", f"it could not be tried: {str(err).rpartition('`')[2].strip()}"),)
+            return (RefusedSetting("other", "", "", f"the flag check failed: {str(err).rpartition('`')[2].strip()}"),)
 
     def unused(self) -> Iterator[Finding]:
-        """Report an etcd in the files whose version nothing tells."""
+        """Report an etcd binary in `--files` whose version is unknown."""
         if self.layout.of(ETCD) and not self.files.versions(ETCD) and self.files.versions(ETCD, ["0.0.0"]):
-            text = "the files have an etcd whose path tells no version of etcd: it is not used"
-            remedy = "name the archive of etcd's release with a second --files, or a directory such as etcd-v3.6.5"
+            text = "--files contains an etcd binary without an etcd version in its path, so it is not used"
+            remedy = "pass etcd's release archive in a second --files, or use a directory name such as etcd-v3.6.5"
             yield Finding("EtcdStays", Severity.NOTE, CLUSTER, text, remedy)
 
 
@@ -233,7 +235,7 @@ def prepare(
     reader = app.reader
     _check_options(options)
     selected = select_hosts(tuple(dict.fromkeys((*found.hosts, *found.unreached))), options.nodes)
-    say("reading the files" if options.files else "reading the services")
+    say("Reading the new binaries" if options.files else "Reading the services")
     etcd = read_etcd(reader, found, options, ReleaseFiles(options.files, say), COMPONENTS)
     layout = replace(with_leaders(reader, etcd.layout), nodes=frozenset(node.name for node in survey.nodes))
     etcd, current = replace(etcd, layout=layout), _current_version(layout)
@@ -254,13 +256,13 @@ def prepare(
         etcd.situation(reader, plan, say),
         nodes=survey.nodes,
         api_problems=usual.api_problems,
-        authority=app.session.authority,
+        ca_hash=app.session.authority,
     )
     findings = [*(f for check in _USUAL for f in check(usual)), *(f for check in checks.CHECKS for f in check(own))]
     findings += [f for check in (cluster.etcd, settings.starts) for f in check(usual) if f.check in _ALSO]
     if not options.files:
-        text = "the components are plain programs, and nothing says where the new ones are"
-        findings.append(Finding("NoFiles", Severity.FORBIDDEN, CLUSTER, text, f"name them with --files: {FORMS}"))
+        text = "the components are not installed from packages, so the upgrade needs the new binaries"
+        findings.append(Finding("NoFiles", Severity.FORBIDDEN, CLUSTER, text, f"pass --files with {FORMS}"))
     older = [p for p in layout.services if p.component != ETCD and p.host not in layout.selected and p.behind(current)]
     behind = () if path else tuple({p.host: f"{p.host} ({p.service.version})" for p in older}.values())
     sorted_findings = all_checks.worst_first([*findings, *etcd.unused()])
@@ -268,13 +270,14 @@ def prepare(
 
 
 def _check_options(options: UpgradeOptions) -> None:
+    os_upgrade = suggest.orchestrator("os-upgrade --all")
     for given, flag, remedy in (
-        (options.strategy == "replace", "--strategy replace", "use --strategy rolling: new machines join by kubeadm"),
-        (options.hosts, "--os-packages and --reboot", "leave them out; afterwards: orchestrator os-upgrade"),
-        (any(o.startswith("--patches") for o in options.options), "--patches", "change the units instead"),
+        (options.strategy == "replace", "--strategy replace", "use --strategy rolling: new machines need kubeadm"),
+        (options.hosts, "--os-packages and --reboot", f"remove them, and run afterwards: {os_upgrade}"),
+        (any(o.startswith("--patches") for o in options.options), "--patches", "edit the units instead"),
     ):
         if given:
-            raise BadUsage(f"{flag} cannot be used where the components are services", remedy=remedy)
+            raise BadUsage(f"{flag} cannot be used when the components are systemd services", remedy=remedy)
 
 
 def _current_version(layout: ServiceLayout) -> Version:
@@ -282,14 +285,14 @@ def _current_version(layout: ServiceLayout) -> Version:
     unknown = [name for name, version in versions.items() if version is None]
     if unknown or not versions:
         raise Refused(
-            f"the version of the API server is not known on {', '.join(unknown) or 'any host'}",
-            remedy="see that its service runs a program of kube-apiserver; one in a container cannot be upgraded",
+            f"cannot determine the API server's version on {', '.join(unknown) or 'any host'}",
+            remedy="check that its service runs the kube-apiserver binary; one in a container cannot be upgraded",
         )
     return min(filter(None, versions.values()))
 
 
 def _upgrade_path(layout: ServiceLayout, current: Version, options: UpgradeOptions, files: ReleaseFiles) -> UpgradePath:
-    """Return the versions on the way. Without `--to`: to the next minor version, or else the newest patch."""
+    """Return the versions to go through. Without `--to`, go to the next minor version, or else the newest patch."""
     wanted = parse_target(options.to, current)
     lines = [f"{current.major}.{number}" for number in range(current.minor, wanted.minor + 1)]
     asked = [*lines, options.to] if options.to else lines
@@ -301,8 +304,8 @@ def _upgrade_path(layout: ServiceLayout, current: Version, options: UpgradeOptio
         )
     except Refused as err:
         others = ", ".join(map(str, sorted(offered - {current})))
-        remedy = f"it has {others}" if others else "if no path tells the version, name it whole, such as --to 1.37.2"
-        raise Refused(f"{files.shown} has no Kubernetes {options.to}", remedy=remedy) from err
+        remedy = f"it contains {others}" if others else "if no path contains the version, give it in full: --to 1.37.2"
+        raise Refused(f"{files.shown} does not contain Kubernetes {options.to}", remedy=remedy) from err
 
     def oldest(*components: str) -> Version:
         versions = (p.service.version for p in layout.of(*components) if p.host in layout.selected)

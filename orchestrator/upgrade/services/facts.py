@@ -1,4 +1,4 @@
-"""What an upgrade of services knows of hosts and programs, and which versions etcd goes through. Pure."""
+"""What an upgrade of services knows about hosts and binaries, and which versions etcd goes through. Pure."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from orchestrator.etcd.membership import members_of_node
 from orchestrator.kube.versions import Version, parse
 from orchestrator.shell import script
 
-#: Programs of a host, by their paths or names.
+#: A host's binaries, by path or name.
 PROGRAMS = define("programs", script(__file__, "programs.sh"), 60.0)
-#: What a new program refuses of a unit's flags.
-TRIAL = define("trial", script(__file__, "trial.sh"), 900.0)
+#: Which of a unit's flags a new binary rejects.
+CHECK_FLAGS = define("flag check", script(__file__, "check_flags.sh"), 900.0)
 
 
 @dataclass(frozen=True, slots=True)
 class HostProgram:
-    """A program on a host."""
+    """A binary on a host."""
 
     path: str
     version: Version | None = None
-    kept: tuple[Version, ...] = ()  # the versions that wait beside it
+    kept: tuple[Version, ...] = ()  # other versions that are stored next to it
     package: str = ""  # the package that owns the file
-    readonly: bool = False  # its directory takes no files
+    readonly: bool = False  # its directory is not writable
     size_bytes: int = 0
     free_bytes: int = 0  # of its file system
     units: tuple[str, ...] = ()  # the active units that start it
@@ -53,16 +53,16 @@ class PlacedService:
 
 @dataclass(frozen=True, slots=True)
 class RefusedSetting:
-    """What a new program said of a unit's settings."""
+    """A setting of a unit that a new binary rejects or ignores."""
 
-    kind: str  # `flag`; `item` of a list, such as a feature gate; `ignored` without a word; `other` for any sentence
+    kind: str  # `flag`; `item` of a list, such as a feature gate; silently `ignored`; `other` for any other error
     name: str
     file: str  # the file that has the setting; "" if it was not found
     said: str
 
 
 def parse_programs(answer: str) -> dict[str, HostProgram]:
-    """Parse the answer of `PROGRAMS`. Programs that the host lacks are left out."""
+    """Parse the answer of `PROGRAMS`. Missing binaries are left out."""
     programs = {}
     for section in sections(answer).get("program", ()):
         pairs = [line.partition("=")[::2] for line in section.text.splitlines()]
@@ -80,8 +80,8 @@ def parse_programs(answer: str) -> dict[str, HostProgram]:
     return programs
 
 
-def parse_trial(answer: str) -> tuple[RefusedSetting, ...]:
-    """Parse the answer of `TRIAL`."""
+def parse_flag_check(answer: str) -> tuple[RefusedSetting, ...]:
+    """Parse the answer of `CHECK_FLAGS`."""
     parts = sections(answer)
     return tuple(
         RefusedSetting(kind, "".join(section.words[:1]), " ".join(section.words[1:]), section.text.strip())
@@ -111,7 +111,7 @@ def member_of(etcd: EtcdFacts, service: SystemdService) -> Member | None:
 
 
 def leads(etcd: EtcdFacts, service: SystemdService) -> bool:
-    """Return whether a service runs the leader of etcd."""
+    """Return whether a service runs the etcd leader."""
     member = member_of(etcd, service)
     return member is not None and member.id in {status.leader for status in etcd.statuses}
 
@@ -140,7 +140,7 @@ def why_not_to(etcd: EtcdFacts, to: Version) -> str:
 
 
 def settings_diff(service: SystemdService, refused: Iterable[RefusedSetting]) -> str:
-    """Return the change of a service's settings that a new program asks for, as a diff by file."""
+    """Return the changes to a service's settings that a new binary requires, as a diff by file."""
     files: dict[str, list[RefusedSetting]] = {}
     for setting in (setting for setting in refused if setting.name):
         files.setdefault(setting.file, []).append(setting)

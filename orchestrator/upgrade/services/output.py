@@ -1,4 +1,4 @@
-"""What was recognised of services, as text and as JSON."""
+"""The detected systemd services, as text and as JSON."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ def document(services: Sequence[PlacedService]) -> list[RecognisedService]:
     ]
 
 
-def table(services: Sequence[PlacedService]) -> list[str]:
-    """Return a row for the hosts that have the same service. The flags are left to the JSON document."""
+def table(services: Sequence[PlacedService], *, wide: bool = False) -> list[str]:
+    """Return a table with one row for all hosts that run the same service. Flags are only in the JSON document."""
     hosts: dict[tuple[str, str, str], list[str]] = {}
     for placed in services:
         service = placed.service
@@ -38,13 +38,14 @@ def table(services: Sequence[PlacedService]) -> list[str]:
         program = service.program + ("" if service.user == "root" else f" as {service.user}")
         hosts.setdefault((service.component + unit, version, program), []).append(placed.host)
     rows = [(*row, names(on)) for row, on in hosts.items()]
-    return columns(("SERVICE", "VERSION", "PROGRAM", "HOSTS"), rows)
+    return columns(("SERVICE", "VERSION", "BINARY", "HOSTS"), rows, optional=("BINARY",), wide=wide)
 
 
 def etcd_line(services: Sequence[PlacedService], path: Sequence[Version]) -> list[str]:
-    """Say which versions etcd goes through; nothing if it is no service."""
+    """Return a line with the versions that etcd goes through; none if etcd is not a service."""
     versions = [placed.service.version for placed in services if placed.component == ETCD and placed.service.version]
     if not versions:
         return []
-    way = " → ".join(map(str, (min(versions), *path)))
-    return [f"etcd {way}" if path else f"etcd stays at {way}; a newer one in --files would be installed first"]
+    if not path:
+        return [f"etcd stays at {min(versions)}; to upgrade it, add a newer release to --files"]
+    return [f"etcd {' → '.join(map(str, (min(versions), *path)))}"]

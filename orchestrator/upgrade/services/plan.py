@@ -1,4 +1,4 @@
-"""The plan of an upgrade of services, and of the way back for one host. Pure."""
+"""The plans to upgrade systemd services, and to roll back one host. Pure."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from orchestrator.upgrade.options import UpgradeOptions
     from orchestrator.upgrade.services.facts import PlacedService
 
-    #: Returns the files that a service needs for a version: its program first, then its tools.
+    #: Returns the files that a service needs for a version: its binary first, then its tools.
     FilesFor = Callable[[PlacedService, Version], Sequence[ProgramFile]]
 
 #: Timeouts in seconds.
@@ -40,13 +40,13 @@ OF_NODES = (KUBELET, PROXY)
 class ServiceLayout:
     """Which services are where."""
 
-    services: tuple[PlacedService, ...]  # of all hosts, in the order of components; the leader of etcd after followers
+    services: tuple[PlacedService, ...]  # of all hosts, in the order of components; the etcd leader after followers
     selected: frozenset[str]  # the hosts to upgrade
     nodes: frozenset[str] = frozenset()  # the hosts that are nodes
-    members: tuple[str, ...] = ()  # the hosts of etcd's members, be they services or static pods
+    members: tuple[str, ...] = ()  # the hosts of etcd members, whether services or static pods
     snapshot: str = ""  # the host that takes snapshots of etcd; "" if none can
     elected: frozenset[str] = field(default_factory=frozenset)  # the components that have a leader
-    servers: tuple[str, ...] = ()  # the hosts of API servers, be they services or static pods
+    servers: tuple[str, ...] = ()  # the hosts of API servers, whether services or static pods
     recorded: tuple[RecordedHost, ...] = ()  # where these and the members are, for a restore without the API
 
     def of(self, *components: str) -> tuple[PlacedService, ...]:
@@ -88,7 +88,7 @@ class ServiceUpgrade:
         self.touched: dict[str, None] = {}
 
     def upgrade_etcd(self, to: Version) -> None:
-        """Upgrade the members one by one, the leader last. Each waits until the others are a quorum."""
+        """Upgrade the members one by one, the leader last. Each waits until the others have a quorum."""
         if members := self.layout.behind(to, ETCD):
             self.prepare(members, to)
         for member in members:
@@ -113,7 +113,7 @@ class ServiceUpgrade:
         for name, services in managers.items():
             wave(self.hooked(name, self.switches(services, to)))
         if servers and (planes or workers):
-            # A kubelet that lost its watch with an API server's restart ends no pods: a drain would only wait.
+            # A kubelet that lost its watch with an API server's restart stops no pods, so a drain would stall.
             wave([self.steps.gate(servers[0].host, "followed", "api", "watches")])
         for name in planes:
             wave(self.node_steps(nodes[name], to))
@@ -124,7 +124,7 @@ class ServiceUpgrade:
             self.pause("first-worker", workers[start])
 
     def prepare(self, services: Iterable[PlacedService], to: Version) -> None:
-        """Take a snapshot of etcd, and put the new programs beside the old ones, while everything serves."""
+        """Take a snapshot of etcd, and stage the new binaries next to the old ones, without disruption."""
         self.snapshot(to)
         lanes = []
         for name, own in _by_host(services).items():
@@ -158,7 +158,7 @@ class ServiceUpgrade:
         yield from self.hooked(server.host, restart())
 
     def node_steps(self, services: Sequence[PlacedService], to: Version) -> Iterator[Step[Any]]:
-        """Upgrade kubelet and kube-proxy behind a drain. A host that is no node has nothing to drain."""
+        """Upgrade kubelet and kube-proxy on a drained node. A host that is not a node has nothing to drain."""
         name, steps = services[0].host, self.steps
         if name not in self.layout.nodes:
             yield from self.hooked(name, self.switches(services, to))
@@ -196,7 +196,7 @@ class ServiceUpgrade:
             yield step
 
     def hooked(self, host: str, steps: Iterable[Step[Any]]) -> Iterator[Step[Any]]:
-        """Put the user's commands around steps."""
+        """Wrap steps in the user's hooks."""
         for when, hook, then in (("before", self.options.before, steps), ("after", self.options.after, ())):
             if hook:
                 params = HookParams(argv=hook.argv, run_timeout_s=hook.timeout_s, on_node=hook.on_node)
@@ -210,7 +210,7 @@ class ServiceUpgrade:
             self.build.add(host, PauseParams(why=f"after the {after.replace('-', ' ')}"), None)
 
     def tidy(self) -> None:
-        """Remove the results of commands from the hosts."""
+        """Remove the output files of detached commands from the hosts."""
         if self.touched:
             self.build.wave(*([self.build.step(name, TidyParams(), PATCH_S)] for name in self.touched))
 
@@ -246,14 +246,14 @@ def rollback(
     tools: Collection[str],
     options: MaintenanceOptions,
     *,
-    away: bool,
+    api_down: bool,
 ) -> Plan:
-    """Plan the way back of one host's services, in the reverse order. `away`: no API server answers.
+    """Plan the rollback of one host's services, in reverse order. `api_down`: no API server responds.
 
-    `tools` has the paths of the clients that are kept in that version.
+    `tools` lists the paths of the clients for which the host has kept that version.
     """
     name = services[0].host
-    build = PlanBuilder(plan=options.name, without_api=away)
+    build = PlanBuilder(plan=options.name, without_api=api_down)
     steps = MaintenanceSteps(build, layout.control_planes, options, reason=f"back to {to}")
     of_node = [placed for placed in reversed(services) if placed.component in OF_NODES]
     others = [placed for placed in reversed(services) if placed.component not in OF_NODES]
@@ -264,15 +264,15 @@ def rollback(
         return build.step(name, params, SWITCH_S, f":{placed.component}")
 
     def lane() -> Iterator[Step[Any]]:
-        # A kubelet that does not run ends no pods: a drain would wait for ever.
-        drains = of_node and name in layout.nodes and not away and all(placed.service.runs for placed in of_node)
+        # A kubelet that is not running stops no pods, so a drain would wait forever.
+        drains = of_node and name in layout.nodes and not api_down and all(placed.service.runs for placed in of_node)
         if drains:
             yield steps.cordon(name)
             yield from steps.wait_for_jobs(name)
             yield (drain := steps.drain(name))
         yield from (back(placed, drain if drains else None) for placed in of_node)
         yield from map(back, others)
-        if of_node and name in layout.nodes and not away:
+        if of_node and name in layout.nodes and not api_down:
             version = str(to) if of_node[-1].component == KUBELET else ""
             yield steps.gate(name, "back", "node", "daemons", version=version, rollback=True)
         if drains:
@@ -280,4 +280,4 @@ def rollback(
         yield build.step(name, TidyParams(), PATCH_S)
 
     build.wave(lane())
-    return build.plan("rollback", f"take {name} back to {'etcd ' if services[0].component == ETCD else ''}{to}")
+    return build.plan("rollback", f"roll back {name} to {'etcd ' if services[0].component == ETCD else ''}{to}")

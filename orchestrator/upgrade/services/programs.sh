@@ -1,5 +1,5 @@
-# What stands in the way of replacing programs, and which other versions wait beside them.
-# $1 … the paths of programs, or names to look for on PATH
+# Print what would prevent replacing these binaries, and which other versions are stored next to them.
+# $1 … the paths of binaries, or names to look for on PATH
 . ./cluster/facts/frame.sh; . ./programs/files/places.sh
 for name; do
   path=$(command -v "$name") || continue

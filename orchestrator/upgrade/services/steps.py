@@ -1,9 +1,10 @@
-"""The step that switches a service to another version of its program."""
+"""The step that switches a service to another version of its binary."""
 
 from __future__ import annotations
 
 from typing import Any
 
+from orchestrator import suggest
 from orchestrator.addresses import split_url
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
@@ -26,21 +27,22 @@ from orchestrator.shell import script
 from orchestrator.steps import packages
 from orchestrator.steps.baseline import waiting_text
 from orchestrator.steps.poll import poll_until_clear
+from orchestrator.text import names
 from orchestrator.upgrade.services.facts import member_of, why_not_to
 
 SWITCH = script(__file__, "switch.sh")
-#: For how long a new process has to last, or the host switches back. Programs check their settings in the first second.
+#: How long a new process must stay up, or the host rolls back. The binaries check their settings in the first second.
 LASTS_S = 3
-#: For a process that lasts, until it serves.
+#: How long a process that stays up may take to become ready.
 READY_S = 300.0
-#: The exit codes of `SWITCH` if the former program runs again, and if nothing runs.
+#: The exit codes of `SWITCH` if the old binary is running again, and if nothing runs.
 SWITCHED_BACK, STILL_DOWN = 3, 4
-#: So many restarts by systemd are a loop of crashes. One may be due to an API server that was away.
+#: This many restarts by systemd count as a crash loop. A single one may be due to API downtime.
 CRASHES = 3
 
 
 class SwitchParams(Params, frozen=True):
-    """A service, and the version that it gets. The programs are on the host already."""
+    """A service, and the version that it gets. The binaries are already on the host."""
 
     ACTION = "service.switch"
 
@@ -60,7 +62,7 @@ class SwitchParams(Params, frozen=True):
 
 
 class SwitchService:
-    """Switch a service's program, restart the service, and wait until it serves."""
+    """Switch a service's binary, restart the service, and wait until it is ready."""
 
     params = SwitchParams
 
@@ -69,31 +71,31 @@ class SwitchService:
 
     def probe(self, reader: ClusterReader, step: Step[SwitchParams]) -> Facts:
         params, service, job = step.params, _read(reader, step), packages.job_status(reader, step)
-        there = str(service.running) == str(service.installed) == params.version and not service.replaced
-        now: dict[str, Any] = {
+        has_version = str(service.running) == params.version and str(service.installed) == params.version
+        facts: dict[str, Any] = {
             "installed": str(service.installed or ""),
             "running": str(service.running or ""),
-            "switched": there and (job.state == "absent" or job.succeeded),
+            "switched": has_version and not service.replaced and (job.state == "absent" or job.succeeded),
             "trace": job.state,
         }
-        if now["switched"]:
-            return now | {"problem": _why_not_ready(reader, step, service)}
+        if facts["switched"]:
+            return facts | {"problem": _why_not_ready(reader, step, service)}
         servers = {name: read_service(reader, name, API_SERVER, unit) for name, unit in (params.servers or {}).items()}
-        now["servers"] = {name: str((server and server.version) or "") for name, server in servers.items()}
+        facts["servers"] = {name: str((server and server.version) or "") for name, server in servers.items()}
         if params.drain:
             pods = judge_pods(reader, step.node, params.drain, self._clock.wall()).having(PodAction.EVICT)
-            now["unschedulable"] = reader.node(step.node).unschedulable
-            now["left"] = [verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)]
-        return now
+            facts["unschedulable"] = reader.node(step.node).unschedulable
+            facts["left"] = [verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)]
+        return facts
 
     def decide(self, facts: Facts, step: Step[SwitchParams], previous: Past) -> Decision:
         """Blocked if the version skew policy forbids the version, or the node is not drained."""
         params = step.params
         if facts["switched"]:
-            return Needed(facts["problem"]) if facts["problem"] else Done(f"{params.component} {params.version} runs")
+            return Needed(facts["problem"]) if facts["problem"] else Done(f"{params.component} {params.version} is running")
         work = f"{params.component} {facts['running'] or 'not running'} to {params.version}"
         if facts["trace"] == "running":
-            return Needed(f"{work} (begun already)")
+            return Needed(f"{work} (already started)")
         return _skew(facts, step, work) or _not_drained(facts, step, work) or Needed(work)
 
     def apply(self, writer: ClusterWriter, step: Step[SwitchParams], facts: Facts, run: StepContext) -> None:
@@ -110,20 +112,22 @@ class SwitchService:
 def _read(reader: ClusterReader, step: Step[SwitchParams]) -> SystemdService:
     service = read_service(reader, step.node, step.params.component, step.params.unit)
     if service is None:
-        text = f"{step.node}: the unit {step.params.unit} is gone, or masked"
-        raise Refused(text, remedy="put it back and resume; or plan anew: orchestrator upgrade plan")
+        text = f"{step.node}: the unit {step.params.unit} is missing or masked"
+        plan_again = suggest.orchestrator("upgrade plan")
+        raise Refused(text, remedy=f"restore the unit and resume the run, or plan again: {plan_again}")
     return service
 
 
 def _skew(facts: Facts, step: Step[SwitchParams], work: str) -> Blocked | None:
     """Source: Kubernetes "Version Skew Policy": API servers are within one minor version, and nothing is newer."""
     params, version = step.params, packages.target_version(step)
+    oldest_minor = version.minor - 1 if params.component == API_SERVER else version.minor
     for name, text in facts["servers"].items():
         server = parse(text)
-        if server is None or server.minor < version.minor - (params.component == API_SERVER):
+        if server is None or server.minor < oldest_minor:
             return Blocked(
-                f"{step.node}: {params.component} {version} is too new for the API server of {name} ({text or '?'})",
-                f"upgrade the API server of {name} first",
+                f"{step.node}: {params.component} {version} is too new for the API server on {name} ({text or '?'})",
+                f"upgrade the API server on {name} first",
                 until=(params.after or {}).get(name, ""),
                 then=work,
             )
@@ -132,33 +136,34 @@ def _skew(facts: Facts, step: Step[SwitchParams], work: str) -> Blocked | None:
 
 def _not_drained(facts: Facts, step: Step[SwitchParams], work: str) -> Blocked | None:
     if not facts.get("unschedulable", True):
-        reason = f"{step.node} takes new pods: it is not cordoned"
+        reason = f"{step.node} is not cordoned"
     elif facts.get("left"):
-        reason = f"{step.node} is not drained: {len(facts['left'])} pods are on it, {', '.join(facts['left'][:5])}"
+        reason = f"{step.node} is not drained; it still runs {names(facts['left'])}"
     else:
         return None
-    return Blocked(reason, "resume, which cordons and drains the node", until=step.params.drained, then=work)
+    return Blocked(reason, "resume the run to cordon and drain the node", until=step.params.drained, then=work)
 
 
 def _wait_for_other_members(reader: ClusterReader, step: Step[SwitchParams], run: StepContext) -> None:
-    """Wait until the other members of etcd are a quorum, and have a version that goes with the new one."""
+    """Wait until the other etcd members have a quorum, and a version that is compatible with the new one."""
     service, to = _read(reader, step), packages.target_version(step)
 
     def why_not() -> str:
         try:
             speaker, etcd = ask_members(reader, sorted(step.params.members, key=step.node.__eq__))
         except (FactUnreadable, HostError) as err:
-            return f"no etcd member answers; {err}"
+            return f"no etcd member responds; {err}"
         if not speaker:
-            return "no etcd member answers"
+            return "no etcd member responds"
         member = member_of(etcd, service)
         return has_quorum_without(etcd, [member.id] if member else []) or why_not_to(etcd, to)
 
-    # To start a member that is down takes nothing from the others.
+    # Starting a member that is down cannot cost the quorum.
     if (service.runs or not step.params.rollback) and (why := poll_until_clear(run, why_not, QUORUM_WAIT_S)):
+        status, resume = suggest.orchestrator("etcd status"), suggest.orchestrator("resume", run.run)
         raise Refused(
-            f"{step.node}: its etcd has to restart, but {why}",
-            remedy=f"orchestrator etcd status; repair that member; then orchestrator resume {run.run}",
+            f"{step.node}: cannot restart its etcd member: {why}",
+            remedy=f"find the unhealthy member with `{status}` and repair it, then run: {resume}",
         )
 
 
@@ -173,15 +178,15 @@ def _switch(writer: ClusterWriter, step: Step[SwitchParams], facts: Facts, run: 
             writer, step, ["sh", "-c", SWITCH, "sh", *words], run, restart=facts["trace"] == "ended"
         )
     except HostError as err:
-        err.remedy = f"{err.remedy}\n{_ways(step, run.run, switched=True)}"
+        err.remedy = f"{err.remedy}\n{_recovery_hint(step, run.run, switched=True)}"
         raise
     if done.rc:
-        said = done.stderr.decode(errors="replace").strip().rpartition("\n")[2] or "its log tells no reason"
-        states = {SWITCHED_BACK: f"\n{back} runs again", STILL_DOWN: f"\n{back} is in place again, and fails, too"}
+        said = done.stderr.decode(errors="replace").strip().rpartition("\n")[2] or "its log shows no reason"
+        states = {SWITCHED_BACK: f"\nrolled back: {back} is running", STILL_DOWN: f"\n{back} was restored, but also fails"}
         state = states.get(done.rc, "") if back else ""
         raise CommandFailed(
-            f"{step.node}: {params.component} {params.version} did not come up: {said}{state}",
-            remedy=_ways(step, run.run, switched=done.rc != SWITCHED_BACK),
+            f"{step.node}: {params.component} {params.version} failed to start: {said}{state}",
+            remedy=_recovery_hint(step, run.run, switched=done.rc != SWITCHED_BACK),
             rc=done.rc,
         )
 
@@ -197,8 +202,8 @@ def _wait_until_ready(reader: ClusterReader, step: Step[SwitchParams], run: Step
     renewals: set[float] = set()
 
     def fail(why: str) -> GoalNotReached:
-        text = f"{step.node}: {params.component} {params.version} does not serve: {why}"
-        return GoalNotReached(text, remedy=_ways(step, run.run, switched=True))
+        text = f"{step.node}: {params.component} {params.version} did not become ready: {why}"
+        return GoalNotReached(text, remedy=_recovery_hint(step, run.run, switched=True))
 
     def why_not() -> str:
         try:
@@ -207,7 +212,7 @@ def _wait_until_ready(reader: ClusterReader, step: Step[SwitchParams], run: Step
                 raise fail(f"{service.unit} is {service.state}, after {service.restarts} restarts")
             if not params.elected or not service.runs:
                 return _why_not_ready(reader, step, service)
-            # The lease of a leader that has ended looks fresh for some seconds: only a renewal shows that one leads.
+            # The lease of a leader that has exited looks fresh for a few seconds: only a renewal proves leadership.
             lease = reader.leader_lease(params.component)
         except OrchestratorError as err:
             return waiting_text(err)[0]
@@ -219,14 +224,14 @@ def _wait_until_ready(reader: ClusterReader, step: Step[SwitchParams], run: Step
 
 
 def _why_not_ready(reader: ClusterReader, step: Step[SwitchParams], service: SystemdService) -> str:
-    """Return why a service does not serve; "" if it does. Gates ask for kubelets."""
+    """Return why a service is not ready; "" if it is. Kubelets are covered by the health checks."""
     if not service.runs:
         return f"{service.unit} is {service.state}"
     try:
         if service.component == API_SERVER:
             return parse_api(reader.ask(step.node, queries.API, "0"))[0]
         return _why_not_member(reader, step.node, service, service.running) if service.component == ETCD else ""
-    except FactUnreadable as err:  # a server that starts answers half
+    except FactUnreadable as err:  # a starting server gives incomplete responses
         return str(err)
 
 
@@ -235,14 +240,17 @@ def _why_not_member(reader: ClusterReader, host: str, service: SystemdService, v
     member = member_of(etcd, service)
     status = etcd.answered.get(member.id) if member else None
     if status is None or parse(status.version) != version:
-        return "its member does not answer yet"
+        return "its etcd member is not responding yet"
     return "; ".join(find_problems(without_absent(etcd)))
 
 
-def _ways(step: Step[SwitchParams], run: str, *, switched: bool) -> str:
-    """Return the commands that find the cause, go on, and go back."""
-    lines = [f"on {step.node}: journalctl -u {step.params.unit} -n 50", f"orchestrator resume {run}    # try again"]
+def _recovery_hint(step: Step[SwitchParams], run: str, *, switched: bool) -> str:
+    """Return the commands to find the cause, to retry, and to roll back."""
+    lines = [
+        f"to see why, run on {step.node}: journalctl -u {step.params.unit} -n 50",
+        f"to retry: {suggest.orchestrator('resume', run)}",
+    ]
     if not step.params.rollback:
-        what = "back to the programs before" if switched else "take its other services back, too"
-        lines.append(f"orchestrator upgrade rollback {step.node}    # {what}")
+        what = "to roll back" if switched else "to also roll back its other services"
+        lines.append(f"{what}: {suggest.orchestrator('upgrade rollback', step.node)}")
     return "\n".join(lines)

@@ -1,7 +1,7 @@
-# Switch a service to another version of its program, and restart it. If the new process ends at once, the service is
-# switched back: this also works if nobody is there any more to ask for it.
-# $1 the unit, $2 the program, $3 the new version, $4 the version to go back to or "", $5 for how many seconds the new
-# process has to last, $6 the port whose connections are closed when the server stops or "", $7 … tools to switch, too
+# Switch a service to another version of its binary, and restart it. If the new process exits immediately, switch back.
+# That happens here on the host, so it also works if the connection is lost.
+# $1 the unit, $2 the binary, $3 the new version, $4 the version to roll back to or "", $5 how many seconds the new
+# process must stay up, $6 the port whose connections are closed when the server stops or "", $7 … tools to switch, too
 #
 # A server that stops closes its port at once, and then waits for watches that never end: the API server for 60 s.
 # Requests in flight get 2 s. Source: docs/dev/decisions/0008.
@@ -11,7 +11,7 @@ shift 6
 main() { systemctl show --property=MainPID --value -- "$unit"; }
 restart() {
   old=$(main) closed=0
-  # Source: systemd.unit(5), StartLimitBurst: after a loop of crashes, systemd refuses to start the unit.
+  # Source: systemd.unit(5), StartLimitBurst: after a crash loop, systemd refuses to start the unit.
   systemctl reset-failed -- "$unit" 2> /dev/null
   systemctl restart -- "$unit" & restarting=$!
   while [ -n "$port" ] && [ "$old" != 0 ] && [ "$(main)" = "$old" ] && kill -0 "$restarting" 2> /dev/null; do

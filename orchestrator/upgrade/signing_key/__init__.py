@@ -1,1 +1,1 @@
-"""The key that signs the package repository: when the copies on hosts end, and their renewal."""
+"""The package repository's signing key: when the copies on hosts expire, and their renewal."""

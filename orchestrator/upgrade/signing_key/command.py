@@ -35,12 +35,12 @@ class KeyRenewal:
 
     @property
     def extends(self) -> bool:
-        """The key is the known one, with a later end."""
+        """Whether this is the known key with a later expiry date."""
         return any(each.fingerprint == self.key.fingerprint for each in self.known)
 
     @property
     def vouched(self) -> bool:
-        """The key is the known one, or signed by a known one, even if that has ended."""
+        """Whether this is the known key, or is signed by a known key, even an expired one."""
         return self.extends or any(has_signed(each, self.key) for each in self.known)
 
 
@@ -69,8 +69,8 @@ def parse_fingerprint(text: str) -> str:
     fingerprint = "".join(text.split()).upper().removeprefix("0X")
     if not re.fullmatch("[0-9A-F]{40}", fingerprint):
         raise BadUsage(
-            f'invalid --trust-key "{text}": must be a whole fingerprint, 40 hexadecimal digits',
-            remedy="leave it out: a new key is then shown with its fingerprint",
+            f'invalid --trust-key "{text}": expected a full fingerprint of 40 hexadecimal digits',
+            remedy="run the command without it to see the new key's fingerprint",
         )
     return fingerprint
 
@@ -82,25 +82,26 @@ def find_renewals(
     confirm: Callable[[str], bool] | None,
     now: float,
 ) -> KeyRenewals:
-    """Find the keys that hosts need. Raise if nothing vouches for one: the preflight runs a kubeadm that it signed."""
+    """Find the keys that hosts need. Raise for an untrusted key: the preflight runs a kubeadm that it signed."""
     found = run_all(list(packages), lambda node: _renew(reader, node, packages[node], now))
     renewals = {node: own for node, (_, own) in found.items()}
-    strangers: dict[str, list[tuple[str, KeyRenewal]]] = {}
+    untrusted: dict[str, list[tuple[str, KeyRenewal]]] = {}
     for node, each in ((node, each) for node, own in renewals.items() for each in own):
         if not each.vouched and each.key.fingerprint not in trusted:
-            strangers.setdefault(each.key.fingerprint, []).append((node, each))
-    for fingerprint, needing in strangers.items():
+            untrusted.setdefault(each.key.fingerprint, []).append((node, each))
+    for fingerprint, needing in untrusted.items():
         known = {key.fingerprint: key for _, each in needing for key in each.known}
         lines = [
-            f"the package repository of {names([node for node, _ in needing])} has a new key,",
-            "which no known key has signed",
+            f"the package repository of {names([node for node, _ in needing])} has a new signing key",
+            "that is not signed by any known key",
             *(f"  known: {_described(key, now)}" for key in known.values()),
             f"  new:   {_described(needing[0][1].key, now)}",
         ]
         if not confirm or not confirm("\n".join(lines)):
             raise Refused(
                 "\n".join([*lines, "nothing was changed"]),
-                remedy=f"compare it with what the repository's owner announces, then add\n--trust-key {fingerprint}",
+                remedy="compare the fingerprint with the one that the repository's owner publishes, then trust it",
+                with_flags=(f"--trust-key {fingerprint}",),
             )
     notes = [note for node, (offers, own) in found.items() for note in _notes(node, offers, own, now)]
     return KeyRenewals({node: offers for node, (offers, _) in found.items()}, renewals, tuple(notes))
@@ -109,9 +110,9 @@ def find_renewals(
 def _renew(
     reader: ClusterReader, node: str, offers: Mapping[str, AvailablePackages], now: float
 ) -> tuple[dict[str, AvailablePackages], tuple[KeyRenewal, ...]]:
-    """Return what a host is offered with the keys that it needs, and these."""
+    """Return what a host is offered once it has the keys that it needs, and those keys."""
     keyrings = {path: keys for offer in offers.values() for path, keys in offer.keyrings.items()}
-    # Older minor versions keep a copy that has ended. Source: kubernetes/release#3818.
+    # The repositories of older minor versions keep an expired copy. Source: kubernetes/release#3818.
     genuine = (key for offer in offers.values() for key in offer.published if key.ends > now and is_genuine(key))
     published = {key.fingerprint: key for key in sorted(genuine, key=lambda key: key.ends)}
     candidates = [
@@ -127,49 +128,46 @@ def _renew(
     for path in [path for path in keyrings if not path.startswith(TRUSTED)][:1]:
         new = published.keys() - {key.fingerprint for key in known}
         candidates += [KeyRenewal(path, published[fingerprint], known) for fingerprint in sorted(new)]
-    cured = dict(offers)
+    updated = dict(offers)
     for minor in (minor for minor, offer in offers.items() if offer.error and not offer.absent):
         for each in candidates:
             again = parse_available(reader.ask(node, APT.offers, minor, _encoded(each.key)))
             if not again.error or again.absent:
-                cured[minor] = replace(again, with_key=_encoded(each.key))
-                renewals += [] if each in renewals else [each]
+                updated[minor] = replace(again, with_key=_encoded(each.key))
+                if each not in renewals:
+                    renewals.append(each)
                 break
     for each in renewals:
         keyrings[each.path] = (*keyrings[each.path], each.key)
     ends = key_ends(keyrings, [key for offer in offers.values() for key in offer.published])
-    return {minor: replace(offer, keys=ends) for minor, offer in cured.items()}, tuple(renewals)
+    return {minor: replace(offer, keys=ends) for minor, offer in updated.items()}, tuple(renewals)
 
 
 def _notes(
     node: str, offers: Mapping[str, AvailablePackages], renewals: Collection[KeyRenewal], now: float
 ) -> Iterator[Finding]:
-    """Say when each copy ends. The preflight warns of those that end soon, and that nothing renews."""
+    """Report when each copy expires. The preflight warns about those that expire soon and are not renewed."""
     for each in renewals:
         if each.extends:
-            text = (
-                f"{_ending(each.known[0].ends, now)}; the upgrade renews it, and then it {_ending(each.key.ends, now)}"
-            )
+            text = f"{_expiry(each.known[0].ends, now)}; the upgrade renews it, and then it {_expiry(each.key.ends, now)}"
         else:
-            text = f"is a new one{', signed by the known one' if each.vouched else ''}; the upgrade adds "
-            text += _described(each.key, now)
-        yield Finding(
-            "RepositoryKey", Severity.NOTE, node, f"the key of the package repository {text}: {each.path}", ""
-        )
+            signed = " and is signed by the known key" if each.vouched else ""
+            text = f"is new{signed}; the upgrade adds {_described(each.key, now)}"
+        yield Finding("RepositoryKey", Severity.NOTE, node, f"the repository's signing key {text}: {each.path}", "")
     for path, at in {path: at for offer in offers.values() for path, at in offer.keys.items()}.items():
         if not 0 < at - now < CERTIFICATE_ENDS_S and path not in {each.path for each in renewals}:
-            text = f"the key of the package repository {_ending(at, now)}: {path}"
+            text = f"the repository's signing key {_expiry(at, now)}: {path}"
             yield Finding("RepositoryKey", Severity.NOTE, node, text, "")
 
 
-def _ending(at: float, now: float) -> str:
+def _expiry(at: float, now: float) -> str:
     if at == math.inf:
-        return "never ends"
-    return f"{'ends' if at > now else 'ended'} on {day(at)}"
+        return "never expires"
+    return f"{'expires' if at > now else 'expired'} on {day(at)}"
 
 
 def _described(key: PgpKey, now: float) -> str:
-    return f"{key.fingerprint} ({_ending(key.ends, now)})"
+    return f"{key.fingerprint} ({_expiry(key.ends, now)})"
 
 
 def _encoded(key: PgpKey) -> str:

@@ -18,7 +18,7 @@ _CURVES = {"2a8648ce3d030107": ec.SECP256R1(), "2b81040022": ec.SECP384R1(), "2b
 
 
 def is_genuine(key: PgpKey) -> bool:
-    """Return whether the end that a key states is signed by the key, and the key is not revoked."""
+    """Return whether a key's expiry date is signed by the key itself, and the key is not revoked."""
     return key.newest is not None and not key.revoked and _verifies(key, key.newest)
 
 

@@ -21,7 +21,7 @@ class SigningKeyParams(Params, frozen=True):
 
     ACTION = "packages.key"
 
-    path: str  # the keyring, or the source file that has its keys within
+    path: str  # the keyring, or the source file with embedded keys
     key: str  # in base64
 
     @property
@@ -31,7 +31,7 @@ class SigningKeyParams(Params, frozen=True):
 
 
 class RenewSigningKey:
-    """Replace a key by its later copy, or add a new one. Other keys of the file stay, and so does its form."""
+    """Replace a key with its renewed copy, or add a new one. The file's other keys and its format are kept."""
 
     params = SigningKeyParams
 
@@ -47,7 +47,7 @@ class RenewSigningKey:
     def decide(self, facts: Facts, step: Step[SigningKeyParams], previous: Past) -> Decision:
         path, fingerprint = step.params.path, step.params.parsed.fingerprint
         if not facts["readable"]:
-            return Blocked(f"{step.node}: {path} is missing, or no keyring", "put it back, or start a new upgrade")
+            return Blocked(f"{step.node}: {path} is missing or is not a keyring", "restore it, or start a new upgrade")
         return Done(f"{path} has the key") if facts["renewed"] else Needed(f"{fingerprint} for {path}")
 
     def apply(self, writer: ClusterWriter, step: Step[SigningKeyParams], facts: Facts, run: StepContext) -> None:
@@ -59,5 +59,5 @@ class RenewSigningKey:
         run.guard()
         host = writer.host(step.node)
         done = host.run(["sh", "-c", WRITE_KEYS, "sh", path], timeout_s=60.0, stdin=renewed)
-        check_result(host, done, remedy=f"see that {path} can be written on {step.node}, then resume")
+        check_result(host, done, remedy=f"make {path} writable on {step.node}, then resume the run")
         writer.host(step.node)  # drops cached facts

@@ -1,5 +1,5 @@
-# $1 a keyring, or a source file with keys. The new keys come on standard input, and take the place of the old ones.
-# The file is replaced at once, and keeps its owner and mode. The old one stays beside it; apt ignores `.bak`.
+# $1 a keyring, or a source file with keys. The new keys come on standard input, and replace the old ones.
+# The file is replaced atomically, and keeps its owner and mode. The old one is kept as `.bak`, which apt ignores.
 # Source: sources.list(5): the lines of a key in a stanza are indented, and an empty one is a dot.
 set -u
 . ./programs/apt/keys.sh

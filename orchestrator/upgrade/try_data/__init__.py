@@ -1,1 +1,1 @@
-"""The API server of the next version reads a copy of the data, before an upgrade."""
+"""The data check: before an upgrade, the new API server reads a copy of the cluster's data."""

@@ -1,7 +1,7 @@
 # `ask_all ROLE KEYS` asks the server about each object in a file of etcd's keys, and writes to `answers` a section for
 # each one that does not pass: `@@ROLE update|create|unserved STATUS`, the key, and the server's answer.
 #
-# Each object is asked for by its key, because a list fails as a whole at the first one that cannot be read. An empty
+# Each object is requested individually, because a list fails as a whole at the first one that cannot be read. An empty
 # patch reads, converts and validates the object as an update. Its answer is sent back as a new object, because
 # validation ratchets: an update may keep what a new object may not have.
 # Source: k8s.io/apiserver 1.36, `DryRunnableStorage.Create`: 409 comes after validation and admission, so it is a pass.
@@ -33,7 +33,7 @@ ask_updates() {
     { print "url = " url $1 "/" $2 "?" query "\noutput = " at "/update." NR }' "$1" |
     send options -K - -X PATCH -H 'Content-Type: application/merge-patch+json' -d '{}' > update.codes
 }
-# What the server assigned to a Service or a Job is taken, or refused, in a new one.
+# Values that the server assigned to a Service or a Job would conflict, or be rejected, in a new one.
 ask_creations() {
   paste -d ' ' update.codes "$1" | awk -v at="$objects" '$2 ~ /v1\/namespaces\/[^\/]*\/(services|jobs)$/ {
     if ($1 == 200 && $2 ~ /^\/(api|apis\/batch)\/v1\//) print at "/update." NR }' |
@@ -71,9 +71,9 @@ ask_all() {
   LC_ALL=C awk -v role="$1" "$paths" definitions kinds "$2" | split -a 5 -l 100 - batch.
   for batch in batch.*; do
     [ -f "$batch" ] || continue
-    # A server that cannot read Services or their addresses ends after a minute.
+    # A server that cannot read Services or their addresses exits after a minute.
     ask_batch "$batch" || { restart "$1" && ask_batch "$batch"; } || return
     note_refusals "$1" "$batch"
-    echo  # ends this script if nobody waits for it any more
+    echo  # stops this script with SIGPIPE if the caller is gone
   done
 }

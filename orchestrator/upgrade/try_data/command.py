@@ -1,4 +1,4 @@
-"""Have the API server of each version of an upgrade read a copy of the data, and add what it finds to the findings."""
+"""Run the data check for each version of an upgrade, and add its findings to the preflight's."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection
 from dataclasses import replace
 from pathlib import Path
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.facts.services import API_SERVER
@@ -25,7 +26,7 @@ from orchestrator.upgrade.try_data import facts
 from orchestrator.upgrade.try_data.schema import TriedData
 
 FIND_IMAGE = define("next image", script(__file__, "find_image.sh"), 60.0)
-#: Leaves nothing behind, so a dry run may ask it.
+#: Leaves nothing behind, so a dry run may run it.
 TRY_DATA = define("try data", script(__file__, "try_data.sh"), 1800.0)
 _PULL_IMAGES = script(__file__, "pull_images.sh")
 
@@ -33,15 +34,15 @@ _PULL_IMAGES = script(__file__, "pull_images.sh")
 def with_tried_data(
     app: Connection, upgrade: PreparedUpgrade, accept: Collection[str], say: Callable[[str], None], *, fetch: bool
 ) -> PreparedUpgrade:
-    """Try each new version on today's data. With `fetch`, a control plane may get images, and keeps them."""
-    tries: list[TriedData] = []
-    # After a trial the version stays, and begins to behave like itself.
+    """Check the current data with each new version. With `fetch`, a control plane node may pull and keep images."""
+    results: list[TriedData] = []
+    # Finishing a trial keeps the version, but stops emulating the old one.
     new = (hop.to for hop in upgrade.hops if hop.to > upgrade.current or upgrade.phase is TrialPhase.FINISH)
     for version in map(str, new):
         node, program = _place(upgrade.plan, version)
-        if not node:  # no control plane is upgraded
+        if not node:  # only workers are upgraded
             continue
-        say(f"trying {version} on a copy of the data, on {node}")
+        say(f"Checking that {version} can read a copy of the data (on {node})")
         try:
             if program:
                 tried = facts.parse_try(version, node, app.reader.ask(node, TRY_DATA, "", "", "", stdin=program))
@@ -49,19 +50,19 @@ def with_tried_data(
                 tried = _try_image(app, upgrade.plan, node, version, say, fetch=fetch)
         except HostError as err:
             tried = facts.not_tried(version, node, re.sub(r"`sh -c .*?…`", "a script", str(err)))
-        tries.append(facts.without_known(tried, tries))
-    found = [finding for tried in tries for finding in facts.findings(tried)]
+        results.append(facts.without_known(tried, results))
+    found = [finding for tried in results for finding in facts.findings(tried)]
     return replace(
         upgrade,
         findings=all_checks.worst_first([*upgrade.findings, *found]),
         unaccepted=all_checks.worst_first([*upgrade.unaccepted, *all_checks.unaccepted(found, accept)]),
         accepted=tuple(sorted({*upgrade.accepted, *(f.check for f in found if f.check in accept)})),
-        tried_data=tuple(tries),
+        tried_data=tuple(results),
     )
 
 
 def _place(plan: Plan, version: str) -> tuple[str, Path | None]:
-    """Return the first control plane that gets a version, not etcd's leader; for a service, also its program."""
+    """Return the first control plane node to get a version (not the etcd leader), and for a service its binary."""
     for step in plan.steps_of(StageFilesParams):
         for program in step.params.programs:
             if (program.name, program.version) == (API_SERVER, version):
@@ -76,14 +77,15 @@ def _try_image(
     parts = sections(app.reader.ask(node, FIND_IMAGE, version))
     image, manifest = parts.text("wanted"), parts.text("manifest")
     if not image:
-        return facts.not_tried(version, node, f"kubeadm does not name the image: {parts.text('said')}")
+        return facts.not_tried(version, node, f"kubeadm did not list the image: {parts.text('said')}")
     if image not in parts.text("there").split():
         if not fetch:
-            why = "a dry run fetches no image; `orchestrator upgrade plan --try-data` does"
+            check = suggest.orchestrator("upgrade plan --try-data --to", version.removeprefix("v"))
+            why = f"a dry run does not pull the image, but `{check}` does"
             return facts.not_tried(version, node, why)
-        say(f"fetching the images of {version} to {node}")
+        say(f"Pulling the {version} images on {node}")
         if why := _fetch(app, plan, node, version, image):
-            return facts.not_tried(version, node, f"the images could not be fetched: {why}")
+            return facts.not_tried(version, node, f"could not pull the images: {why}")
     keys_at, sockets = recovery_set.encryption_config_path(manifest), recovery_set.kms_socket_script(manifest)
     return facts.parse_try(version, node, app.reader.ask(node, TRY_DATA, image, keys_at, sockets))
 

@@ -1,4 +1,4 @@
-"""Read what the new and the present API server said about a copy of the data, and compare them. Pure."""
+"""Parse and compare how the new and the current API server responded to a copy of the data. Pure."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.sections import Section, Sections, sections
 from orchestrator.decoding import decoder
 from orchestrator.etcd.backup.snapshot.contents import ROOT, parse_key
@@ -17,44 +18,44 @@ from orchestrator.upgrade.try_data.schema import ObjectProblem, TriedData
 
 UNREADABLE, REFUSED, NOT_CREATABLE = "DataUnreadable", "DataRefused", "DataNotCreatable"
 DAMAGED, NOT_TRIED, TRIED = "DataDamaged", "DataNotTried", "DataTried"
-HELP = "orchestrator help upgrade-try-data"
-#: Check -> its severity, its text and its remedy.
+HELP = suggest.orchestrator("help testing-first")
+#: Check -> its severity, and the templates of its text and its hint.
 _FINDINGS = {
     UNREADABLE: (
         Severity.ERROR,
-        "{version} cannot read {objects}; each makes the whole list of its kind fail",
-        f"delete each object, or store it anew: {HELP}",
+        "{version} cannot read {objects}; one such object breaks listing its whole kind",
+        "rewrite or delete each object. See: {help}",
     ),
     REFUSED: (
         Severity.ERROR,
-        "{version} refuses {objects} that the present version takes",
-        "correct these fields, for a Pod in its controller's template; or delete the objects",
+        "{version} rejects {objects} that the current version accepts",
+        "fix these fields (for a Pod, in its controller's template), or delete the objects",
     ),
     NOT_CREATABLE: (
         Severity.WARNING,
-        "{version} keeps {objects} that it would not create again, as from Git or from an export",
-        "correct these fields in the manifests",
+        "{version} keeps serving {objects}, but would refuse to recreate them from Git or an export",
+        "fix these fields in your manifests",
     ),
     DAMAGED: (
         Severity.WARNING,
-        "neither {version} nor the present version takes {objects}",
-        f"correct or delete them: {HELP}",
+        "neither {version} nor the current version accepts {objects}",
+        "fix or delete them. See: {help}",
     ),
-    NOT_TRIED: (Severity.WARNING, "{version} could not be asked about {objects}", ""),
+    NOT_TRIED: (Severity.WARNING, "{objects} could not be checked with {version}", ""),
 }
 #: Lines of a finding's details, of which 40 are printed; and the length of a message.
 _MOST_LINES, _MOST_CHARACTERS = 39, 400
-#: Errors of the copy, not of the object. Source: k8s.io/apiextensions-apiserver 1.36; etcd's and gRPC's clients.
+#: Errors caused by the copy, not by the object. Source: k8s.io/apiextensions-apiserver 1.36; etcd's and gRPC's clients.
 _OF_THE_COPY = re.compile(r"conversion webhook for |etcdserver: |rpc error: |context (deadline|canceled)|Timeout: ")
 #: Source: k8s.io/apimachinery 1.36, `runtime/error.go`: these two errors quote the whole stored value.
 _STORED_VALUE = re.compile(r"(is missing) in \\?'.*", re.DOTALL)
 _NOISE = re.compile(r'^Internal error occurred: | in scheme "[^"]*"')
 _QUOTED = re.compile(r"""["'`{\[](.*["'`}\]]|.*)""", re.DOTALL)
 _FAILED = {
-    "snapshot": "no snapshot of etcd",
-    "restore": "the snapshot was not restored",
-    "start": "the copy's etcd does not answer",
-    "keys": "the EncryptionConfiguration cannot be read",
+    "snapshot": "could not take an etcd snapshot",
+    "restore": "could not restore the snapshot",
+    "start": "the temporary etcd is not responding",
+    "keys": "could not read the EncryptionConfiguration",
 }
 
 
@@ -74,7 +75,7 @@ class _FailureStatus(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class Objection:
-    """Why an API server did not pass an object."""
+    """Why an API server did not accept an object."""
 
     request: str  # `update` or `create`; `unserved` if the server has no such kind
     status: int  # of HTTP
@@ -82,22 +83,22 @@ class Objection:
 
     @property
     def invalid(self) -> bool:
-        """The server read the object, and refuses it."""
+        """Whether the server read the object and rejected it."""
         return self.status in (400, 403, 422)
 
     @property
     def unreadable(self) -> bool:
-        """The server cannot decrypt or decode the object."""
+        """Whether the server cannot decrypt or decode the object."""
         return (self.request, self.status) == ("update", 500) and not _OF_THE_COPY.search(self.causes[0][1])
 
     @property
     def decides(self) -> bool:
-        """The answer is about the object, and not about the state of the server."""
+        """Whether the response is about the object, and not about the state of the server."""
         return self.invalid or self.unreadable or self.request == "unserved"
 
 
 def not_tried(version: str, node: str, why: str) -> TriedData:
-    """Return the result of a try that was impossible."""
+    """Return the result of a data check that could not run."""
     return TriedData(version, node, 0, why, [])
 
 
@@ -119,7 +120,7 @@ def parse_try(version: str, node: str, answer: str) -> TriedData:
         elif "present" not in asked:
             # Without a comparison, the copy may be at fault; and most that cannot be created never could.
             check = NOT_TRIED
-            causes = tuple((field, f"{text}; the present version could not be asked") for field, text in causes)
+            causes = tuple((field, f"{text}; could not compare with the current version") for field, text in causes)
         named = parse_key(f"{ROOT}{key}".encode())
         problems += [
             ObjectProblem(check, named.kind, named.namespace, named.name, prefix + key, field, _shown(text, named.kind))
@@ -138,15 +139,16 @@ def judge(new: Objection, present: Objection | None, *, pod: bool) -> tuple[str,
         return NOT_TRIED, (present if present and new.decides else new).causes
     if new.request == "create":
         # Many stored objects never could be created as they are, such as Pods with ephemeral containers. Fields are
-        # compared, because versions word their messages differently.
+        # compared, because versions phrase their messages differently.
         known = {field for field, _ in present.causes} if present and present.request == "create" else set()
         causes = tuple(cause for cause in new.causes if cause[0] not in known)
         # A drain evicts each Pod, and its controller has to create it again.
         return REFUSED if pod else NOT_CREATABLE, causes
     if new.unreadable and present and present.request == "unserved":
-        return UNREADABLE, tuple((field, f"{text}; only etcdctl reaches it now") for field, text in new.causes)
-    as_bad = present and present.request == "update" and (present.unreadable or (present.invalid and new.invalid))
-    return DAMAGED if as_bad else REFUSED if new.invalid else UNREADABLE, new.causes
+        return UNREADABLE, tuple((field, f"{text}; only etcdctl can access it") for field, text in new.causes)
+    if present and present.request == "update" and (present.unreadable or (present.invalid and new.invalid)):
+        return DAMAGED, new.causes
+    return REFUSED if new.invalid else UNREADABLE, new.causes
 
 
 def _objection(section: Section) -> tuple[str, Objection]:
@@ -158,11 +160,11 @@ def _objection(section: Section) -> tuple[str, Objection]:
         status = _FailureStatus()
     listed = status.details.causes if status.details else []
     causes = tuple(dict.fromkeys((cause.field, cause.message) for cause in listed if cause.field))
-    return key, Objection(request, int(code), causes or (("", status.message or f"the server answers {code}"),))
+    return key, Objection(request, int(code), causes or (("", status.message or f"the server returned HTTP {code}"),))
 
 
 def _shown(message: str, kind: str = "") -> str:
-    """Return a message of a server as one short line, without stored values."""
+    """Return a server's message as one short line, without stored values."""
     message = _NOISE.sub("", _STORED_VALUE.sub(r"\1", message))
     if kind == "Secret":
         message = _QUOTED.sub("…", message)
@@ -179,7 +181,7 @@ def _failure(parts: Sections) -> str:
         last = section.text.strip().rpartition("\n")[2]
         return f"{_FAILED[section.words[0]]}: {last}" if section.words[0] in _FAILED else last
     said = re.sub(r"^[EF]\d{4} [^]]*\] |^[Ee]rror: ", "", parts.text("ended"))
-    return f"the API server stopped: {_shown(said)}" if said else "the API server did not answer"
+    return f"the API server stopped: {_shown(said)}" if said else "the API server did not respond"
 
 
 def without_known(tried: TriedData, earlier: Sequence[TriedData]) -> TriedData:
@@ -191,18 +193,18 @@ def without_known(tried: TriedData, earlier: Sequence[TriedData]) -> TriedData:
 
 
 def findings(tried: TriedData) -> Iterator[Finding]:
-    """Return what a try found. One that was impossible is only a warning."""
+    """Return the findings of a data check. If it could not run, that is only a warning."""
     if tried.failure:
-        text = f"{tried.version} could not be tried on the data: {tried.failure}"
-        yield Finding(NOT_TRIED, Severity.WARNING, tried.node, text, f"what the try needs: {HELP}")
+        text = f"the data check for {tried.version} could not run: {tried.failure}"
+        yield Finding(NOT_TRIED, Severity.WARNING, tried.node, text, f"see its requirements: {HELP}")
         return
-    text = f"{tried.version} was tried on a copy of {count(tried.objects, 'object')}"
+    text = f"{tried.version} was checked against a copy of {count(tried.objects, 'object')}"
     yield Finding(TRIED, Severity.NOTE, tried.node, text, "")
     for check, (severity, text, remedy) in _FINDINGS.items():
         if problems := [problem for problem in tried.problems if problem.check == check]:
             objects = count(len({problem.key for problem in problems}), "object")
             said = text.format(version=tried.version, objects=objects)
-            yield Finding(check, severity, CLUSTER, said, remedy, _detail(problems))
+            yield Finding(check, severity, CLUSTER, said, remedy.format(help=HELP), _detail(problems))
 
 
 def _detail(problems: Sequence[ObjectProblem]) -> str:
@@ -211,5 +213,5 @@ def _detail(problems: Sequence[ObjectProblem]) -> str:
         for p in problems[:_MOST_LINES]
     ]
     if more := len(problems) - len(lines):
-        lines.append(f"and {more} more: orchestrator upgrade plan --try-data -o json")
+        lines.append(f"and {more} more: {suggest.orchestrator('upgrade plan --try-data -o json').keeping_options()}")
     return "\n".join(lines)

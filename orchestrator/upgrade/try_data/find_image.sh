@@ -1,5 +1,5 @@
 # $1 a version
-# Prints the image of that version's API server, the images that the host has, and the present server's manifest.
+# Prints the image of that version's API server, the images that the host has, and the current server's manifest.
 . ./cluster/facts/frame.sh; . ./programs/images.sh
 head wanted; wanted kubeadm "$1" 2> "$dir/said" | grep /kube-apiserver | body
 head said; tail -n 1 "$dir/said" | body

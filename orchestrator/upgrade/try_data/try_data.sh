@@ -1,10 +1,10 @@
-# Have a new API server read a copy of the cluster's data. Then the present one is asked about what did not pass.
-# $1 the image of the new server; without one, its program comes on standard input
-# $2 the host's path of the present server's EncryptionConfiguration; $3 a script for sed(1) that moves its sockets
+# Have a new API server read a copy of the cluster's data. Then check the objects that failed with the current one.
+# $1 the image of the new server; without one, its binary comes on standard input
+# $2 the host's path of the current server's EncryptionConfiguration; $3 a script for sed(1) that moves its sockets
 image=$1 keys_at=$2 sockets=$3
 . ./upgrade/try_data/copy_data.sh; . ./etcd/mount_image.sh
 at_exit 'packed; clear_copy'
-# The program has another name, so that nothing takes it for the host's API server.
+# The binary gets another name, so that nothing mistakes it for the host's API server.
 if [ -n "$image" ]; then
   mount_image "$image"
   [ -n "$mount" ] || impossible image "ctr cannot mount $image"
@@ -62,7 +62,7 @@ restart() {
 ended() { head ended "$1"; grep -E '^[EF][0-9]|^[Ee]rror|^panic' server.log | tail -n 1 | body; exit 0; }
 
 prefix=$(echo "/$(setting etcd-prefix | grep . || echo registry)/" | tr -s /)
-# Without the API servers' own notes, which no client sees.
+# Without the API servers' internal keys, which no client sees.
 list_keys() {
   ask_it get --prefix --keys-only "$prefix" > listed 2> said || impossible start "$(tail -n 1 said)"
   awk -v prefix="$prefix" 'index($0, prefix) == 1 { print substr($0, length(prefix) + 1) }' listed |

@@ -1,4 +1,4 @@
-# Who changes packages, or keeps the host from shutting down.
+# Find processes that are changing packages or blocking a shutdown.
 . ./cluster/facts/frame.sh
 
 # Source: proc_locks(5): `…: POSIX ADVISORY WRITE PID MAJOR:MINOR:INODE …`.
@@ -10,7 +10,7 @@ for file in /var/lib/dpkg/lock-frontend /var/lib/dpkg/lock /var/lib/apt/lists/lo
     head lock "$file" "$pid"; tr '\0' ' ' < "/proc/$pid/cmdline" 2> /dev/null | body
   done
 done
-# Between two packages, these have no lock.
+# These jobs hold no lock between two packages.
 ask jobs systemctl list-units --plain --no-legend --state=activating apt-daily-upgrade.service 'dnf-automatic*.service'
 # Source: org.freedesktop.login1(5): what, who, why, mode, user ID and process ID of each.
 ask inhibitors busctl call org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager ListInhibitors

@@ -1,11 +1,11 @@
-# Start a new program on a copy of a unit's flags, so that it checks them and ends. What it refuses is taken out of the
-# copy, and it is started again, so that one trial finds everything.
-# $1 the component, whose program comes on standard input; $2 the unit; $3 the process whose flags count, if a script
-# starts the component, else 0; $4 the installed program
+# Start a new binary with a copy of a unit's flags, so that it validates them and exits. Each rejected flag is removed
+# from the copy before the next attempt, so that one check finds them all.
+# $1 the component, whose binary comes on standard input; $2 the unit; $3 the process to take the flags from if a script
+# starts the component, else 0; $4 the installed binary
 #
-# No program gets as far as to serve, lead or open data. Source, seen with 1.34.3 and etcd 3.6.5:
+# No binary gets far enough to serve, lead or open its data. Source, seen with 1.34.3 and etcd 3.6.5:
 # - API server and controller manager report an impossible port together with all other mistakes.
-# - Scheduler and kube-proxy end after `--write-config-to`.
+# - Scheduler and kube-proxy exit after `--write-config-to`.
 # - The kubelet asks for its lock file right after the checks (`cmd/kubelet/app/server.go`, `run`).
 # - etcd looks for its data directory after the checks. It ignores variables and keys that it does not know.
 . ./cluster/facts/frame.sh; . ./cluster/facts/services_unit.sh
@@ -17,7 +17,7 @@ place=$(property "$unit" WorkingDirectory | sed 's/^[-!]*//'); cd "${place:-/}" 
 if [ "$component" = etcd ]; then config=$(value config-file); else config=$(value config); fi
 files=$({ property "$unit" FragmentPath; property "$unit" DropInPaths | tr ' ' '\n'
   property "$unit" EnvironmentFiles | sed 's/ (ignore_errors=[a-z]*)$//'; echo "$config"; } | grep .)
-# `found KIND NAME TEXT` reports a setting, with the file that has TEXT and the program's sentence.
+# `found KIND NAME TEXT` reports a setting, with the file that contains TEXT and the error message.
 found() {
   head "$1" "$2" "$(echo "$files" | while read -r file; do
     if grep -v '^[[:space:]]*#' "$file" 2> /dev/null | grep -q -w -F -e "$3"; then echo "$file"; fi
@@ -57,18 +57,18 @@ start() (
     kube-proxy) set -- "$@" --write-config-to="$dir/written" ;;
     kubelet) set -- "$@" --lock-file= --exit-on-lock-contention --cert-dir="$dir/certs" --root-dir="$dir/root" \
       --container-runtime-endpoint="unix://$dir/none" ;;
-    etcd) if [ -n "$config" ]; then set -- "$@" --version; else set -- "$@" --data-dir=/dev/null/trial; fi ;;
+    etcd) if [ -n "$config" ]; then set -- "$@" --version; else set -- "$@" --data-dir=/dev/null/check; fi ;;
   esac
   timeout -s KILL 30 "$new" "$@" < /dev/null > "$dir/output" 2>&1
 )
-# The line with the reason, without what the trial itself has caused.
+# Print the error, without those that this check causes on purpose.
 reason() {
   grep -E '^(Error|error|E[0-9]{4} |F[0-9]{4} |panic: |flag provided|invalid (boolean )?value)|"level":"(fatal|panic)"|"err(or)?":' \
     "$dir/output" | grep -v 'error retrieving' | tail -n 1 |
     sed -E -e 's/^[EF][0-9]{4} [^]]*\] //' -e 's/^.*"(msg":"[^"]*)".*"err(or)?":"(([^"\\]|\\.)*)".*/\3/' \
       -e 's/^("command failed" err="(.*)"$|[Ee]rror: )/\2/' -e 's/\\"/"/g' -e 's/, path: &TypeMeta.*//' \
       -e 's/(, )?--secure-port 70000 must be between [01] and 65535, inclusive\.[^],]*//' -e 's/^\[(, )?(.*)\]$/\2/' \
-      -e '/no lock file specified|\/dev\/null\/trial/d' -e 's#(://[^/@ ]*:)[^/@ ]*@#\1***@#g' | cut -c 1-600
+      -e '/no lock file specified|\/dev\/null\/check/d' -e 's#(://[^/@ ]*:)[^/@ ]*@#\1***@#g' | cut -c 1-600
 }
 named() { printf '%s\n' "$said" | sed -n -E "$@" | sed 1q; }
 
@@ -84,7 +84,7 @@ if [ "$component" = etcd ]; then
   done
   for name in data-dir wal-dir log-outputs; do drop_flag "$name"; done
 fi
-# Source: kubelet, `NewContainerManager`: it looks for swap after the point where the trial ends.
+# Source: kubelet, `NewContainerManager`: it looks for swap after the point where this check stops it.
 if [ "$component" = kubelet ] && [ "$(wc -l < /proc/swaps)" -gt 1 ] && [ "$(value fail-swap-on)" != false ] &&
   ! grep -r -q -s -E '^[^#]*failSwapOn"? *: *false' "${config:-/dev/null}" "$(value config-dir)"
 then head other; echo "swap is on, and failSwapOn is not false" | body; fi
@@ -92,10 +92,10 @@ seen=' '
 while :; do
   start; rc=$?
   said=$(reason)
-  if [ "$rc" = 137 ]; then said="the program had not ended after 30 s"; fi
+  if [ "$rc" = 137 ]; then said="the binary did not exit within 30s"; fi
   if [ "$rc" = 0 ] || [ -z "$said" ]; then
-    [ "$rc" = 0 ] || grep -q -E 'secure-port 70000|no lock file specified|/dev/null/trial' "$dir/output" ||
-      { head other; echo "the program ended with exit code $rc" | body; }
+    [ "$rc" = 0 ] || grep -q -E 'secure-port 70000|no lock file specified|/dev/null/check' "$dir/output" ||
+      { head other; echo "the binary exited with code $rc" | body; }
     break
   fi
   flag=$(named -e 's/.*(unknown flag: --|not defined: -)([A-Za-z0-9_.-]+).*/\2/p')
@@ -103,7 +103,7 @@ while :; do
     -e 's/.*admission-plugins plugin "([A-Za-z0-9]+)" is unknown.*/\1/p')
   if [ -z "$flag$item" ]; then
     flag=$(named -e 's/^(.*: )?invalid (argument|value|boolean value) ".*" for ("(-., )?--|flag -|-)([a-z0-9-]+).*/\5/p')
-    # The sentence has the value, which may be a secret.
+    # The message contains the value, which may be a secret.
     [ -z "$flag" ] || said="the value of --$flag is not valid"
   fi
   clause=$(printf '%s\n' "$said" | grep -o -E -e "(unknown flag: --|flag provided but not defined: -)$flag\$" \

@@ -1,10 +1,11 @@
-"""Decide which services of a host can go back to the programs that an upgrade kept. Pure."""
+"""Decide which services of a host can be rolled back to the binaries that an upgrade kept. Pure."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.services import API_SERVER, ETCD
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import Version, parse
@@ -20,24 +21,24 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class WayBack:
-    """The services of a host that go back."""
+class RollbackTarget:
+    """The services of a host to roll back, and to which version."""
 
     to: Version
     services: tuple[PlacedService, ...]
-    note: str = ""  # what stays, and why
+    note: str = ""  # what is not rolled back, and why
 
 
 def kept_version(placed: PlacedService) -> Version | None:
-    """Return the version before the service's last switch; that of its program if it was switched back halfway."""
+    """Return the version before the service's last switch; that of its binary if a rollback stopped halfway."""
     installed, running = placed.service.installed, placed.service.running
     if installed and running and installed < running:
         return installed
     return max((version for version in placed.program.kept if installed and version < installed), default=None)
 
 
-def way_back(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Sequence[Node]) -> WayBack:
-    """Return what goes back: the newest components of Kubernetes; etcd if it is down, or nothing else is left."""
+def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Sequence[Node]) -> RollbackTarget:
+    """Return what to roll back: the newest Kubernetes components; etcd if it is down, or nothing else is left."""
     own = [placed for placed in layout.services if placed.host == host]
     member = next((placed for placed in own if placed.component == ETCD), None)
     kubernetes = [placed for placed in own if placed is not member]
@@ -45,11 +46,11 @@ def way_back(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Sequence[
     back = {p.component: (p, v) for p in kubernetes if p.service.version == newest and (v := kept_version(p))}
     if member and (to := kept_version(member)) and (not back or not member.service.runs):
         _check_data(member, to, etcd)
-        return WayBack(to, (member,))
+        return RollbackTarget(to, (member,))
     if not back:
         raise Refused(
-            f"{host}: no older programs are kept there",
-            remedy="only what `orchestrator upgrade apply` has replaced can go back, by one version",
+            f"{host} has no older binaries to roll back to",
+            remedy="only binaries that `upgrade apply` replaced can be rolled back, and only by one version",
         )
     to = max(version for _, version in back.values())
     services = tuple(placed for placed, version in back.values() if version == to)
@@ -62,13 +63,13 @@ def way_back(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Sequence[
     clients += [(node.name, parse(node.kubelet_version)) for node in nodes if node.name != host]
     newer = list(dict.fromkeys(name for name, version in clients if version and version.line > to.line))
     if not newer or not any(placed.component == API_SERVER for placed in services):
-        return WayBack(to, services)
+        return RollbackTarget(to, services)
     why = f"components on {names(newer)} would be newer than its API server"
     if len(services) == 1:
-        remedy = f"take these back first: orchestrator upgrade rollback {newer[0]}\nor continue the upgrade"
-        raise Refused(f"{host} cannot go back to {to}: {why}", remedy=remedy)
-    note = f"the API server of {host} stays at {newest}: {why}; take these back, then {host} once more"
-    return WayBack(to, tuple(placed for placed in services if placed.component != API_SERVER), note)
+        remedy = f"continue the upgrade, or roll those back first: {suggest.orchestrator('upgrade rollback', newer[0])}"
+        raise Refused(f"cannot roll back {host} to {to}: {why}", remedy=remedy)
+    note = f"The API server on {host} stays at {newest}: {why}. Roll those back, then {host} again."
+    return RollbackTarget(to, tuple(placed for placed in services if placed.component != API_SERVER), note)
 
 
 def _check_data(member: PlacedService, to: Version, etcd: EtcdFacts) -> None:
@@ -77,7 +78,7 @@ def _check_data(member: PlacedService, to: Version, etcd: EtcdFacts) -> None:
     lines = {version.line for status in etcd.statuses if (version := parse(status.version))}
     if lines and min(lines) > to.line:
         raise Refused(
-            f"{member.host}: no Kubernetes is left to go back, and all members of etcd have a version whose data "
-            f"etcd {to} cannot read",
-            remedy="keep it: a newer etcd serves older API servers; or follow etcd's guide, `etcdctl downgrade`",
+            f"{member.host}: only etcd is left to roll back, but all members are already upgraded, and "
+            f"etcd {to} cannot read their data",
+            remedy="keep it, because a newer etcd works with older API servers; or follow etcd's downgrade guide",
         )
