@@ -7,7 +7,6 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
-from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
@@ -78,7 +77,7 @@ class FetchUpdates:
                 return
         run.guard()
         done = run_job(writer, step, ["sh", "-c", FETCH, "sh", *_missing(step, facts)], run)
-        _check(step, run, done, f"check that {step.node} can reach its package repositories and has free disk space")
+        _check(step, done, f"check that {step.node} can reach its package repositories and has free disk space")
 
 
 class InstallUpdatesParams(UpdatesParams, frozen=True):
@@ -125,8 +124,7 @@ class InstallUpdates:
         wait_for_quorum_without(writer, step, facts, run)
         run.guard()
         done = run_installation(writer, step, argv, facts, run)
-        resume = suggest.orchestrator("resume", run.run)
-        _check(step, run, done, f"on {step.node}, run `df -h` and `apt-get check` or `dnf check`; then: {resume}")
+        _check(step, done, f"check `df -h` and `apt-get check` or `dnf check` on {step.node}, then resume")
 
 
 class UpdateMachineParams(Params, frozen=True, kw_only=True):
@@ -192,14 +190,13 @@ def _missing(step: Step[Any], facts: Facts) -> list[str]:
     return [update for update in step.params.updates if update.partition("=")[0] in facts["missing"]]
 
 
-def _check(step: Step[Any], run: StepContext, done: Completed, remedy: str) -> None:
+def _check(step: Step[Any], done: Completed, remedy: str) -> None:
     """Raise an error if the command failed, or if a repository has replaced a version since the run was planned."""
     output = (done.stdout + b"\n" + done.stderr).decode(errors="replace")
     if gone := no_longer_offered(output):
-        undo = suggest.orchestrator("undo", run.run)
         raise CommandFailed(
             f"{step.node}: the repository no longer offers {names(gone, _NAMED)}",
-            remedy=f"undo this run, then start a new one to get the current versions: {undo}",
+            remedy="undo this run, then start a new one to get the current versions",
         )
     if done.rc:
         raise CommandFailed(f"{step.node}: {explain(output)}", remedy=remedy, rc=done.rc)

@@ -138,6 +138,8 @@ class Reboot:
 
     def apply(self, writer: ClusterWriter, step: Step[RebootParams], facts: Facts, run: StepContext) -> None:
         """Reboot, unless an earlier attempt did, and wait for the node."""
+        if step.node in step.params.control_planes:
+            run.emit("step.progress", api_down=True)
         if facts["boot"] == run.before["boot"]:
             self._reboot(writer, step, run)
 
@@ -154,8 +156,7 @@ class Reboot:
             return next((f.text for f in found if f.check in TRANSIENT and f.check not in step.params.accept), "")
 
         if why := poll_until_clear(run, busy, BUSY_WAIT_S):
-            remedy = f"once that has finished, run: {suggest.orchestrator('resume', run.run)}"
-            raise Refused(f"{step.node} was not rebooted: {why}", remedy=remedy)
+            raise Refused(f"{step.node} was not rebooted: {why}", remedy="resume the run once that has finished")
         wait_for_quorum_without(writer, step, {"trace": ""}, run)
         run.guard()
         host = writer.host(step.node)

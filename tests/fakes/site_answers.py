@@ -14,7 +14,7 @@ from orchestrator.cluster.unfinished.facts import STATES
 from orchestrator.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HASH, ETCD_HOST, ETCD_KEYS, RESTORE_TOOL
 from orchestrator.steps.package_holds import HOLDS
 from orchestrator.system.facts import INSTALLED, UPDATES
-from orchestrator.system.readiness import OTHERS, READINESS
+from orchestrator.system.readiness import ACTIVITY, READINESS
 from orchestrator.system.reboot_steps import BOOT
 from orchestrator.upgrade.proxy_server import READ_PROXY_SERVER
 from orchestrator.upgrade.read_membership import MEMBERSHIP
@@ -61,7 +61,7 @@ def answer(machine, query, words, since):
         UNITS: lambda: _section("unit", "kubelet", "kubelet", "active", text=f"Kubernetes v{machine.running}"),
         BOOT: lambda: _boot(machine),
         **dict.fromkeys(
-            (READINESS, OTHERS), lambda: machine.readiness[0] if machine.site.wall() < machine.readiness[1] else ""
+            (READINESS, ACTIVITY), lambda: machine.readiness[0] if machine.site.wall() < machine.readiness[1] else ""
         ),
         queries.REBOOT: lambda: _reboot(machine),
         queries.KEPT: lambda: _kept(machine),

@@ -105,6 +105,8 @@ class SwitchService:
             elif step.params.component == ETCD and facts["trace"] != "running":
                 _wait_for_other_members(writer, step, run)
             run.guard()
+            if step.params.component in (ETCD, API_SERVER):
+                run.emit("step.progress", doing=f"restarting {step.params.component}", api_down=True)
             _switch(writer, step, facts, run)
         _wait_until_ready(writer, step, run)
 
@@ -160,10 +162,10 @@ def _wait_for_other_members(reader: ClusterReader, step: Step[SwitchParams], run
 
     # Starting a member that is down cannot cost the quorum.
     if (service.runs or not step.params.rollback) and (why := poll_until_clear(run, why_not, QUORUM_WAIT_S)):
-        status, resume = suggest.orchestrator("etcd status"), suggest.orchestrator("resume", run.run)
+        status = suggest.orchestrator("etcd status")
         raise Refused(
             f"{step.node}: cannot restart its etcd member: {why}",
-            remedy=f"find the unhealthy member with `{status}` and repair it, then run: {resume}",
+            remedy=f"find the unhealthy member with `{status}` and repair it, then resume",
         )
 
 
@@ -178,7 +180,7 @@ def _switch(writer: ClusterWriter, step: Step[SwitchParams], facts: Facts, run: 
             writer, step, ["sh", "-c", SWITCH, "sh", *words], run, restart=facts["trace"] == "ended"
         )
     except HostError as err:
-        err.remedy = f"{err.remedy}\n{_recovery_hint(step, run.run, switched=True)}"
+        err.remedy = f"{err.remedy}\n{_recovery_hint(step, switched=True)}"
         raise
     if done.rc:
         said = done.stderr.decode(errors="replace").strip().rpartition("\n")[2] or "its log shows no reason"
@@ -186,7 +188,7 @@ def _switch(writer: ClusterWriter, step: Step[SwitchParams], facts: Facts, run: 
         state = states.get(done.rc, "") if back else ""
         raise CommandFailed(
             f"{step.node}: {params.component} {params.version} failed to start: {said}{state}",
-            remedy=_recovery_hint(step, run.run, switched=done.rc != SWITCHED_BACK),
+            remedy=_recovery_hint(step, switched=done.rc != SWITCHED_BACK),
             rc=done.rc,
         )
 
@@ -203,7 +205,7 @@ def _wait_until_ready(reader: ClusterReader, step: Step[SwitchParams], run: Step
 
     def fail(why: str) -> GoalNotReached:
         text = f"{step.node}: {params.component} {params.version} did not become ready: {why}"
-        return GoalNotReached(text, remedy=_recovery_hint(step, run.run, switched=True))
+        return GoalNotReached(text, remedy=_recovery_hint(step, switched=True))
 
     def why_not() -> str:
         try:
@@ -244,12 +246,9 @@ def _why_not_member(reader: ClusterReader, host: str, service: SystemdService, v
     return "; ".join(find_problems(without_absent(etcd)))
 
 
-def _recovery_hint(step: Step[SwitchParams], run: str, *, switched: bool) -> str:
-    """Return the commands to find the cause, to retry, and to roll back."""
-    lines = [
-        f"to see why, run on {step.node}: journalctl -u {step.params.unit} -n 50",
-        f"to retry: {suggest.orchestrator('resume', run)}",
-    ]
+def _recovery_hint(step: Step[SwitchParams], *, switched: bool) -> str:
+    """Return the commands to find the cause, and to roll back."""
+    lines = [f"to see why, run on {step.node}: `journalctl -u {step.params.unit} -n 50`"]
     if not step.params.rollback:
         what = "to roll back" if switched else "to also roll back its other services"
         lines.append(f"{what}: {suggest.orchestrator('upgrade rollback', step.node)}")
