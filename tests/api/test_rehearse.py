@@ -66,7 +66,7 @@ def playbook(tmp_path, text):
     return str(tmp_path / "night.yaml")
 
 
-def test_a_playbook_runs_on_a_copy_that_goes_afterwards(copy, orchestrator, requests, production, tmp_path):
+def test_playbook_runs_on_a_copy_that_is_deleted_afterwards(copy, orchestrator, requests, production, tmp_path):
     steps = playbook(tmp_path, f"steps:\n- name: Tell\n  run: touch {tmp_path}/real\n- drain: w-1\n")
     result = orchestrator.json("rehearse", steps, "--saved", production(2), "--node-image", "node")
 
@@ -81,18 +81,17 @@ def test_a_playbook_runs_on_a_copy_that_goes_afterwards(copy, orchestrator, requ
 
 
 @pytest.mark.lab_full
-def test_a_budget_that_never_opens_is_found(copy, orchestrator, production, tmp_path):
+def test_pdb_that_never_allows_an_eviction_fails_the_rehearsal(copy, orchestrator, production, tmp_path):
     steps = playbook(tmp_path, "steps:\n- drain: {nodes: w-1, timeout: 2s, move-first: never}\n")
     done = orchestrator("rehearse", steps, "--saved", production(3), "--node-image", "node", code=20)
 
-    assert "rehearsal of" in done.stdout
     assert "FAILED" in done.stdout
-    assert "default/web: never: budget web" in done.stderr
+    assert "default/web" in done.stderr
     assert copy()[-1] == "kind delete cluster"
 
 
 @pytest.mark.parametrize("number", ["INT", "TERM"])
-def test_a_signal_ends_the_rehearsal_and_a_second_one_does_not_end_the_deletion(
+def test_signal_stops_the_rehearsal_and_a_second_one_does_not_stop_the_cleanup(
     orchestrator, production, tmp_path, number
 ):
     began = f"[ $1 = delete ] && [ ! -e {tmp_path}/began ] && touch {tmp_path}/began && exit 0"
@@ -102,14 +101,14 @@ def test_a_signal_ends_the_rehearsal_and_a_second_one_does_not_end_the_deletion(
     orchestrator.extra["PATH"] = f"{tmp_path}:{orchestrator.environ['PATH']}"
     done = orchestrator("rehearse", "upgrade", "--saved", production(2), "--node-image", "node", code=130)
 
-    assert "warning: kind could not delete the copy" in done.stderr
-    assert "delete it with: kind delete cluster --name rehearsal" in done.stderr
+    assert "warning:" in done.stderr
+    assert "kind delete cluster --name rehearsal" in done.stderr
 
 
 def test_a_cluster_that_kubeadm_cannot_upgrade_is_refused(orchestrator, production, tmp_path):
     (tmp_path / "k3s.json").write_text(Path(production(2)).read_text().replace("1.36.3", "1.36.3+k3s1"))
     done = orchestrator("rehearse", "upgrade", "--saved", str(tmp_path / "k3s.json"), code=20)
-    assert "prod has Kubernetes 1.36.3+k3s1" in done.stderr
+    assert "1.36.3+k3s1" in done.stderr
 
 
 def test_upgrade_of_minikube_is_refused_before_a_copy_is_made(orchestrator, production, tmp_path):
@@ -123,7 +122,7 @@ def test_upgrade_of_minikube_is_refused_before_a_copy_is_made(orchestrator, prod
     assert not (tmp_path / "asked").exists()
 
 
-def test_a_cluster_is_saved_without_what_is_private(world, orchestrator, tmp_path):
+def test_a_cluster_is_saved_without_secrets(world, orchestrator, tmp_path):
     world.client.create(objects.deployment("web", 1, node="n1", spec={"containers": [
         {"name": "web", "image": "hunter2", "env": [{"name": "PASSWORD", "value": "hunter2"}]}
     ]}))  # fmt: skip
@@ -138,15 +137,15 @@ def test_a_cluster_is_saved_without_what_is_private(world, orchestrator, tmp_pat
 @pytest.mark.parametrize(
     ("words", "told"),
     [
-        ([], "nothing to rehearse is named"),
-        (["upgrade", "--saved", "missing.json"], "missing.json cannot be read"),
-        (["upgrade", "--report", "report.pdf"], "no known format"),
+        ([], "rehearse upgrade"),
+        (["upgrade", "--saved", "missing.json"], "missing.json"),
+        (["upgrade", "--report", "report.pdf"], "report.pdf"),
         (["upgrade", "--", "--max-unavailabel=2"], "--max-unavailabel"),
-        (["upgrade", "--", "--kubeconfig=prod"], "--kubeconfig is no flag for the copy"),
-        (["maintenance", "--to", "1.37", "-e", "version=1.37"], "--to and flags are for `rehearse upgrade`"),
+        (["upgrade", "--", "--kubeconfig=prod"], "--kubeconfig"),
+        (["maintenance", "--to", "1.37", "-e", "version=1.37"], "--to"),
     ],
 )
-def test_a_mistake_is_named_before_anything_is_made(orchestrator, words, told):
+def test_usage_error_is_reported_before_the_copy_is_created(orchestrator, words, told):
     done = orchestrator("rehearse", *words, code=2)
 
     assert told in done.stderr

@@ -27,7 +27,7 @@ DOWNLOADS = ("apt-get update && apt-get install", "wget -qO /usr/local/bin/kind"
 
 def for_the_lab(command):
     """A job's command with the version that the lab offers, and the lab's repository instead of pkgs.k8s.io."""
-    return re.sub(r"--to [0-9.]+", f"--to {NEW.rpartition('.')[0]} --packages '{aptsite.url('{minor}')}'", command)
+    return re.sub(r"--to [0-9.]+", f"--to {NEW.rpartition('.')[0]} --package-repo '{aptsite.url('{minor}')}'", command)
 
 
 @pytest.fixture(scope="module")

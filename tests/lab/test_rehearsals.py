@@ -40,7 +40,7 @@ def rehearse(command, tmp_path):
         }
         saved = tmp_path / "prod.json"
         saved.write_text(json.dumps(known))
-        words = ("--saved", str(saved), "--node-image", f"kindest/node:v{OLD}", "--packages", aptsite.url("{minor}"))
+        words = ("--saved", str(saved), "--node-image", f"kindest/node:v{OLD}", "--package-repo", aptsite.url("{minor}"))
         flags_of_upgrade = ("--", "--drain-timeout=60s", *more)
         done = command(
             "rehearse", "upgrade", "--to", NEW, *words, "-o", "json", *flags_of_upgrade, code=code, timeout_s=1500
@@ -51,7 +51,7 @@ def rehearse(command, tmp_path):
 
 
 @pytest.mark.parametrize("source", ["packages", "files"])
-def test_an_upgrade_goes_the_way_it_goes_in_life(rehearse, source):
+def test_upgrade_of_a_healthy_cluster_passes(rehearse, source):
     result = rehearse(0, more=[f"--files={releasefiles.directory([NEW])}"] if source == "files" else [])
 
     assert result["ok"]
@@ -65,7 +65,7 @@ def test_an_upgrade_goes_the_way_it_goes_in_life(rehearse, source):
         ({"flags": {"max-requests-inflight": "800"}}, "EditedManifests"),
         ({"arguments": GONE, "flags": GONE}, "PodDisruptionConditions"),
     ],
-    ids=["a budget that never opens", "an edited manifest", "a removed flag"],
+    ids=["a PDB that blocks", "an edited manifest", "a removed flag"],
 )
 def test_a_planted_fault_is_found(rehearse, planted, found):
     result = rehearse(20, **planted)

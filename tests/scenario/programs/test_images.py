@@ -1,4 +1,4 @@
-"""Pulling and importing images: the real scripts, with stand-ins for kubeadm, ctr, crictl and containerd."""
+"""Pulling and importing images: the real scripts, with fakes for kubeadm, ctr, crictl and containerd."""
 
 import pytest
 

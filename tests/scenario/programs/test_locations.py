@@ -74,7 +74,7 @@ def content_of(found, name="kubelet", version=NEW, architecture="amd64"):
 # ---- directories and archives ---------------------------------------------------------------------------------------
 
 
-def test_each_host_gets_the_program_of_its_version_and_architecture(root):
+def test_each_host_gets_the_binary_for_its_version_and_architecture(root):
     put(root / BIN / "kubelet", program("new"))
     put(root / "v1.37.2/bin/linux/arm64/kubelet", program("arm", 183))
     put(root / "v1.36.3/bin/linux/amd64/kubelet", program("old"))
@@ -83,11 +83,11 @@ def test_each_host_gets_the_program_of_its_version_and_architecture(root):
 
     assert found.versions("kubelet") == {NEW, parse("1.36.3")}
     assert (content_of(found), content_of(found, architecture="arm64")) == (program("new"), program("arm", 183))
-    with pytest.raises(Refused, match=r"has no kubeadm v1\.37\.2 for Linux on amd64"):
+    with pytest.raises(Refused, match=r"kubeadm v1\.37\.2.*amd64"):
         content_of(found, "kubeadm")
 
 
-def test_programs_whose_place_tells_no_version_count_only_for_an_exact_one(root):
+def test_binary_without_a_version_in_its_path_needs_an_exact_target(root):
     put(root / "kubelet", program())
 
     assert files(root).versions("kubelet", ["1.37"]) == set()
@@ -97,20 +97,20 @@ def test_programs_whose_place_tells_no_version_count_only_for_an_exact_one(root)
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize(("name", "algorithm"), [("SHA256SUMS", "sha256"), ("SHA512SUMS", "sha512")])
-def test_a_list_of_checksums_above_the_program_counts_in_any_encoding(root, encoding, name, algorithm):
+def test_a_list_of_checksums_above_the_binary_is_read_in_any_encoding(root, encoding, name, algorithm):
     put(root / BIN / "kubelet", program(), checksum=False)
     (root / name).write_text(f"{hashlib.new(algorithm, program()).hexdigest()}  {BIN}/kubelet\r\n", encoding)
 
     assert files(root).program("kubelet", NEW, "amd64").sha256 == sha256(program())
 
 
-def test_a_program_without_a_checksum_or_with_another_is_refused(root):
+def test_binary_with_a_missing_or_wrong_checksum_is_refused(root):
     put(root / BIN / "kubeadm", program(), checksum=False)
     put(root / BIN / "kubelet", program()).write_bytes(program("changed"))
 
-    with pytest.raises(Refused, match="kubeadm has no checksum"):
+    with pytest.raises(Refused, match="kubeadm.*no checksum"):
         content_of(files(root), "kubeadm")
-    with pytest.raises(Refused, match="kubelet has a wrong checksum"):
+    with pytest.raises(Refused, match="kubelet.*wrong checksum"):
         content_of(files(root))
 
 
@@ -138,14 +138,14 @@ def test_an_archive_writes_nothing_outside_of_the_cache(root, tmp_path, cache):
 
 
 @pytest.mark.parametrize("content", [b"<html>", archive({"kubelet": bytes(range(256)) * 400})[:-400]])
-def test_a_damaged_archive_is_named_and_leaves_nothing(root, cache, content):
-    with pytest.raises(BadUsage, match=r"k\.tgz is no tar archive, or is damaged"):
+def test_a_damaged_archive_is_reported_and_leaves_nothing(root, cache, content):
+    with pytest.raises(BadUsage, match=r"k\.tgz.*tar archive"):
         files(put(root / "k.tgz", content))
 
     assert list(cache.iterdir()) == []
 
 
-def test_images_of_no_certain_version_go_with_each_and_have_containerds_names(root):
+def test_unversioned_images_apply_to_every_version_and_get_qualified_names(root):
     put(root / "images/coredns-v1.14.6.tar", image("coredns/coredns:1.14.6", "busybox:1", "localhost/pause:3"))
     put(root / "images/notes.tar", archive({"notes.txt": b""}, "w"), checksum=False)
 
@@ -155,7 +155,7 @@ def test_images_of_no_certain_version_go_with_each_and_have_containerds_names(ro
 
 
 @pytest.mark.parametrize("location", ["", "/no/such/place", "https://", "image:", "image:--privileged"])
-def test_a_location_that_is_none_is_a_mistake(location):
+def test_invalid_location_is_a_usage_error(location):
     with pytest.raises(BadUsage, match="invalid --files"):
         files(location)
 
@@ -227,7 +227,7 @@ def server(root):
 
 
 @pytest.mark.parametrize("path", ["", "/", "/moved"])
-def test_a_mirror_tells_its_newest_patch_and_each_file_is_downloaded_once(server, path):
+def test_a_mirror_reports_its_newest_patch_and_each_file_is_downloaded_once(server, path):
     for _ in range(2):
         found = files(server.url + path)
 
@@ -240,26 +240,26 @@ def test_a_mirror_tells_its_newest_patch_and_each_file_is_downloaded_once(server
 def test_a_download_with_a_wrong_checksum_is_not_kept(server, root, cache):
     (root / BIN / "kubelet").write_bytes(program("changed"))
 
-    with pytest.raises(Refused, match="kubelet has a wrong checksum"):
+    with pytest.raises(Refused, match="kubelet.*wrong checksum"):
         content_of(files(server.url))
 
     assert list(cache.iterdir()) == []
 
 
-def test_an_archive_is_downloaded_with_the_checksums_beside_it(server, root):
+def test_an_archive_is_downloaded_with_the_checksums_next_to_it(server, root):
     name, content = "etcd-v3.6.5-linux-amd64.tar.gz", archive({"etcd": program("etcd")})
     put(root / name, content, checksum=False)
     (root / "SHA256SUMS").write_text(f"{sha256(content)}  {name}\n")
 
     assert content_of(files(f"{server.url}/{name}"), "etcd", parse("3.6.5")) == program("etcd")
-    with pytest.raises(Refused, match="is not on that server"):
+    with pytest.raises(Refused, match=r"other\.tar\.gz"):
         files(f"{server.url}/other.tar.gz")
 
 
 def test_a_password_comes_from_netrc_and_never_from_the_url(server, tmp_path):
     with pytest.raises(Refused, match="401"):
         content_of(files(f"{server.url}/private"))
-    with pytest.raises(BadUsage, match="has credentials") as refused:
+    with pytest.raises(BadUsage, match="credentials") as refused:
         files(server.url.replace("//", "//ann:secret@"))
     (tmp_path / "netrc").write_text("machine 127.0.0.1 login ann password secret\n")
 

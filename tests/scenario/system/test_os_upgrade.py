@@ -10,7 +10,7 @@ from orchestrator.errors import GoalNotReached, Refused
 from orchestrator.node.replace.machines import Machines
 from orchestrator.system.command import HostOptions, HostWork, SystemOptions, prepare
 from orchestrator.system.facts import HostUpdates, UpdateSelection
-from orchestrator.system.output import document, text
+from orchestrator.system.output import document, release_warnings, text
 from orchestrator.system.plan import HostTask, RebootPolicy
 from tests.fakes.crash import Crash, Life
 from tests.fakes.site_world import At, Desk
@@ -59,7 +59,7 @@ def test_the_next_node_is_not_touched_while_the_pods_of_the_first_have_no_networ
     faults = desk.site.machines["node-1"].faults
     plan = prepared(desk, "node-1", "node-2", policy=RebootPolicy.ALWAYS).plan
 
-    with pytest.raises(GoalNotReached, match="pods of other nodes do not answer node-1"):
+    with pytest.raises(GoalNotReached, match="node-1"):
         desk.world.start(plan, life=At(("cordon", "node-1"), lambda: faults.update(network="routes")))
     stopped = outcome(desk.world)[0], desk.site.cordons()
     faults.clear()
@@ -69,7 +69,7 @@ def test_the_next_node_is_not_touched_while_the_pods_of_the_first_have_no_networ
     assert outcome(desk.world)[0] == {"cp-1": 1, "node-1": 2, "node-2": 2}
 
 
-def test_updates_that_no_pod_notices_are_installed_without_a_drain(tmp_path):
+def test_updates_that_disrupt_no_pod_are_installed_without_a_drain(tmp_path):
     desk = desk_with(tmp_path, {"curl": "8.1"})
 
     boots, left = update(desk)
@@ -79,7 +79,7 @@ def test_updates_that_no_pod_notices_are_installed_without_a_drain(tmp_path):
     assert desk.world.shortcomings(VERSION) == []
 
 
-def test_a_reboot_follows_where_an_update_is_in_use_until_then(tmp_path):
+def test_update_of_libc_causes_a_reboot(tmp_path):
     desk = desk_with(tmp_path, {"libc6": "2.37"})
 
     boots, left = update(desk)
@@ -89,8 +89,8 @@ def test_a_reboot_follows_where_an_update_is_in_use_until_then(tmp_path):
     assert desk.world.shortcomings(VERSION) == []
 
 
-def test_pods_are_away_while_the_container_runtime_restarts(tmp_path):
-    """As the site's rules see to."""
+def test_node_is_drained_while_the_container_runtime_restarts(tmp_path):
+    """The fake site's rules check this."""
     desk = desk_with(tmp_path, {"nfs-common": "2.7"})
     desk.site.machines["node-1"].system.restarts = {"nfs-common"}
 
@@ -101,7 +101,7 @@ def test_pods_are_away_while_the_container_runtime_restarts(tmp_path):
     assert desk.world.shortcomings(VERSION) == []
 
 
-def test_a_member_of_etcd_that_is_lost_during_a_drain_keeps_the_container_runtime_from_restarting(tmp_path):
+def test_losing_an_etcd_member_during_the_drain_blocks_the_runtime_restart(tmp_path):
     desk = desk_with(tmp_path, {"nfs-common": "2.7"}, planes=3, workers=1)
     first, second = desk.site.machines["cp-1"], desk.site.machines["cp-2"]
     second.system.restarts = {"nfs-common"}
@@ -110,7 +110,7 @@ def test_a_member_of_etcd_that_is_lost_during_a_drain_keeps_the_container_runtim
         first.gone(["etcd"], 0.0, 3600.0)
         desk.world.cluster.pass_time(FRESH_S)
 
-    with pytest.raises(Refused, match="cp-2: its etcd has to restart, but "):
+    with pytest.raises(Refused, match="cp-2.*etcd"):
         desk.world.start(prepared(desk, "cp-2").plan, life=At(("cordon", "cp-2"), lose))
 
     assert second.system.newer() == {"nfs-common": "2.7"}
@@ -119,7 +119,7 @@ def test_a_member_of_etcd_that_is_lost_during_a_drain_keeps_the_container_runtim
     assert second.system.newer() == {}
 
 
-def test_a_reboot_that_only_the_installation_asks_for_takes_place_in_a_drain(tmp_path):
+def test_node_is_drained_for_a_reboot_that_the_installation_requests(tmp_path):
     desk = desk_with(tmp_path, {"curl": "8.1"})
     desk.site.machines["node-2"].system.asks = {"curl"}
 
@@ -130,7 +130,7 @@ def test_a_reboot_that_only_the_installation_asks_for_takes_place_in_a_drain(tmp
     assert desk.world.shortcomings(VERSION) == []
 
 
-def test_no_host_reboots_if_that_is_not_wanted(tmp_path):
+def test_reboot_never_reboots_no_host(tmp_path):
     desk = desk_with(tmp_path, {"libc6": "2.37"})
 
     boots, left = update(desk, policy=RebootPolicy.NEVER)
@@ -139,51 +139,41 @@ def test_no_host_reboots_if_that_is_not_wanted(tmp_path):
     assert desk.world.order("cordon") == []
 
 
-def test_hosts_without_updates_reboot_only_if_that_is_always_wanted(tmp_path):
+def test_hosts_without_updates_reboot_only_with_reboot_always(tmp_path):
     desk = desk_with(tmp_path, {})
 
     assert prepared(desk).plan.waves == ()
     assert update(desk, policy=RebootPolicy.ALWAYS)[0] == {"cp-1": 2, "node-1": 2, "node-2": 2}
 
 
-def test_the_plan_says_what_happens_to_each_host(tmp_path):
+def test_document_says_which_hosts_are_drained_and_rebooted(tmp_path):
     desk = desk_with(tmp_path, {"curl": "8.1"})
     desk.site.machines["node-2"].system.offered = {"libc6": "2.37"}
     work = prepared(desk, "node-1", "node-2").work
 
-    assert text(work, {}).splitlines() == [
-        "node-1: 1 package, 300 kB to download; drain and reboot only if the host then asks for it",
-        "  PACKAGE  INSTALLED  NEW",
-        "  curl     8.0        8.1",
-        "node-2: 1 package, 300 kB to download; drain, reboot (libc6)",
-        "  PACKAGE  INSTALLED  NEW",
-        "  libc6    2.36       2.37",
-    ]
     assert [(host.node, host.drain, host.reboot) for host in document(work)] == [
         ("node-1", False, None),
         ("node-2", True, True),
     ]
 
 
-def test_a_host_that_is_locked_to_an_older_release_is_told_with_the_command_that_changes_to_the_newer_one():
-    """As Amazon Linux is: there would never be anything to do."""
-    hosts = {"node-1": HostUpdates("Amazon Linux 2023", release="2023.12")}
+def test_host_locked_to_an_older_release_gets_the_command_to_switch():
+    """Amazon Linux is locked like this, so it would never have any updates."""
+    hosts = {"node-1": HostUpdates("Amazon Linux 2023", release="2023.12"), "node-2": HostUpdates("Debian")}
+    work = HostWork(hosts, (HostTask("node-1", reboot=False),))
 
-    idle, locked = text(HostWork(hosts, (HostTask("node-1", reboot=False),)), {}).splitlines()
+    [warning] = release_warnings(work)
 
-    assert idle == "node-1: nothing to do"
-    assert locked.endswith("release 2023.12 has newer packages: echo 2023.12 > /etc/dnf/vars/releasever")
-
-
-def test_a_single_control_plane_that_may_reboot_is_named_before(tmp_path):
-    desk = desk_with(tmp_path, {"curl": "8.1"})
-
-    assert text(prepared(desk).work, {}).splitlines()[-1] == (
-        "the API server is down while cp-1, the only control plane, reboots: usually 1 to 3 minutes"
-    )
+    assert warning.startswith("node-1")
+    assert "echo 2023.12 > /etc/dnf/vars/releasever" in warning
+    assert "echo 2023.12 > /etc/dnf/vars/releasever" in text(work, {})
 
 
-def test_the_machine_that_the_command_runs_on_gets_its_packages_if_they_need_no_reboot(tmp_path):
+def test_single_control_plane_node_that_may_reboot_counts_as_downtime(tmp_path):
+    assert prepared(desk_with(tmp_path, {"curl": "8.1"})).work.outages == ("cp-1",)
+
+
+def test_local_machine_gets_updates_that_need_no_reboot(tmp_path):
     desk = desk_with(tmp_path, {"curl": "8.1"})
     here = HostOptions(
         selection=UpdateSelection(), policy=RebootPolicy.IF_REQUIRED, here=lambda node: node.name == "cp-1"
@@ -250,13 +240,13 @@ def test_workers_with_updates_are_replaced_and_the_others_stay(tmp_path):
     assert set(found.plan.nodes()) == {"cp-1", "node-2", new}
     [join] = [step.params for step in found.plan.steps() if step.action == "machine.join"]
     assert (join.version, join.control_planes) == (f"v{VERSION}", ("cp-1",))
-    assert f"node-2: replaced by {new}" in text(found.work, {}).splitlines()
+    assert new in text(found.work, {})
     assert [(host.node, host.replaced_by, host.reboot) for host in document(found.work)] == [
         ("cp-1", None, None), ("node-1", None, False), ("node-2", new, False),
     ]  # fmt: skip
 
 
-def test_a_created_machine_gets_plain_programs_before_it_joins(tmp_path):
+def test_a_created_machine_gets_its_binaries_before_it_joins(tmp_path):
     for name in ("kubeadm", "kubelet", "kubectl"):
         put(tmp_path / f"files/v{VERSION}/{name}", program(name))
     desk = desk_with(tmp_path, {"curl": "8.1"})

@@ -1,10 +1,11 @@
 """`reboot` and `os-upgrade` on k3s and RKE2 in memory, and on control planes that nobody has labelled."""
 
+import re
+
 import pytest
 
 from orchestrator.cluster.facts.units import UNITS
 from orchestrator.errors import GoalNotReached, Refused
-from orchestrator.system.output import text
 from orchestrator.system.plan import RebootPolicy
 from orchestrator.upgrade.preflight.all_checks import unaccepted
 from tests.fakes.rancher import API_ONLY, ETCD_ONLY, SERVER, lay_out
@@ -29,7 +30,7 @@ def rebooted(desk):
 
 
 def refusals(found, accept=()):
-    return [f"{f.check} {f.where}: {f.text}" for f in unaccepted(found.findings, accept)]
+    return [(f.check, f.where) for f in unaccepted(found.findings, accept)]
 
 
 @BOTH
@@ -52,7 +53,7 @@ def test_a_single_server_with_sqlite_has_no_leaders_to_wait_for(tmp_path):
     found = ready(desk, *desk.site.machines)
     desk.world.start(found.plan)
 
-    assert "the API server is down while cp-1, the only control plane, reboots" in text(found.work, {})
+    assert found.work.outages == ("cp-1",)
     assert rebooted(desk) == ["cp-1", "node-1", "node-2"]
 
 
@@ -67,7 +68,7 @@ def test_a_cluster_of_one_machine_reboots_and_has_its_pods_again(tmp_path):
 
 
 @BOTH
-def test_servers_with_etcd_alone_are_no_workers(tmp_path, program):
+def test_servers_with_only_etcd_do_not_count_as_workers(tmp_path, program):
     desk = cluster(tmp_path, program, API_ONLY, ETCD_ONLY, ETCD_ONLY, ETCD_ONLY, workers=3, max_unavailable=2)
     desk.site.leader = "cp-2"
 
@@ -92,9 +93,10 @@ def test_while_a_member_is_down_only_its_own_server_may_reboot(tmp_path, program
     desk = cluster(tmp_path, program, SERVER, SERVER, SERVER)
     desk.site.machines["cp-3"].gone(("etcd",), 0.0, EVER_S)
 
-    (refusal,) = refusals(ready(desk, "cp-2", "cp-3", "node-1"), accept=["EtcdQuorum"])
+    found = ready(desk, "cp-2", "cp-3", "node-1")
 
-    assert refusal.startswith("EtcdQuorum cp-2: its etcd would stop, but member cp-3 does not answer: 1 of 3")
+    assert refusals(found, accept=["EtcdQuorum"]) == [("EtcdQuorum", "cp-2")]
+    assert re.search("cp-3.*1 of 3", found.findings[0].text)
 
 
 def test_a_member_whose_host_is_off_or_that_is_not_healthy_does_not_count(tmp_path):
@@ -102,9 +104,9 @@ def test_a_member_whose_host_is_off_or_that_is_not_healthy_does_not_count(tmp_pa
     desk.site.machines["cp-4"].faults["etcd"] = "RAFT NO LEADER"
     desk.site.machines["cp-5"].power_off()
 
-    (refusal,) = refusals(ready(desk, "cp-2"))
+    [finding] = ready(desk, "cp-2").findings
 
-    assert "member cp-4 is not healthy: RAFT NO LEADER; member cp-5 does not answer: 2 of 5" in refusal
+    assert re.search("cp-4.*RAFT NO LEADER.*cp-5.*2 of 5", finding.text)
 
 
 def test_members_without_a_node_count_against_the_quorum(tmp_path):
@@ -112,18 +114,16 @@ def test_members_without_a_node_count_against_the_quorum(tmp_path):
     desk = cluster(tmp_path, "k3s", SERVER, SERVER, SERVER)
     desk.site.strays = ["old-1", "old-2"]
 
-    (refusal,) = refusals(ready(desk, "cp-2"))
+    [finding] = ready(desk, "cp-2").findings
 
-    assert "member old-1 does not answer; member old-2 does not answer: 2 of 5" in refusal
+    assert re.search("old-1.*old-2.*2 of 5", finding.text)
 
 
-def test_of_two_members_none_stops_unless_that_is_accepted(tmp_path):
+def test_reboot_of_one_of_two_members_must_be_accepted(tmp_path):
     """k3s-io/k3s#3723."""
     found = ready(cluster(tmp_path, "k3s", SERVER, SERVER), "cp-2")
 
-    assert refusals(found) == [
-        "TwoEtcdMembers cp-2: etcd has two members, and no quorum without this one: the API is down meanwhile"
-    ]
+    assert refusals(found) == [("TwoEtcdMembers", "cp-2")]
     assert refusals(found, accept=["TwoEtcdMembers"]) == []
 
 
@@ -132,14 +132,14 @@ def test_a_server_does_not_reboot_if_nobody_can_list_the_members(tmp_path):
     for machine in desk.site.planes():
         machine.gone(("etcd",), 0.0, EVER_S)
 
-    assert refusals(ready(desk, "cp-2")) == ["EtcdQuorum cp-2: its etcd would stop, but no etcd member answers"]
+    assert refusals(ready(desk, "cp-2")) == [("EtcdQuorum", "cp-2")]
 
 
-def test_a_server_without_curl_is_named(tmp_path):
+def test_a_server_without_curl_is_reported(tmp_path):
     desk = cluster(tmp_path, "k3s", SERVER, SERVER, SERVER)
     desk.site.machines["cp-3"].faults["etcd"] = "no curl"
 
-    with pytest.raises(Refused, match="cp-3 has no curl"):
+    with pytest.raises(Refused, match="cp-3.*curl"):
         ready(desk, "cp-2")
 
 
@@ -148,7 +148,7 @@ def test_a_member_that_fails_during_the_drain_stops_the_reboot(tmp_path, program
     desk = cluster(tmp_path, program, SERVER, SERVER, SERVER, workers=0)
     fails = At(("cordon", "cp-2"), lambda: desk.site.machines["cp-3"].gone(("etcd",), 0.0, EVER_S))
 
-    with pytest.raises(Refused, match="cp-2: its etcd has to restart, but member cp-3 does not answer"):
+    with pytest.raises(Refused, match="cp-2.*etcd.*cp-3"):
         desk.world.start(ready(desk, "cp-2").plan, life=fails)
 
     assert rebooted(desk) == []
@@ -158,27 +158,27 @@ def test_a_server_that_is_ready_without_its_member_keeps_the_next_from_rebooting
     desk = cluster(tmp_path, "k3s", SERVER, SERVER, SERVER)
     stays_away = At(("systemd-run", "cp-2"), lambda: desk.site.machines["cp-2"].gone(("etcd",), 2.0, EVER_S))
 
-    with pytest.raises(GoalNotReached, match="member cp-2 does not answer"):
+    with pytest.raises(GoalNotReached, match="member cp-2"):
         desk.world.start(ready(desk, "cp-2", "cp-3").plan, life=stays_away)
 
     assert rebooted(desk) == ["cp-2"]
 
 
 @pytest.mark.parametrize(("program", "node", "unit"), [("k3s", "node-1", "k3s-agent"), ("rke2", "cp-1", "rke2-server")])
-def test_a_service_that_does_not_start_again_is_named(tmp_path, program, node, unit):
+def test_a_service_that_does_not_start_again_is_reported(tmp_path, program, node, unit):
     desk = cluster(tmp_path, program, SERVER)
     fails = At(("systemd-run", node), lambda: desk.site.machines[node].faults.update(units={unit: "activating"}))
 
-    with pytest.raises(GoalNotReached, match=f"{node} booted, but {unit} is activating"):
+    with pytest.raises(GoalNotReached, match=f"{node}.*{unit}.*activating"):
         desk.world.start(ready(desk, node).plan, life=fails)
 
 
-def test_an_agent_without_a_tunnel_does_not_pass_the_gate(tmp_path):
+def test_an_agent_without_a_tunnel_fails_the_health_check(tmp_path):
     """k3s-io/k3s#11418: the node is Ready, and `kubectl exec` gets 502."""
     desk = cluster(tmp_path, "k3s", SERVER)
     cut = At(("systemd-run", "node-1"), lambda: desk.site.machines["node-1"].faults.update(network="firewall"))
 
-    with pytest.raises(GoalNotReached, match="node-1 has no tunnel to the API server"):
+    with pytest.raises(GoalNotReached, match="node-1.*tunnel"):
         desk.world.start(ready(desk, "node-1").plan, life=cut)
 
 

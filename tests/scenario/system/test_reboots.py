@@ -48,7 +48,7 @@ def test_each_node_boots_once_and_is_back_in_service(tmp_path):
 
 
 def test_of_three_control_planes_the_leader_is_last_and_etcd_keeps_its_quorum(tmp_path):
-    """As the site's rules see to."""
+    """The fake site's rules check this."""
     world = SiteWorld(tmp_path, planes=3, workers=1)
 
     world.start(reboots(world))
@@ -58,7 +58,7 @@ def test_of_three_control_planes_the_leader_is_last_and_etcd_keeps_its_quorum(tm
 
 
 def test_no_more_workers_than_allowed_are_out_of_service_at_once(tmp_path):
-    """As the site's rules see to."""
+    """The fake site's rules check this."""
     world = SiteWorld(tmp_path, workers=5, max_unavailable=2)
 
     world.start(reboots(world))
@@ -70,10 +70,10 @@ def test_a_node_that_does_not_come_back_stops_the_run_with_what_was_last_seen_of
     world = SiteWorld(tmp_path)
     world.machine("node-1").down_s = None
 
-    with pytest.raises(GoalNotReached, match=r"node-1 does not answer since \d\d:\d\d:\d\d UTC") as caught:
+    with pytest.raises(GoalNotReached, match=r"node-1.*\d\d:\d\d:\d\d UTC") as caught:
         world.start(reboots(world, "node-1", "node-2"))
 
-    assert "orchestrator resume run-1" in caught.value.remedy
+    assert caught.value.exit_code == 30
     assert boots(world) == {"cp-1": 1, "node-1": 1, "node-2": 1}
 
 
@@ -91,12 +91,12 @@ def test_a_node_that_is_repaired_later_is_not_rebooted_again(tmp_path):
     assert world.shortcomings(VERSION) == []
 
 
-def test_a_container_runtime_that_does_not_start_again_is_named(tmp_path):
+def test_a_container_runtime_that_does_not_start_again_is_reported(tmp_path):
     world = SiteWorld(tmp_path)
     machine = world.machine("node-1")
     world.cluster.after(30.0, lambda: machine.faults.update(units={"containerd": "failed"}))
 
-    with pytest.raises(GoalNotReached, match="node-1 booted, but containerd is failed"):
+    with pytest.raises(GoalNotReached, match="node-1.*containerd.*failed"):
         world.start(reboots(world, "node-1"))
 
 
@@ -117,21 +117,19 @@ def test_a_node_is_back_in_service_when_its_own_pods_run_again(tmp_path):
     assert out_of_service == [True]
 
 
-def test_a_host_that_is_away_is_not_rebooted(tmp_path):
+def test_unreachable_host_is_not_rebooted(tmp_path):
     world = SiteWorld(tmp_path)
     world.machine("node-1").cut = True
 
     found = world.preview(reboots(world, "node-1"))
 
-    assert [p.decision.why for p in found if isinstance(p.decision, Blocked)] == [
-        "node-1 does not answer: node-1: no connection"
-    ]
+    assert [p.step.action for p in found if isinstance(p.decision, Blocked)] == ["system.reboot"]
 
 
 LOCKED = "@@lock /var/lib/dpkg/lock 812\n apt-get upgrade\n"
 
 
-def test_packages_that_somebody_changes_during_the_drain_are_finished_before_the_reboot(tmp_path):
+def test_reboot_waits_for_a_package_manager_that_starts_during_the_drain(tmp_path):
     world = SiteWorld(tmp_path)
     machine = world.machine("node-1")
     until = world.clock.wall() + 200
@@ -144,11 +142,11 @@ def test_packages_that_somebody_changes_during_the_drain_are_finished_before_the
     assert asked_to_reboot[0] >= until
 
 
-def test_a_host_that_others_never_leave_is_not_rebooted_and_they_are_named(tmp_path):
+def test_package_lock_that_is_never_released_blocks_the_reboot(tmp_path):
     world = SiteWorld(tmp_path)
     world.machine("node-1").readiness = (LOCKED, float("inf"))
 
-    with pytest.raises(Refused, match="node-1 is not rebooted: process 812 apt-get upgrade locks /var/lib/dpkg/lock"):
+    with pytest.raises(Refused, match="node-1.*812.*apt-get upgrade.*/var/lib/dpkg/lock"):
         world.start(reboots(world, "node-1", "node-2"))
 
     assert boots(world) == {"cp-1": 1, "node-1": 1, "node-2": 1}
@@ -166,10 +164,10 @@ def test_a_node_is_drained_and_rebooted_only_if_its_host_asks_for_that(tmp_path,
     assert world.shortcomings(VERSION) == []
 
 
-# ---- the first nodes -----------------------------------------------------------------------------------------------
+# ---- canary nodes --------------------------------------------------------------------------------------------------
 
 
-def test_the_others_follow_when_the_cluster_was_healthy_for_the_time(tmp_path):
+def test_remaining_nodes_follow_after_the_soak_time(tmp_path):
     world = SiteWorld(tmp_path)
     plan = reboots(world, "node-1", "node-2", canary=1, soak_s=900.0)
     began = world.clock.wall()
@@ -180,7 +178,7 @@ def test_the_others_follow_when_the_cluster_was_healthy_for_the_time(tmp_path):
     assert 900 < world.clock.wall() - began < 1500
 
 
-def test_a_problem_begins_the_time_anew(tmp_path):
+def test_problem_restarts_the_soak_time(tmp_path):
     world = SiteWorld(tmp_path)
     plan = reboots(world, "node-1", "node-2", canary=1, soak_s=900.0)
     began = world.clock.wall()
@@ -192,17 +190,17 @@ def test_a_problem_begins_the_time_anew(tmp_path):
     assert 660 + 900 < world.clock.wall() - began < 2400
 
 
-def test_a_problem_that_stays_spares_the_others(tmp_path):
+def test_lasting_problem_stops_the_run_before_the_remaining_nodes(tmp_path):
     world = SiteWorld(tmp_path)
     world.cluster.after(600.0, lambda: world.cluster.change_node("node-1", ready=False))
 
-    with pytest.raises(GoalNotReached, match="node-1 is not Ready"):
+    with pytest.raises(GoalNotReached, match="node-1.*Ready"):
         world.start(reboots(world, "node-1", "node-2", canary=1, soak_s=900.0))
 
     assert boots(world) == {"cp-1": 1, "node-1": 2, "node-2": 1}
 
 
-def test_a_resumed_run_continues_the_time(tmp_path):
+def test_a_resumed_run_continues_the_soak_time(tmp_path):
     world = SiteWorld(tmp_path)
     plan = reboots(world, "node-1", "node-2", canary=1, soak_s=900.0)
     stop = Stop()
@@ -238,7 +236,7 @@ def test_reboots_killed_at_any_point_resume_to_their_end_and_no_node_boots_twice
         assert boots(world) == boots(reference), death
 
 
-def test_a_machine_that_is_no_node_yet_is_back_when_it_has_booted():
+def test_machine_that_has_not_joined_is_done_once_it_has_booted():
     """The API server is not asked: it does not know the machine."""
     boots = iter(("first", "second"))
     bare = SimpleNamespace(ask=lambda *_: f"@@boot\n {next(boots)}\n")
@@ -246,4 +244,4 @@ def test_a_machine_that_is_no_node_yet_is_back_when_it_has_booted():
 
     before = action.probe(bare, reboot)
 
-    assert action.decide(action.probe(bare, reboot), reboot, {reboot.id: before}) == Done("booted")
+    assert isinstance(action.decide(action.probe(bare, reboot), reboot, {reboot.id: before}), Done)

@@ -54,7 +54,7 @@ def test_over_two_minor_versions_a_host_reboots_once(tmp_path):
     assert systems(world) == dict.fromkeys(world.site.machines, (2, {}))
 
 
-def test_hosts_follow_whose_kubernetes_is_up_to_date(tmp_path):
+def test_hosts_are_updated_even_if_kubernetes_is_up_to_date(tmp_path):
     world = world_with_updates(tmp_path)
     world.start(world.upgrade(TO))
 

@@ -1,4 +1,4 @@
-"""`upgrade` on the command line, on a cluster in memory whose hosts tell that its components are services."""
+"""`upgrade` on the command line, on a cluster in memory whose components are systemd services."""
 
 import hashlib
 import json
@@ -9,13 +9,14 @@ import pytest
 from orchestrator.cli.main import main
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.services import COMPONENTS, SERVICES
-from orchestrator.upgrade.services.facts import PROGRAMS, TRIAL
+from orchestrator.upgrade.services.facts import CHECK_FLAGS, PROGRAMS
 from tests.fakes.application import SiteApps
 from tests.fakes.services import section, service_answer
 from tests.fakes.site import FakeSite, FakeSiteView
+from tests.fakes.terminal import on_terminal
 from tests.fakes.time import FakeClock
 
-#: The beginning of a program for amd64.
+#: The beginning of a binary for amd64.
 ELF = b"\x7fELF\x02\x01" + bytes(12) + b"\x3e\x00"
 
 
@@ -35,8 +36,8 @@ class ServicesView(FakeSiteView):
             return "".join(units) + section("architecture", text="x86_64")
         if query is PROGRAMS:
             return "".join(section("program", word, text=f"path={word}") for word in words if word.startswith("/"))
-        if query is TRIAL:
-            return self._site.trials.get((node, words[0]), "")
+        if query is CHECK_FLAGS:
+            return self._site.rejected_flags.get((node, words[0]), "")
         if query is queries.EXAMINE and not by_kubeadm:
             return "".join(section("service", name) for name in own)
         answer = super().ask(node, query, *words)
@@ -48,7 +49,7 @@ class ServicesView(FakeSiteView):
 @pytest.fixture
 def site(tmp_path):
     made = ServicesSite(FakeClock(), tmp_path / "site", planes=3, workers=1)
-    made.trials = {}
+    made.rejected_flags = {}
     made.services = {
         (host, name): "3.6.8" if name == "etcd" else "1.36.3"
         for host in made.machines
@@ -106,7 +107,7 @@ def test_without_files_the_plan_shows_the_services_and_asks_for_files(plan):
         (("3.7.3",), (), []),
     ],
 )
-def test_the_versions_on_the_way_are_those_of_the_files(plan, files, offered, words, hops):
+def test_intermediate_versions_come_from_the_files(plan, files, offered, words, hops):
     said = plan(files(*offered), *words, "-o", "json")
 
     assert (said.code, [hop["to"] for hop in json.loads(said.out)["hops"]]) == (0, hops)
@@ -129,21 +130,21 @@ def test_the_leader_of_etcd_is_switched_last(plan, site, files):
 @pytest.mark.parametrize(
     ("words", "code", "text"),
     [
-        (("--to", "1.35"), 20, "older than the cluster's"),
-        (("--to", "1.38"), 20, "has no Kubernetes 1.38"),
-        (("--nodes", "nobody"), 2, "no node 'nobody'"),
+        (("--to", "1.35"), 20, "1.35"),
+        (("--to", "1.38"), 20, "Kubernetes 1.38"),
+        (("--nodes", "nobody"), 2, "nobody"),
         (("--os-packages", "all"), 2, "os-upgrade"),
-        (("--patches", "/p"), 2, "--patches cannot be used"),
+        (("--patches", "/p"), 2, "--patches"),
     ],
 )
-def test_what_cannot_be_done_to_services_is_refused(plan, files, words, code, text):
+def test_unsupported_option_is_refused(plan, files, words, code, text):
     said = plan(files("1.37.2"), *words)
 
     assert (said.code, text in said.err) == (code, True), said.err
 
 
 def test_a_flag_that_is_gone_stops_the_upgrade_until_it_is_accepted(plan, site, files):
-    site.trials["cp-2", "kube-apiserver"] = section("flag", "name", "/etc/default/api", text="unknown flag: --name")
+    site.rejected_flags["cp-2", "kube-apiserver"] = section("flag", "name", "/etc/default/api", text="unknown flag: --name")
     flag = files("1.37.2")
 
     refused, accepted = plan(flag), plan(flag, "--accept", "FlagsRefused")
@@ -152,7 +153,16 @@ def test_a_flag_that_is_gone_stops_the_upgrade_until_it_is_accepted(plan, site, 
     assert "| --- /etc/default/api\n" in refused.out
 
 
-def test_beside_kubeadm_with_packages_only_etcd_comes_from_the_files(plan, site, files):
+@pytest.mark.parametrize("offered", [("1.37.2", "3.7.3"), ("3.7.3",)], ids=["all", "etcd"])
+def test_confirmation_screen(site, kubeconfig, files, tmp_path, monkeypatch, screen, offered):
+    files(*offered)
+    monkeypatch.chdir(tmp_path)
+    words = ("upgrade", "apply", "--files", "files", "--no-try-data")
+
+    assert on_terminal(*words, make_app=SiteApps(site, asks=True), typed="n\n").text == screen
+
+
+def test_in_a_kubeadm_cluster_with_packages_only_etcd_comes_from_the_files(plan, site, files):
     site.services = {key: version for key, version in site.services.items() if key[1] == "etcd"}
 
     said = plan(files("3.7.3"), "-o", "json")

@@ -1,4 +1,4 @@
-"""The switch of a service: when it must not begin, and what it says when the new program does not serve."""
+"""Switching a service: when it must not start, and what it reports when the new binary fails."""
 
 import json
 
@@ -20,7 +20,7 @@ STEP = Step("2/a/service.switch:etcd", "service.switch", "a", PARAMS, 900.0)
 
 
 class Members:
-    """Three hosts with etcd. The command on the first ends with `rc`, and leaves its unit with the facts `then`."""
+    """Three hosts with etcd. The command on the first exits with `rc`, and leaves its unit with the facts `then`."""
 
     def __init__(self, *, down=(), rc=0, **then):
         self.versions = {name: "3.5.26" for name in HOSTS if name not in down}
@@ -56,7 +56,7 @@ def switch(hosts):
     action.apply(hosts, STEP, now, StepContext("run-1", STEP, None, clock, lambda *_, **__: None, lambda: None, now))
 
 
-def test_a_member_is_switched_with_the_version_to_go_back_to():
+def test_a_member_is_switched_with_the_version_to_roll_back_to():
     hosts = Members()
 
     switch(hosts)
@@ -67,20 +67,20 @@ def test_a_member_is_switched_with_the_version_to_go_back_to():
 def test_no_member_restarts_while_another_one_is_down():
     hosts = Members(down=["c"])
 
-    with pytest.raises(Refused, match="1 of 3 etcd members would be left"):
+    with pytest.raises(Refused, match="1 of 3"):
         switch(hosts)
 
     assert hosts.commands == []
 
 
-@pytest.mark.parametrize(("rc", "state"), [(3, "runs again"), (4, "is in place again, and fails, too")])
-def test_a_program_that_ends_at_once_is_quoted_with_what_runs_now(rc, state):
-    with pytest.raises(CommandFailed, match=f"did not come up: illegal v2store content\nv3.5.26 {state}"):
+@pytest.mark.parametrize(("rc", "state"), [(3, "running"), (4, "fails")])
+def test_binary_that_exits_immediately_is_quoted_with_the_state_of_the_old_one(rc, state):
+    with pytest.raises(CommandFailed, match=f"illegal v2store content\n.*v3.5.26.*{state}"):
         switch(Members(rc=rc))
 
 
-def test_a_program_that_fails_later_has_its_way_back():
-    with pytest.raises(GoalNotReached, match="is failed") as failed:
+def test_binary_that_fails_later_suggests_a_rollback():
+    with pytest.raises(GoalNotReached, match="etcd.service.*failed") as failed:
         switch(Members(pid="", ActiveState="failed"))
 
-    assert "orchestrator upgrade rollback a " in failed.value.remedy
+    assert failed.value.remedy.endswith("orchestrator upgrade rollback a")

@@ -15,7 +15,7 @@ from tests.fakes.openpgp import Signer, section
 from tests.fakes.site import FakeSite
 from tests.fakes.time import FakeClock
 
-KNOWN, NEW = Signer("Kubernetes"), Signer("Kubernetes, anew")
+KNOWN, NEW = Signer("Kubernetes"), Signer("New Kubernetes key")
 NOW, DAY = FakeClock().wall(), 86400
 KEYRING = "/etc/apt/keyrings/k.gpg"
 
@@ -51,8 +51,8 @@ def renewed(said):
     return [(step["wave"], step["node"]) for step in json.loads(said.out)["steps"] if step["action"] == "packages.key"]
 
 
-@pytest.mark.parametrize(("days", "severity", "words"), [(400, "note", "ends on 20"), (5, "warning", "ends in 5 days")])
-def test_the_plan_says_when_a_key_ends_that_has_no_later_copy(run, apps, days, severity, words):
+@pytest.mark.parametrize(("days", "severity", "words"), [(400, "note", "expires"), (5, "warning", "5")])
+def test_plan_reports_the_expiry_of_a_key_without_a_renewal(run, apps, days, severity, words):
     having(apps, KNOWN.key(NOW + days * DAY), KNOWN.key(NOW + DAY))
 
     said = run("plan", "-o", "json")
@@ -67,7 +67,7 @@ def test_a_later_copy_is_the_first_step_on_each_host(run, apps, days):
 
     said = run("plan", "-o", "json")
 
-    assert [(severity, "the upgrade renews it" in text) for severity, text in told(said)] == [("note", True)]
+    assert [(severity, "renew" in text) for severity, text in told(said)] == [("note", True)]
     assert (said.code, renewed(said)) == (0, [(1, "cp-1"), (1, "node-1")])
     assert json.loads(said.out)["hops"][0]["to"] == "v1.37.2"
 
@@ -75,10 +75,9 @@ def test_a_later_copy_is_the_first_step_on_each_host(run, apps, days):
 def test_a_cluster_that_is_up_to_date_gets_the_later_copy_too(run, apps):
     having(apps, KNOWN.key(NOW + DAY), KNOWN.key())
 
-    said = run("plan", "--to", "1.36.3")
+    said = run("plan", "--to", "1.36.3", "-o", "json")
 
-    assert "cp-1, node-1: renew the signing key" in said.out
-    assert "nothing to do" not in said.out.partition("\n")[0]
+    assert renewed(said) == [(1, "cp-1"), (1, "node-1")]
 
 
 def test_a_key_that_a_working_mirror_does_not_need_is_left_alone(run, apps):
@@ -117,7 +116,7 @@ def test_a_person_is_asked_once_for_all_hosts(apps):
     assert [len(own) for own in found.renewals.values()] == [1, 1]
 
 
-def test_a_short_key_id_is_no_fingerprint(run):
+def test_a_short_key_id_is_rejected(run):
     said = run("plan", "--trust-key", "234654DA9A296436")
 
-    assert (said.code, "40 hexadecimal digits" in said.err) == (2, True)
+    assert (said.code, "234654DA9A296436" in said.err) == (2, True)

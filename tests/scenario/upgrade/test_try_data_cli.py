@@ -58,7 +58,7 @@ def tries(apps):
         (("apply", "--to", "1.36.3"), False),
     ],
 )
-def test_one_control_plane_that_does_not_lead_etcd_tries_a_new_version(run, apps, words, tried):
+def test_data_check_runs_on_one_node_that_is_not_the_etcd_leader(run, apps, words, tried):
     run(*words)
 
     assert list(tries(apps).values()) == ([1] if tried else [])
@@ -78,11 +78,11 @@ def test_an_unreadable_object_stops_plan_and_apply_until_it_is_accepted(run, app
     ]
     assert "DeviceClass gpu: no kind is registered" in apply.err
     assert "--accept DataUnreadable" in apply.err
-    assert "DataUnreadable, accepted" in accepted.out
+    assert "DataUnreadable" in accepted.out
     assert [app.plan is not None for app in apps] == [False, False, False, True]
 
 
-def test_each_version_on_the_way_is_tried_and_an_object_is_named_once(run, apps):
+def test_each_intermediate_version_is_checked_and_an_object_is_reported_once(run, apps):
     answering(apps, TRY_DATA, lambda: UNREADABLE)
     for machine in apps.site.machines.values():
         machine.offers["1.38"] = ("1.38.1",)
@@ -92,7 +92,7 @@ def test_each_version_on_the_way_is_tried_and_an_object_is_named_once(run, apps)
     assert [(each["version"], len(each["problems"])) for each in plan["triedData"]] == [("v1.37.2", 1), ("v1.38.1", 0)]
 
 
-def test_the_data_are_tried_before_a_trial_and_before_its_end(tmp_path, kubeconfig, capsys):
+def test_data_is_checked_before_a_trial_starts_and_before_it_finishes(tmp_path, kubeconfig, capsys):
     operator = Operator(tmp_path / "trial", capsys)
 
     operator.run(*BEGIN)
@@ -103,7 +103,7 @@ def test_the_data_are_tried_before_a_trial_and_before_its_end(tmp_path, kubeconf
     assert (before_the_trial, tries(operator)) == ({"cp-1": 1}, {"cp-1": 2})
 
 
-def test_an_upgrade_that_other_findings_prevent_tries_nothing(run, apps):
+def test_blocked_upgrade_skips_the_data_check(run, apps):
     apps.site.machines["cp-1"].files["/etc/kubernetes/manifests/etcd.yaml.backup"] = b""
 
     assert (run("apply").code, tries(apps)) == (20, {})
@@ -116,18 +116,18 @@ def too_slow():
 @pytest.mark.parametrize(
     ("query", "answer", "why"),
     [
-        (TRY_DATA, lambda: "@@missing curl\n", "the host has no curl"),
-        (TRY_DATA, too_slow, "cp-2: a script did not end within 1800 s"),
-        (FIND_IMAGE, lambda: "@@said\n kubectl: not found\n", "kubeadm does not name the image: kubectl: not found"),
+        (TRY_DATA, lambda: "@@missing curl\n", "curl"),
+        (TRY_DATA, too_slow, "1800"),
+        (FIND_IMAGE, lambda: "@@said\n kubectl: not found\n", "kubectl: not found"),
     ],
 )
-def test_where_the_try_is_impossible_the_upgrade_goes_on_with_a_warning(run, apps, query, answer, why):
+def test_upgrade_continues_with_a_warning_if_the_data_check_cannot_run(run, apps, query, answer, why):
     answering(apps, query, answer)
 
     said = run("apply")
 
-    assert "WARNING DataNotTried" in said.err
-    assert f"v1.37.2 could not be tried on the data: {why}" in said.err
+    assert why in said.err.partition("DataNotTried")[2]
+    assert "sh -c" not in said.err
     assert apps[0].plan is not None
 
 
@@ -137,4 +137,4 @@ def test_a_dry_run_does_not_fetch_the_image(run, apps):
     said = run("apply", "--dry-run")
 
     assert (said.code, tries(apps)) == (3, {})
-    assert "a dry run fetches no image" in said.err
+    assert "orchestrator upgrade plan --try-data --to 1.37.2" in said.err

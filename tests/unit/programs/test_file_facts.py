@@ -1,4 +1,4 @@
-"""What the paths, first bytes and checksums of files tell."""
+"""Versions, architectures and checksums of release files."""
 
 import pytest
 
@@ -20,7 +20,7 @@ SUM = "ab" * 32
         ("from-1.2.3.4/bin", "kubelet", None),
     ],
 )
-def test_a_path_tells_the_version_that_a_program_can_have(path, program, version):
+def test_version_is_read_from_the_path(path, program, version):
     assert facts.version_in(path, program) == (version and parse(version))
 
 
@@ -34,7 +34,7 @@ def test_a_path_tells_the_version_that_a_program_can_have(path, program, version
         (b"", ""),
     ],
 )
-def test_a_program_tells_its_architecture_and_an_error_page_is_no_program(header, architecture):
+def test_architecture_is_read_from_the_elf_header(header, architecture):
     assert facts.architecture_of(header) == architecture
 
 
@@ -60,7 +60,7 @@ def test_a_checksum_is_found_as_tools_write_it(line):
     assert facts.listed_checksum(text, "kubelet", alone=False) == ""
 
 
-def test_the_checksum_beside_a_file_needs_no_name():
+def test_the_checksum_next_to_a_file_needs_no_name():
     assert facts.listed_checksum(SUM, "", alone=True) == SUM
     assert facts.listed_checksum(SUM[1:], "", alone=True) == ""
 

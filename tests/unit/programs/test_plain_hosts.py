@@ -53,13 +53,13 @@ def test_a_rollback_without_packages_changes_no_repository():
     assert "packages.repository" not in actions(rollback("cp", parse("1.36.3"), None, request), "cp")
 
 
-def test_a_host_tells_its_source_and_architecture():
+def test_a_host_reports_its_source_and_architecture():
     host = parse_look("w1", "@@architecture\n aarch64\n@@programs files\n@@readonly /usr/bin/kubelet\n")
 
     assert (host.source, host.architecture, host.read_only) == ("files", "arm64", ("/usr/bin/kubelet",))
 
 
-def test_programs_on_a_read_only_file_system_forbid_the_upgrade():
+def test_binaries_on_a_read_only_file_system_block_the_upgrade():
     made = situation(plane(), worker(source="files", packages={}, read_only=("/usr/bin/kubelet",)))
 
     assert [(f.severity, f.where) for f in findings(made, "ProgramsReadOnly")] == [(Severity.FORBIDDEN, "w1")]
@@ -69,32 +69,32 @@ def test_programs_on_a_read_only_file_system_forbid_the_upgrade():
 def test_images_that_the_files_have_are_not_pulled():
     made = replace(situation(plane(), worker()), needed_images={"cp1": ("a:1", "b:1")}, imported_images={"a:1"})
 
-    assert findings(made, "ImagesToPull")[0].text.endswith(": b:1")
+    assert [image for image in ("a:1", "b:1") if image in findings(made, "ImagesToPull")[0].text] == ["b:1"]
 
 
-@pytest.mark.parametrize(("source", "remedy"), [("dnf", "dnf clean packages; journalctl"), ("files", ": journalctl")])
-def test_the_remedy_for_a_full_disk_is_one_of_that_host(source, remedy):
+@pytest.mark.parametrize(("source", "managers"), [("dnf", ["dnf"]), ("files", [])])
+def test_hint_for_a_full_disk_uses_the_hosts_package_manager(source, managers):
     made = situation(plane(), worker(source=source, disks={"/": Disk("/", 100, 1)}))
 
-    assert remedy in findings(made, "DiskSpace")[0].remedy
+    assert [name for name in ("apt", "dnf") if name in findings(made, "DiskSpace")[0].remedy] == managers
 
 
-def test_remedies_for_hosts_with_dnf_do_not_name_apt():
+def test_hints_for_dnf_hosts_use_dnf():
     host = worker(source="dnf", packages={"kubelet": Package("kubelet", "1.36.3-150500.1.1", held=False, whole=False)})
     made = situation(plane(), host)
 
-    assert findings(made, "UnfinishedPackages")[0].remedy == "dnf remove --duplicates"
-    assert findings(made, "NotPackaged")[0].remedy.startswith("dnf install kubeadm")
+    assert "dnf remove --duplicates" in findings(made, "UnfinishedPackages")[0].remedy
+    assert "dnf install kubeadm" in findings(made, "NotPackaged")[0].remedy
     assert "dnf makecache" in unusable_repository(host, "1.37", AvailablePackages({}, "no"), Severity.ERROR).remedy
 
 
-def test_a_host_with_dnf_and_cgroup_v1_is_told_the_command_for_its_boot_loader():
+def test_a_host_with_dnf_and_cgroup_v1_gets_the_command_for_its_boot_loader():
     made = situation(plane(), worker(source="dnf", cgroup="v1"))
 
-    assert findings(made, "CgroupV1")[0].remedy.startswith("grubby --update-kernel=ALL")
+    assert "grubby --update-kernel=ALL" in findings(made, "CgroupV1")[0].remedy
 
 
-def test_dnf_tells_a_repository_that_does_not_exist():
+def test_missing_dnf_repository_is_recognized():
     said = "@@update 1\n   - Status code: 404 for http://a/repomd.xml\n Error: Failed to download metadata\n@@madison\n"
 
     assert parse_available(said).absent

@@ -17,7 +17,7 @@ def application(name, replicas=1, kind="Deployment", namespace="shop", **pod):
     return {"kind": kind, "metadata": {"namespace": namespace, "name": name}, "spec": spec}
 
 
-def test_a_copy_has_one_worker_of_each_sort_first():
+def test_a_copy_has_one_worker_of_each_type_first():
     known = Production("prod", [*planes(3), *workers(8, disk="ssd"), *workers(1, disk="hdd")])
     copy = plan(known, "copy", 5)
     assert {name: node.name for name, node in copy.nodes.items()} == {
@@ -26,7 +26,7 @@ def test_a_copy_has_one_worker_of_each_sort_first():
     }  # fmt: skip
 
 
-def test_every_node_of_the_cluster_is_stood_for_by_one_of_its_sort():
+def test_every_node_maps_to_a_copy_of_its_type():
     known = Production("prod", [*planes(1), *workers(3, disk="ssd"), *workers(3, disk="hdd"), *workers(1, disk="tape")])
     copy = plan(known, "copy", 3)
     assert copy.names["ssd2"] == copy.names["ssd0"] == "copy-worker"
@@ -53,7 +53,7 @@ def test_a_copy_begins_with_the_oldest_version_of_a_control_plane():
     assert plan(Production("prod", nodes), "copy", 5).version == "1.36.9"
 
 
-def test_applications_with_budgets_come_first_if_there_is_no_room_for_all():
+def test_workloads_with_pdbs_come_first_if_there_is_no_room_for_all():
     guarded = application("guarded", PODS_OF_A_NODE)
     other, everywhere = application("other", namespace="blog"), application("logs", kind="DaemonSet", namespace="logs")
     known = Production(

@@ -26,7 +26,7 @@ def static_pod(component, *flags, on="n1"):
     }
 
 
-def test_a_node_keeps_what_was_given_to_it_and_nothing_that_is_its_own():
+def test_node_keeps_user_labels_and_taints_only():
     taints = [
         {"key": "gpu", "value": "yes", "effect": "NoSchedule"},
         {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute", "timeAdded": "2027-01-01T00:00:00Z"},
@@ -50,7 +50,7 @@ def test_only_flags_that_mean_the_same_elsewhere_are_taken():
     assert found.flags == {"kube-apiserver": {"profiling": "false", "v": "2"}}
 
 
-def test_what_needs_a_file_that_is_left_out_is_left_out_too():
+def test_flags_that_need_a_file_are_left_out():
     flags = (
         "--enable-admission-plugins=NodeRestriction,EventRateLimit", "--admission-control-config-file=/etc/a.yaml",
         "--authorization-mode=Node,RBAC,Webhook", "--secure-port=8443", "--node-cidr-mask-size-ipv6=64",
@@ -83,7 +83,7 @@ def test_a_manifest_gets_the_flags_that_it_lacks_and_stays_the_same_text_if_it_h
     assert changed["spec"]["containers"][0]["command"] == ["kube-apiserver", "--a=b=c", "--v=2", "--new="]
 
 
-def test_an_application_keeps_where_its_pods_run_and_none_of_its_secrets():
+def test_workload_keeps_its_scheduling_rules_and_none_of_its_secrets():
     pod = {
         "containers": [{"image": "shop", "env": [{"name": "PASSWORD", "value": "hunter2"}]}],
         "tolerations": [{"key": "gpu"}],
@@ -103,7 +103,7 @@ def test_an_application_keeps_where_its_pods_run_and_none_of_its_secrets():
     }
 
 
-def test_a_saved_cluster_opens_also_with_another_encoding():
+def test_a_saved_cluster_loads_in_any_encoding():
     known = production.Production("prod", [production.node(node(), ())], budgets=[
         production.budget({"metadata": {"namespace": "shop", "name": "web"}, "spec": {"minAvailable": 1}})
     ])  # fmt: skip
@@ -115,7 +115,7 @@ def test_a_saved_cluster_opens_also_with_another_encoding():
 
 
 @pytest.mark.parametrize("key", ["applications", "budgets"])
-def test_an_object_without_its_fields_is_no_part_of_a_saved_cluster(key):
+def test_saved_cluster_with_an_incomplete_object_is_invalid(key):
     with pytest.raises(ValueError, match="apiVersion"):
         production.load(json.dumps({"name": "prod", "nodes": [], key: [{}]}).encode())
 

@@ -1,14 +1,16 @@
 """A playbook on the copy touches nothing else."""
 
+import re
+
 import pytest
 from typer.main import get_command
 
 from orchestrator.cli.command_line import find_command, option_names
 from orchestrator.cli.main import app
-from orchestrator.playbook.commands import words_of
+from orchestrator.playbook.commands import NOT_STEPS, words_of
 from orchestrator.playbook.file import parse
 from orchestrator.rehearse.cli import spelled_out
-from orchestrator.rehearse.steps import rehearsed
+from orchestrator.rehearse.steps import DESTINATIONS, ENTRY_POINTS, LEFT_OUT, rehearsed
 
 ROOT = get_command(app)
 
@@ -20,7 +22,7 @@ def steps_of(text, **names):
     return rehearsed(tasks, lambda name: option_names(find_command(ROOT, name.split())[0]), names, "/copy")
 
 
-def test_snapshots_go_beside_the_copy_also_where_only_the_settings_name_a_destination():
+def test_backups_go_to_the_copys_directory_even_without_a_destination_flag():
     steps, _ = steps_of("steps:\n- etcd backup:\n    to: [s3://prod]\n    drill: true\n- etcd prune\n")
     assert [step.get("etcd backup") or step.get("etcd prune") for step in steps] == [
         {"drill": ["true"], "to": ["/copy"]}, {"from": ["/copy"]},
@@ -30,22 +32,22 @@ def test_snapshots_go_beside_the_copy_also_where_only_the_settings_name_a_destin
 @pytest.mark.parametrize(
     "flag", ["before_node: ./lb.sh", "--Before-Node: ./lb.sh", "ssh: true", "os-packages: all", "reboot: always"]
 )
-def test_what_reaches_other_machines_is_left_out_and_named(flag):
+def test_flag_that_reaches_other_machines_is_left_out_and_reported(flag):
     steps, left_out = steps_of(f"steps:\n- upgrade apply:\n    to: 1.37\n    {flag}\n- run: ./mail.sh\n")
     assert [step["upgrade apply"] for step in steps] == [{"to": ["1.37"]}]
     name = flag.partition(":")[0].replace("_", "-").lower().removeprefix("--")
-    assert left_out == [f"`{name}` of `upgrade apply`", "step `./mail.sh`: it runs a line of the shell"]
+    assert [text.split("`")[1] for text in left_out] == [name, "./mail.sh"]
 
 
-def test_the_place_of_files_stays_as_it_is_also_if_it_has_the_name_of_a_node():
+def test_node_name_in_the_path_of_binaries_is_not_replaced():
     steps, _ = steps_of("steps:\n- upgrade apply: {files: /srv/w1/release, nodes: w1}\n", w1="rehearsal-worker")
-    assert steps[0]["upgrade apply"] == {"files": ["/srv/w1/release"], "nodes": ["rehearsal-worker"]}
+    assert list(steps[0]["upgrade apply"].values()) == [["/srv/w1/release"], ["rehearsal-worker"]]
 
 
 def test_workers_of_the_copy_are_upgraded_in_place():
     steps, left_out = steps_of("steps:\n- upgrade apply: {strategy: replace, machines: spare, to: 1.37}\n")
     assert steps[0]["upgrade apply"] == {"to": ["1.37"]}
-    assert left_out == ["`strategy` of `upgrade apply`", "`machines` of `upgrade apply`"]
+    assert [text.split("`")[1] for text in left_out] == ["strategy", "machines"]
 
 
 @pytest.mark.parametrize(
@@ -63,12 +65,80 @@ def test_workers_of_the_copy_are_upgraded_in_place():
         "etcd restore: {snapshot: prod.db, from: s3://prod}",
         "etcd restore: {snapshot: last, onto: new-machine}",
         "etcd restore: {confirm: run-1}",
+        "etcd cleanup: run-1",
+        "etcd replace-member: {confirm: run-1}",
+        "etcd verify: backup-host:/srv/prod.db",
+        "resources export: /srv/exports/prod",
+        "resources restore: /srv/exports/prod",
     ],
 )
 def test_a_step_for_real_hosts_or_real_snapshots_is_left_out(step):
     steps, left_out = steps_of(f"steps:\n- {step}\n- status\n")
     assert [step["name"] for step in steps] == ["status"]
     assert len(left_out) == 1
+
+
+@pytest.mark.parametrize("flag", ["via", "node"])
+@pytest.mark.parametrize("command", ["etcd status", "certificates renew", "cluster start"])
+@pytest.mark.parametrize(("host", "passed"), [("cp-1", [["copy-control-plane"]]), ("10.0.0.5", [])])
+def test_entry_point_is_a_node_of_the_copy_or_is_left_out(command, flag, host, passed):
+    steps, left_out = steps_of(f"steps:\n- {command}: {{{flag}: {host}}}\n", **{"cp-1": "copy-control-plane"})
+    assert [value for key, value in steps[0][command].items() if key not in DESTINATIONS] == passed
+    assert len(left_out) == 1 - len(passed)
+
+
+@pytest.mark.parametrize("command", ["resources export", "cluster stop"])
+def test_other_commands_that_store_backups_use_the_copys_directory(command):
+    steps, _ = steps_of(f"steps:\n- {command}: {{to: s3://prod}}\n")
+    assert steps[0][command] == {"to": ["/copy"]}
+
+
+def test_skipped_node_is_a_node_of_the_copy():
+    steps, _ = steps_of("steps:\n- upgrade apply: {skip-node: w1}\n", w1="copy-worker")
+    assert steps[0]["upgrade apply"] == {"skip-node": ["copy-worker"]}
+
+
+def commands(command=ROOT, path=()):
+    """Yield the name and the options of each command that a playbook can run."""
+    for name in getattr(command, "commands", ()):
+        if path or name not in NOT_STEPS:
+            yield from commands(command.commands[name], (*path, name))
+    if not hasattr(command, "commands"):
+        yield " ".join(path), [p for p in command.params if p.param_type_name == "option"]
+
+
+#: Before you add a command, check whether it can reach a real host or backup, and handle that in rehearse/steps.py.
+REVIEWED = {
+    *("status", "unmanaged", "doctor", "forecast", "cordon", "uncordon", "drain", "os-upgrade", "reboot", "runs show"),
+    *("node add", "node remove", "node lost", "node found", "cluster stop", "cluster start"),
+    *("upgrade plan", "upgrade apply", "upgrade finish", "upgrade rollback", "hosts check", "hosts trust"),
+    *("certificates renew", "certificates replace-ca", "etcd backup", "etcd list", "etcd verify", "etcd diff"),
+    *("etcd pin", "etcd prune", "etcd drill", "etcd extract", "etcd restore", "etcd cleanup", "etcd replace-member"),
+    *("etcd status", "etcd defrag", "etcd disarm"),
+    *("resources export", "resources list", "resources diff", "resources restore"),
+}
+
+
+def test_every_command_has_been_reviewed_for_rehearsals():
+    assert {name for name, _ in commands()} == REVIEWED
+
+
+def test_every_flag_that_takes_a_host_command_or_destination_is_handled():
+    primary = {}
+    for _, options in commands():
+        for option in options:
+            primary.setdefault(option.opts[0].removeprefix("--"), set()).add(option.metavar or "")
+    handled = {*LEFT_OUT, *ENTRY_POINTS, *DESTINATIONS, "onto"}
+    risky = {name for name, metavars in primary.items() if re.search("HOST|COMMAND|DEST", " ".join(metavars))}
+
+    assert handled <= primary.keys()
+    assert risky - handled == set()
+
+
+def test_no_handled_flag_is_only_an_alias_of_another():
+    aliases = {(name, alias[2:]) for name, options in commands() for option in options for alias in option.opts[1:]}
+
+    assert {pair for pair in aliases if pair[1] in {*LEFT_OUT, *ENTRY_POINTS, *DESTINATIONS, "onto"}} == set()
 
 
 def test_a_snapshot_of_the_copy_can_be_restored():

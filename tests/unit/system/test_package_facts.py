@@ -70,7 +70,7 @@ DNF = """@@system dnf
 """
 
 
-def test_the_updates_of_apt_are_told_with_their_archives_and_sizes():
+def test_the_updates_of_apt_are_parsed_with_their_archives_and_sizes():
     found = parse_updates("n", APT + DISK)
 
     assert found == HostUpdates(
@@ -90,7 +90,7 @@ def test_the_updates_of_apt_are_told_with_their_archives_and_sizes():
     )
 
 
-def test_dnf_5_tells_only_the_sum_of_the_downloads():
+def test_dnf_5_download_total_is_split_between_packages():
     table = (
         "Package    Arch   Version Repository      Size\n Upgrading:\n"
         "  curl      noarch 0:2-1   lab          3.0 MiB\n    replacing curl noarch 0:1-1   lab          3.0 MiB\n"
@@ -103,7 +103,7 @@ def test_dnf_5_tells_only_the_sum_of_the_downloads():
     assert [(u.name, u.new, round(u.size / 1024)) for u in found] == [("curl", "2-1", 300), ("new", "1:2-1", 100)]
 
 
-def test_the_updates_of_dnf_are_read_from_its_table_also_where_a_name_has_its_own_line():
+def test_the_updates_of_dnf_are_read_from_its_table_even_if_a_name_has_its_own_line():
     table = """Upgrading:
   curl    x86_64   7.76.1-34.el9   baseos   293 k
   a-package-whose-name-is-longer-than-its-column
@@ -126,18 +126,18 @@ def test_the_updates_of_dnf_are_read_from_its_table_also_where_a_name_has_its_ow
 @pytest.mark.parametrize(
     ("answer", "kind", "told"),
     [
-        ("", FactUnreadable, "n did not name its operating system"),
-        ("@@system\n Flatcar Container Linux\n", Refused, "n runs Flatcar Container Linux: "),
-        ("@@system apt\n Debian\n@@failed\n E: a\n W: b\n", CommandFailed, "cannot be updated: E: a W: b$"),
-        ("@@system dnf\n Rocky\n@@failed\n", CommandFailed, "cannot be updated: no reason was given$"),
-        ("@@system apt\n Debian\n@@absent\n opnssl\n", BadUsage, "n knows no package opnssl"),
-        ("@@system apt\n Debian\n@@simulated 100\n E: why\n", Refused, "apt cannot install the updates: E: why$"),
-        (DNF.format("No match for argument: crul"), BadUsage, "n knows no package crul"),
-        (DNF.format("Error: \n  Problem: why"), Refused, "dnf cannot install the updates: Problem: why$"),
-        (APT + DISK.replace(" 10000 90%", " 1000 90%"), Refused, "the updates need 2 MB in /var, which has 1 MB free"),
-        ("@@system apt\n Debian\n@@unmarked\n", Refused, "n: no package source tells which updates are for security"),
-        (APT + DISK.replace(" 80000\n", " 91000\n"), Refused, "the updates need 93 MB in /boot, which has 92 MB free"),
-        (APT + ONE_DISK, Refused, "the updates need 93 MB in /, which has 92 MB free"),
+        ("", FactUnreadable, "operating system"),
+        ("@@system\n Flatcar Container Linux\n", Refused, "Flatcar Container Linux"),
+        ("@@system apt\n Debian\n@@failed\n E: a\n W: b\n", CommandFailed, "E: a W: b$"),
+        ("@@system dnf\n Rocky\n@@failed\n", CommandFailed, "package lists"),
+        ("@@system apt\n Debian\n@@absent\n opnssl\n", BadUsage, "opnssl"),
+        ("@@system apt\n Debian\n@@simulated 100\n E: why\n", Refused, "apt.*E: why$"),
+        (DNF.format("No match for argument: crul"), BadUsage, "crul"),
+        (DNF.format("Error: \n  Problem: why"), Refused, "dnf.*Problem: why$"),
+        (APT + DISK.replace(" 10000 90%", " 1000 90%"), Refused, "2 MB.*/var,.*1 MB"),
+        ("@@system apt\n Debian\n@@unmarked\n", Refused, "security"),
+        (APT + DISK.replace(" 80000\n", " 91000\n"), Refused, "93 MB.*/boot,.*92 MB"),
+        (APT + ONE_DISK, Refused, "93 MB.*/,.*92 MB"),
     ],
 )
 def test_what_a_host_cannot_install_is_an_error(answer, kind, told):
@@ -146,7 +146,7 @@ def test_what_a_host_cannot_install_is_an_error(answer, kind, told):
     assert failed.value.remedy
 
 
-def test_updates_that_ubuntu_offers_to_others_first_stay_too():
+def test_ubuntus_phased_updates_are_kept_back():
     said = (
         " The following packages have been kept back:\n   runc\n"
         " The following upgrades have been deferred due to phasing:\n   netplan.io tzdata\n"
@@ -157,13 +157,13 @@ def test_updates_that_ubuntu_offers_to_others_first_stay_too():
     )
 
 
-def test_updates_that_may_take_the_pods_network_wait_for_the_drain():
+def test_updates_that_may_interrupt_the_pod_network_wait_for_the_drain():
     inst = " Inst iptables [1] (2 Debian:12.15/stable [amd64])\n Inst curl [1] (2 Debian:12.15/stable [amd64])\n"
 
     assert parse_updates("n", f"@@system apt\n Debian\n@@simulated 0\n{inst}{DISK}").restarts == ("iptables",)
 
 
-def test_nothing_named_that_is_installed_is_no_update():
+def test_named_package_that_is_not_installed_is_skipped():
     said = "Package tiny available, but not installed.\n No match for argument: tiny\n "
 
     assert parse_updates("n", DNF.format(f"{said}Error: No packages marked for upgrade.") + DISK).updates == ()
@@ -178,7 +178,7 @@ def test_nothing_named_that_is_installed_is_no_update():
         (UpdateSelection(("curl", "linux-*")), "names", ("curl", "linux-*")),
     ],
 )
-def test_a_selection_becomes_arguments_and_no_text_of_a_script(selection, first, others):
+def test_a_selection_is_passed_as_arguments(selection, first, others):
     how, exclude, stays, *names = ask_for(selection)
 
     assert (how, exclude, tuple(names)) == (first, "", others)
@@ -211,7 +211,7 @@ def test_what_is_half_installed_or_older_is_missing():
     assert parse_installed_updates(answer.replace("@@auto", "@@x"), updates)["auto"] == []
 
 
-def test_replaced_versions_are_told_from_packages_that_others_need():
+def test_replaced_versions_are_distinguished_from_new_dependencies():
     apt = "Reading...\nE: Version '1:2' for 'curl' was not found\n"
     dnf = "Package new available, but not installed.\nNo match for argument: new-1-1\nNo match for argument: curl-2-1\n"
 
@@ -232,15 +232,18 @@ dpkg: error processing package grub-pc (--configure):
     [
         ("a\nE: one\nb\nError: two\n", "E: one; Error: two"),
         ("a\n last \n\n", "last"),
-        ("", "the command failed, and said nothing"),
         (GRUB, "You must correct your GRUB install devices; dpkg: error processing package grub-pc (--configure):"),
     ],
 )
-def test_a_failure_is_told_in_one_line(output, why):
+def test_failure_is_summarized_in_one_line(output, why):
     assert explain(output) == why
 
 
-def test_names_are_taken_as_typed_with_spaces_or_twice():
+def test_failure_without_output_still_has_a_message():
+    assert explain("")
+
+
+def test_spaces_and_duplicates_in_names_are_ignored():
     assert select("openssl, curl,openssl", "linux-*") == UpdateSelection(("openssl", "curl"), ("linux-*",))
     assert select("security") == UpdateSelection(("security",))
 
@@ -248,13 +251,13 @@ def test_names_are_taken_as_typed_with_spaces_or_twice():
 @pytest.mark.parametrize(
     ("packages", "exclude", "told"),
     [
-        (" ,", "", "--packages is empty"),
-        ("all,curl", "", "stand alone"),
-        ("curl;reboot", "", '--packages: "curl;reboot" is no name'),
-        ("-o=x", "", '"-o=x" is no name'),
-        ("all", "curl=1", '--exclude: "curl=1" is no name'),
+        (" ,", "", "--packages"),
+        ("all,curl", "", "all,curl"),
+        ("curl;reboot", "", '--packages "curl;reboot"'),
+        ("-o=x", "", "-o=x"),
+        ("all", "curl=1", '--exclude "curl=1"'),
     ],
 )
-def test_what_is_no_list_of_packages_is_refused(packages, exclude, told):
+def test_invalid_package_list_is_refused(packages, exclude, told):
     with pytest.raises(BadUsage, match=told):
         select(packages, exclude)

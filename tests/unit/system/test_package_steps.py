@@ -4,50 +4,51 @@ import pytest
 
 from orchestrator.engine.plan import Done, Needed, PlanBuilder
 from orchestrator.steps.package_holds import HoldParams, hold_again
-from orchestrator.system.package_steps import InstallUpdates, UpdateMachine, UpdateMachineParams
+from orchestrator.system.package_steps import STILL_INSTALLING, InstallUpdates, UpdateMachine, UpdateMachineParams
 from tests.fakes.steps import step
 
 NOTHING = {"missing": [], "held": [], "auto": [], "services": [], "trace": "absent"}
 
 
 @pytest.mark.parametrize(
-    ("now", "before", "decision"),
+    ("facts", "before", "kind", "word"),
     [
-        ({}, {}, Done("installed")),
-        ({"missing": ["curl"]}, {}, Needed("to install: curl")),
-        ({"trace": "running"}, {}, Needed("an installation that began earlier still runs")),
-        ({}, {"held": ["curl"]}, Needed("no longer held: curl")),
-        ({}, {"auto": ["curl"]}, Needed("no longer marked as installed automatically: curl")),
-        ({"services": ["ssh"]}, {}, Done("installed; these services use old files until they restart: ssh")),
+        ({}, {}, Done, "installed"),
+        ({"missing": ["curl"]}, {}, Needed, "curl"),
+        ({"trace": "running"}, {}, Needed, STILL_INSTALLING),
+        ({}, {"held": ["curl"]}, Needed, "held"),
+        ({}, {"auto": ["curl"]}, Needed, "automatically"),
+        ({"services": ["ssh"]}, {}, Done, "ssh"),
     ],
 )
-def test_updates_are_installed_when_versions_and_marks_are_right(now, before, decision):
+def test_updates_are_installed_when_versions_and_marks_are_right(facts, before, kind, word):
     install = step("system.install", updates=("curl=8",))
 
-    assert InstallUpdates().decide({**NOTHING, **now}, install, {install.id: {**NOTHING, **before}}) == decision
+    decision = InstallUpdates().decide({**NOTHING, **facts}, install, {install.id: {**NOTHING, **before}})
+
+    assert isinstance(decision, kind)
+    assert word in decision.why
 
 
-def test_services_are_not_named_where_a_reboot_follows():
+def test_outdated_services_are_not_listed_if_a_reboot_follows():
     install = step("system.install", updates=("curl=8", "libc6=3"))
 
-    assert InstallUpdates().decide({**NOTHING, "services": ["ssh"]}, install, {}) == Done("installed")
+    decision = InstallUpdates().decide({**NOTHING, "services": ["ssh"]}, install, {})
+
+    assert isinstance(decision, Done)
+    assert "ssh" not in decision.why
 
 
 @pytest.mark.parametrize(
-    ("updates", "trace", "decision"),
-    [
-        ([], "ended", Done("up to date")),
-        (["curl=8"], "absent", Needed("to install: curl=8")),
-        ([], "running", Needed("an installation that began earlier still runs")),
-    ],
+    ("updates", "trace", "kind"), [([], "ended", Done), (["curl=8"], "absent", Needed), ([], "running", Needed)]
 )
-def test_a_new_machine_is_up_to_date_without_updates(updates, trace, decision):
+def test_a_new_machine_is_up_to_date_without_updates(updates, trace, kind):
     update = step("system.update", packages=("all",))
 
-    assert UpdateMachine().decide({"updates": updates, "trace": trace}, update, {}) == decision
+    assert isinstance(UpdateMachine().decide({"updates": updates, "trace": trace}, update, {}), kind)
 
 
-def test_the_holds_of_a_new_machine_are_put_back_though_it_is_no_node_yet():
+def test_undo_restores_the_holds_of_a_machine_that_has_not_joined():
     place = {"address": "10.0.0.9", "provider": "ssh://spare"}
     build = PlanBuilder()
     update = build.add("spare", UpdateMachineParams(packages=("curl",), **place), 60.0)

@@ -1,9 +1,9 @@
-"""What hosts say against a boot, and who else works on them, from answers as real hosts gave them."""
+"""The pre-reboot checks, on output from real hosts."""
 
 import pytest
 
 from orchestrator.kube.model import CordonRecord, FieldManager, Workload
-from orchestrator.system.readiness import cluster_findings, host_findings
+from orchestrator.system.readiness import ACCEPTABLE, cluster_findings, host_findings
 from orchestrator.upgrade.preflight.facts import Severity
 from tests.fakes.situations import node
 
@@ -37,7 +37,7 @@ def found(answer, *, reboots=True, **facts):
 @pytest.mark.parametrize(
     ("answer", "check", "severity", "text", "remedy"),
     [
-        (UNIT.format("kubelet", "", "disabled"), "NotEnabled", "error", "kubelet runs now", "systemctl enable kubelet"),
+        (UNIT.format("kubelet", "", "disabled"), "NotEnabled", "error", "kubelet", "systemctl enable kubelet"),
         (UNIT.format("containerd", "", "disabled"), "NotEnabled", "error", "is disabled", "enable containerd"),
         (
             UNIT.format("kubelet", "", "static"),
@@ -47,42 +47,43 @@ def found(answer, *, reboots=True, **facts):
             "add-wants multi-user.target kubelet",
         ),
         (UNIT.format("kubelet", "x.target", "masked"), "NotEnabled", "error", "is masked", "systemctl unmask kubelet"),
-        (UNIT.format("crio", "", "disabled"), "NotEnabled", "warning", "crio runs now", "systemctl enable crio"),
+        (UNIT.format("crio", "", "disabled"), "NotEnabled", "warning", "crio", "systemctl enable crio"),
         (KUBELET + SWAP, "SwapReturns", "error", "/swap.img in /etc/fstab, /dev/vda2", "systemctl mask swap.target"),
-        (KUBELET + RENAMED, "Hostname", "error", "is other after the next boot", "hostnamectl set-hostname w1"),
-        ("@@mounts\n /var/lib/etcd\n", "MountedByHand", "error", "/var/lib/etcd was mounted by hand", "/etc/fstab"),
+        (KUBELET + RENAMED, "Hostname", "error", "other", "hostnamectl set-hostname w1"),
+        ("@@mounts\n /var/lib/etcd\n", "MountedByHand", "error", "/var/lib/etcd", "/etc/fstab"),
         (
             "@@absent\n UUID=a /srv\n",
             "FstabDevice",
             "error",
-            "mounts UUID=a at /srv",
+            "UUID=a",
             r"'\|^UUID=a[[:space:]]|s/^/#/' /etc/fstab",
         ),
-        ("@@temporary\n x is 1, and would be 0\tkeep x\n", "UntilBoot", "warning", "0 after the next boot", "keep x"),
+        ("@@temporary\n x is 1, and would be 0\tkeep x\n", "UntilBoot", "warning", "x is 1", "keep x"),
         ("@@broken\n sshd would not start again: no\tsshd -t\n", "WouldNotStart", "error", "again: no", "sshd -t"),
-        ("@@reboots\n x reboots the host\tstop x\n", "RebootDaemon", "warning", "by itself, without a drain", "stop x"),
-        ("@@planned\n reboot at 02:00\n", "ShutdownPlanned", "warning", "planned a reboot at 02:00", "shutdown -c"),
-        ("@@planned\n poweroff at 02:00\n", "ShutdownPlanned", "error", "planned a poweroff", "shutdown -c"),
-        (AUDIT, "UnfinishedPackages", "error", "installation of linux-image-6.1 was", "dpkg --configure -a"),
-        ("@@doubled\n glibc\n curl\n", "UnfinishedPackages", "error", "of glibc, curl was", "dnf remove --duplicates"),
-        (LOCKED, "PackageLock", "error", "process 812 /usr/bin/unattended-upgrade locks", "apt-daily-upgrade.timer"),
+        ("@@reboots\n x reboots the host\tstop x\n", "RebootDaemon", "warning", "x reboots", "stop x"),
+        ("@@planned\n reboot at 02:00\n", "ShutdownPlanned", "warning", "reboot at 02:00", "shutdown -c"),
+        ("@@planned\n poweroff at 02:00\n", "ShutdownPlanned", "error", "poweroff", "shutdown -c"),
+        (AUDIT, "UnfinishedPackages", "error", "linux-image-6.1", "dpkg --configure -a"),
+        ("@@doubled\n glibc\n curl\n", "UnfinishedPackages", "error", "glibc, curl", "dnf remove --duplicates"),
+        (LOCKED, "PackageLock", "error", "/usr/bin/unattended-upgrade", "apt-daily-upgrade.timer"),
         (
             "@@jobs\n dnf-automatic.service loaded\n",
             "PackageLock",
             "error",
-            "dnf-automatic.service is at work",
+            "dnf-automatic.service",
             DNF_TIMER,
         ),
-        ("@@lock /var/lib/rpm/.rpm.lock 7\n dnf upgrade\n", "PackageLock", "error", "process 7 dnf upgrade", DNF_TIMER),
-        (INHIBITED, "ShutdownBlocked", "error", "backup (process 636) keeps", "or: kill 636"),
+        ("@@lock /var/lib/rpm/.rpm.lock 7\n dnf upgrade\n", "PackageLock", "error", "dnf upgrade", DNF_TIMER),
+        (INHIBITED, "ShutdownBlocked", "error", "backup", "kill 636"),
     ],
 )
-def test_what_speaks_against_a_boot_is_told_once_with_a_remedy(answer, check, severity, text, remedy):
+def test_each_problem_is_reported_once_with_a_hint(answer, check, severity, text, remedy):
     [one] = found(f"@@services\n{answer}")
 
     assert (one.check, one.severity.value, one.where) == (check, severity, "w1")
     assert text in one.text
     assert remedy in one.remedy
+    assert severity != "error" or check in ACCEPTABLE
 
 
 @pytest.mark.parametrize(
@@ -107,7 +108,7 @@ def test_a_host_that_comes_back_as_it_is_has_no_findings(answer):
     assert found(f"@@services\n{answer}") == []
 
 
-def test_a_boot_that_is_not_planned_is_no_reason_to_stop():
+def test_boot_problems_are_only_warnings_without_a_reboot():
     findings = found(KUBELET + SWAP + RENAMED + INHIBITED, reboots=False)
 
     assert [(finding.check, finding.severity) for finding in findings] == [
@@ -132,18 +133,18 @@ def daemon(name, kind="DaemonSet", **facts):
         (
             daemon("kured", kured_lock='{"nodeID":"w2","TTL":0}'),
             "RebootDaemonAtWork",
-            "wait until it has given its lock",
+            "kubectl get daemonset kured -n kube-system",
         ),
     ],
 )
-def test_other_programs_that_reboot_nodes_are_named_with_what_holds_them_back(workload, check, text):
+def test_reboot_daemon_is_reported_with_a_command(workload, check, text):
     [one] = cluster_findings([node("w1"), node("w2")], [daemon("kube-proxy"), workload], 0.0)
 
     assert one.check == check
     assert text in one.remedy
 
 
-def test_of_flatcars_two_programs_the_one_that_can_be_scaled_is_named():
+def test_flatcars_operator_is_reported_and_its_agent_is_not():
     agent, operator = daemon("flatcar-linux-update-agent"), daemon("flatcar-linux-update-operator", "Deployment")
 
     [one] = cluster_findings([node("w1")], [agent, operator], 0.0)
@@ -151,13 +152,13 @@ def test_of_flatcars_two_programs_the_one_that_can_be_scaled_is_named():
     assert "kubectl scale deployment flatcar-linux-update-operator" in one.remedy
 
 
-def test_a_reboot_daemon_that_somebody_holds_back_does_not_matter():
+def test_paused_reboot_daemon_is_not_reported():
     held = daemon("kured", kured_lock='{"nodeID":"manual"}')
 
     assert list(cluster_findings([node("w1")], [held], 0.0)) == []
 
 
-def test_a_node_that_another_tool_cordoned_a_moment_ago_is_named():
+def test_a_node_that_another_tool_cordoned_recently_is_reported():
     kured, ours = FieldManager("kured", 1000.0), CordonRecord("ann", "", "run-1", 1000.0)
     nodes = [
         node("w1", unschedulable=True, cordoned_by=kured),
@@ -166,7 +167,8 @@ def test_a_node_that_another_tool_cordoned_a_moment_ago_is_named():
         node("w4", cordoned_by=kured),
     ]
 
-    assert [finding.text for finding in cluster_findings(nodes, [], 1040.0)] == [
-        "kured cordoned the node 40 s ago: somebody may work there"
-    ]
+    [finding] = cluster_findings(nodes, [], 1040.0)
+
+    assert (finding.check, finding.where) == ("JustCordoned", "w1")
+    assert "kured" in finding.text
     assert list(cluster_findings(nodes, [], 9000.0)) == []

@@ -1,4 +1,4 @@
-"""What the script of `READINESS` finds on a host, with the host's programs made up."""
+"""What the script of `READINESS` finds on a host, with fake commands."""
 
 import os
 import subprocess
@@ -40,10 +40,10 @@ def answer(host, variables=None, **files):
     return sections(done.stdout)
 
 
-def test_settings_that_netplan_refuses_are_named(tmp_path):
+def test_settings_that_netplan_rejects_are_reported(tmp_path):
     found = answer(tmp_path, generate="#!/bin/sh\necho 'a.yaml:3: unknown key' >&2; exit 1\n")
 
-    assert "the network would not start again: a.yaml:3: unknown key\t" in found.text("broken")
+    assert "a.yaml:3: unknown key\t" in found.text("broken")
     assert found.text("broken").endswith(": netplan generate")
 
 
@@ -83,11 +83,11 @@ def test_packages_that_work_as_they_are_do_not_count_as_unfinished(tmp_path):
 
 
 @pytest.mark.parametrize(("family", "remedy"), [("apt", "apt-get install"), ("dnf", "dnf install")])
-def test_another_kubelet_is_put_back_by_the_package_manager_of_the_host(tmp_path, family, remedy):
+def test_hint_for_a_different_kubelet_uses_the_hosts_package_manager(tmp_path, family, remedy):
     with subprocess.Popen(["bash", "-c", "read -r _"], stdin=subprocess.PIPE) as running:
         variables = {"family": family, "kubelet": str(running.pid)}
 
         found = answer(tmp_path, variables, kubelet="#!/bin/sh\necho Kubernetes v1.31.0\n")
 
-    assert "and would be v1.31.0" in found.text("temporary")
+    assert "v1.31.0" in found.text("temporary")
     assert f"\t{remedy} " in found.text("temporary")

@@ -1,4 +1,4 @@
-"""The commands that end a host, with everything around them made up."""
+"""The script that reboots a host, with fake commands."""
 
 import json
 import socket
@@ -41,7 +41,7 @@ def rebooted(tmp_path, *, holder, control_plane=True, more=""):
     return done.stdout.splitlines()
 
 
-def test_a_control_plane_gives_its_leadership_back_before_it_reboots(tmp_path):
+def test_a_control_plane_node_releases_its_leases_before_it_reboots(tmp_path):
     assert rebooted(tmp_path, holder=f"{socket.gethostname()}_1b2c") == [
         "systemctl stop kubelet",
         "end kube-scheduler kube-controller-manager",
@@ -64,13 +64,13 @@ def test_a_worker_only_reboots(tmp_path):
     assert rebooted(tmp_path, holder="", control_plane=False) == ["systemctl reboot"]
 
 
-def test_rke2_is_stopped_in_the_place_of_the_kubelet(tmp_path):
+def test_rke2_is_stopped_instead_of_the_kubelet(tmp_path):
     done = rebooted(tmp_path, holder="", more='unit_of() { [ "$1" != rke2 ] || echo rke2-server; }\n')
 
     assert (done[0], done[-2:]) == ("systemctl stop rke2-server", ["stop the API server", "systemctl reboot"])
 
 
-def test_services_give_their_leadership_back_and_start_again_if_the_host_does_not_reboot(tmp_path):
+def test_services_release_their_leases_and_start_again_if_the_host_does_not_reboot(tmp_path):
     services = """
 unit_of() { [ "$1" = rke2 ] || echo "my-$1"; }
 process_of() { echo 7; }

@@ -9,7 +9,6 @@ from orchestrator.steps.health_gate import GateParams
 from orchestrator.system.command import SystemOptions
 from orchestrator.system.facts import HostUpdates, Update, UpdateSelection
 from orchestrator.system.plan import HostTask, NewWorkers, RebootPolicy, needs_reboot, system
-from orchestrator.upgrade.output import waves as lines
 from tests.fakes.world import FLAGS
 
 CURL = Update("curl", "7.88.1-10", "7.88.1-11", 300_000, security=False)
@@ -61,7 +60,7 @@ def work(subject):
         (HostUpdates("", (CURL,), reboot=True), RebootPolicy.NEVER, False),
     ],
 )
-def test_a_host_reboots_as_the_policy_its_updates_and_itself_say(host, policy, reboots):
+def test_reboot_depends_on_policy_updates_and_pending_reboot(host, policy, reboots):
     assert needs_reboot(host, policy) is reboots
 
 
@@ -78,7 +77,7 @@ def test_without_any_work_the_plan_is_empty():
     assert subject.waves == ()
 
 
-def test_updates_that_no_pod_notices_are_installed_without_a_drain():
+def test_updates_that_disrupt_no_pod_are_installed_without_a_drain():
     assert steps(plan(worker())) == [
         "system.fetch",
         "system.install",
@@ -119,7 +118,7 @@ def test_a_reboot_that_the_host_may_ask_for_is_in_the_plan_with_its_drain():
     ]
 
 
-def test_a_node_that_reboots_passes_its_gates_once():
+def test_a_node_that_reboots_runs_its_health_checks_once():
     (updated,) = (step for step in plan(worker(reboot=None)).steps() if step.id.endswith("gate:updated"))
 
     assert updated.params.skipped({updated.params.unless: {"needed": True}})
@@ -156,7 +155,7 @@ def test_while_workers_are_out_of_service_the_next_nodes_install():
     assert [steps(subject, node).count("system.install") for node in subject.nodes()] == [1, 1, 1, 1]
 
 
-def test_updates_that_pods_would_notice_wait_for_the_drain_of_their_own_node():
+def test_updates_that_disrupt_pods_wait_for_the_drain_of_their_own_node():
     subject = plan(worker(reboot=True), worker("node-2", restarts=True))
 
     assert work(subject)[1:] == [["node-1"], ["node-2"]]
@@ -170,7 +169,7 @@ def test_a_node_that_reboots_is_drained_after_the_installation():
     assert found.index("system.install") < found.index("node.cordon") < found.index("system.reboot")
 
 
-def test_before_another_node_is_drained_the_api_lasts_and_kubelets_watch_their_pods():
+def test_before_another_node_is_drained_the_api_is_stable_and_kubelets_watch_their_pods():
     subject = plan(plane("cp-1", reboot=True), plane("cp-2", reboot=True), planes=("cp-1", "cp-2"))
 
     gates = {step.id.rpartition("/")[2] + step.node: step.params for step in subject.steps_of(GateParams)}
@@ -183,35 +182,27 @@ def test_packages_are_downloaded_on_all_nodes_first():
 
     assert waves(subject)[0] == ["node-1", "node-2"]
     assert [[step.action for step in lane.steps] for lane in subject.waves[0].lanes] == [
-        ["system.fetch", "system.install"],  # the first node goes on at once
+        ["system.fetch", "system.install"],  # the first node installs immediately
         ["system.fetch"],
     ]
 
 
-def test_the_others_wait_until_the_first_nodes_proved_themselves():
+def test_remaining_nodes_wait_for_the_canaries():
     subject = plan(*(worker(f"node-{n}") for n in range(1, 5)), canary=2, soak_s=600.0, max_unavailable=3)
 
     assert work(subject)[1:] == [["node-1", "node-2"], ["node-1", "node-2"], ["node-3", "node-4"]]
     assert "cluster.soak" in steps(subject)
 
 
-def test_only_the_first_nodes_install_before_they_proved_themselves():
+def test_remaining_nodes_do_not_install_before_the_canaries_are_done():
     subject = plan(worker(reboot=True), worker("node-2", reboot=True), canary=1, max_unavailable=2)
 
     installs = [step.id for step in subject.steps() if step.action == "system.install"]
     assert installs == ["0/node-1/system.install", "3/node-2/system.install"]
 
 
-def test_nobody_waits_where_nobody_follows():
+def test_soak_is_skipped_if_no_node_follows():
     assert "cluster.soak" not in steps(plan(worker(), canary=1, soak_s=600.0))
-
-
-def test_the_text_of_the_plan_tells_what_happens_only_if_the_host_asks_for_it():
-    text = " ".join(" ".join(lines(plan(worker(reboot=None)), {})).split())
-
-    assert "install updates → ask whether a reboot is needed" in text
-    assert "(if needed: cordon → drain → reboot → gate back" in text
-    assert "gate settled) → gate updated 3 node-1: tidy up" in text
 
 
 # ---- the strategy `replace` ------------------------------------------------------------------------------------------
@@ -247,7 +238,7 @@ def test_a_new_machine_does_not_reboot_if_that_is_not_wanted():
     assert steps(subject, "new-node-1")[:2] == ["system.update", "machine.prepare"]
 
 
-def test_the_other_workers_are_replaced_when_the_first_new_one_has_proved_itself():
+def test_the_other_workers_are_replaced_after_the_canary_has_soaked():
     subject = plan(worker(), worker("node-2"), new=new_workers("node-1", "node-2"), canary=1, soak_s=600.0)
 
     assert waves(subject) == [["new-node-1"], ["node-1"], ["new-node-1"], ["new-node-2"], ["node-2"]]

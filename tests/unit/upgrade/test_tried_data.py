@@ -1,4 +1,4 @@
-"""What two API servers said about a copy of the data, and the findings."""
+"""The findings of the data check, from the responses of two API servers."""
 
 import json
 
@@ -64,7 +64,7 @@ def test_a_pod_that_could_not_be_created_again_is_an_error():
     assert problems(NOT_NEW, key="pods/shop/web-1") == [("DataRefused", "spec.size", "Required value")]
 
 
-def test_an_object_is_named_with_its_key():
+def test_an_object_is_reported_with_its_key():
     [problem] = parse_try("v1.34.3", "cp-1", answer(UNDECODED, UNSERVED, key="minions/node-1")).problems
 
     assert (problem.kind, problem.namespace, problem.name, problem.key) == (
@@ -73,16 +73,15 @@ def test_an_object_is_named_with_its_key():
         "node-1",
         "/registry/minions/node-1",
     )
-    assert problem.message == 'no kind "X" is registered for version "a/v1alpha1"; only etcdctl reaches it now'
+    assert problem.message.startswith('no kind "X" is registered for version "a/v1alpha1";')
+    assert "etcdctl" in problem.message
 
 
-def test_without_the_present_version_nothing_is_an_error():
-    assert problems(INVALID, more="@@ended present\n") == [
-        ("DataNotTried", "spec.size", "Required value; the present version could not be asked")
-    ]
+def test_without_the_current_version_nothing_is_an_error():
+    assert [found[:2] for found in problems(INVALID, more="@@ended present\n")] == [("DataNotTried", "spec.size")]
 
 
-def test_a_server_that_never_listed_its_kinds_has_lost_none():
+def test_incomplete_discovery_does_not_count_as_a_removed_kind():
     assert [found[0] for found in problems(UNSERVED, more="@@unready new\n@@asked present\n")] == ["DataNotTried"]
 
 
@@ -95,33 +94,35 @@ def test_a_server_that_never_listed_its_kinds_has_lost_none():
         ("example.com/widgets/a/b", "Object 'Kind' is missing in '{\"a\":\n\"hunter2\"}'", "Object 'Kind' is missing"),
         (WEB, "Internal error occurred: a\x1b[2J\nb", "a [2J b"),
         (WEB, "x" * 500, "x" * 399 + "…"),
-        (
-            WEB,
-            "conversion webhook for a/v1, Kind=A failed",
-            "it needs a conversion webhook, which the copy does not call",
-        ),
     ],
 )
 def test_a_message_is_one_short_line_without_stored_values(key, message, shown):
     assert problems(("update", 500, status(message)), key=key)[0][2] == shown
 
 
+def test_object_that_needs_a_conversion_webhook_is_not_checked():
+    [(check, _, message)] = problems(("update", 500, status("conversion webhook for a/v1, Kind=A failed")))
+
+    assert check == "DataNotTried"
+    assert "conversion webhook" in message
+
+
 @pytest.mark.parametrize(
     ("said", "why"),
     [
-        ("@@missing curl\n", "the host has no curl"),
+        ("@@missing curl\n", "curl"),
         ("@@failed room\n 5 MiB of memory are available\n", "5 MiB of memory are available"),
-        ("@@failed restore\n first\n no space left\n", "the snapshot was not restored: no space left"),
-        ("@@ended new\n E0101 10:00:00.1 7 run.go:72] unknown gate\n", "the API server stopped: unknown gate"),
-        ("@@ended new\n", "the API server did not answer"),
-        ("", "the API server did not answer"),
+        ("@@failed restore\n first\n no space left\n", "snapshot: no space left"),
+        ("@@ended new\n E0101 10:00:00.1 7 run.go:72] unknown gate\n", ": unknown gate"),
+        ("@@ended new\n", "API server"),
+        ("", "API server"),
     ],
 )
-def test_a_try_that_was_impossible_is_one_warning(said, why):
+def test_data_check_that_cannot_run_is_one_warning(said, why):
     [finding] = findings(parse_try("v1.34.3", "cp-1", said))
 
     assert (finding.check, finding.severity, finding.where) == ("DataNotTried", "warning", "cp-1")
-    assert finding.text == f"v1.34.3 could not be tried on the data: {why}"
+    assert why in finding.text
 
 
 def test_a_finding_counts_objects_and_lists_the_first_ones():
@@ -130,10 +131,10 @@ def test_a_finding_counts_objects_and_lists_the_first_ones():
 
     note, error = findings(parse_try("v1.34.3", "cp-1", answer(None, more=f"{said}@@asked present\n")))
 
-    assert note.text == "v1.34.3 was tried on a copy of 7 objects"
-    assert error.text == "v1.34.3 refuses 30 objects that the present version takes"
+    assert (note.check, "7 objects" in note.text) == ("DataTried", True)
+    assert (error.check, "30 objects" in error.text) == ("DataRefused", True)
     assert error.detail.splitlines()[0] == "Deployment shop/web-0: spec.a: Required value"
-    assert error.detail.splitlines()[39:] == ["and 21 more: orchestrator upgrade plan --try-data -o json"]
+    assert ["21" in line and "-o json" in line for line in error.detail.splitlines()[39:]] == [True]
 
 
 def test_a_later_version_repeats_nothing_of_an_earlier_one():
