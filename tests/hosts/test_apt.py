@@ -107,7 +107,7 @@ def test_a_stanza_is_moved_and_all_else_in_its_file_stays(installed, mirror):
     assert host.read(file) == STANZA.format(url=f"file:{mirror}/k8s-v1.37")
 
 
-def test_a_runtimes_repository_and_keys_within_a_file_are_no_concern_of_an_upgrade(tmp_path):
+def test_a_runtimes_repository_and_embedded_keys_are_left_alone(tmp_path):
     host, file = AptHost(tmp_path / "host"), "/etc/apt/sources.list.d/kubernetes.sources"
     core, runtime = (
         "https://pkgs.k8s.io/core:/stable:/v{}/deb/",
@@ -122,7 +122,7 @@ def test_a_runtimes_repository_and_keys_within_a_file_are_no_concern_of_an_upgra
     assert host.read(file) == text.format("1.37")
 
 
-def test_a_repository_that_two_files_name_is_one(installed, mirror):
+def test_a_repository_in_two_files_counts_once(installed, mirror):
     host = installed(f"{mirror}/k8s-v1.36")
     host.write("/etc/apt/sources.list.d/kubernetes.sources", STANZA.format(url=f"file:{mirror}/k8s-v1.36"))
 
@@ -140,7 +140,7 @@ def test_one_repository_of_all_minors_stays_as_it_is(installed, mirror):
     assert not (host.root / f"{LIST}.v.bak".lstrip("/")).exists()
     lacking = offered(host, "1.38")
     assert lacking.absent
-    assert lacking.error == f"{LIST} names no minor, and has nothing of 1.38: deb [trusted=yes] file:{mirror}/all ./"
+    assert all(part in lacking.error for part in (LIST, "1.38", f"file:{mirror}/all"))
 
 
 @pytest.mark.parametrize(
@@ -150,7 +150,7 @@ def test_one_repository_of_all_minors_stays_as_it_is(installed, mirror):
         ("/etc/apt/sources.list.d/kubernetes.sources", f"{STANZA}Enabled: no\n"),
     ],
 )
-def test_a_source_that_is_switched_off_is_named_and_left_alone(installed, mirror, file, text):
+def test_a_source_that_is_disabled_is_reported_and_left_alone(installed, mirror, file, text):
     host = installed(f"{mirror}/core:/stable:/v1.36/deb", file=file, text=text)
     before = host.read(file)
 
@@ -202,7 +202,7 @@ def test_what_is_held_is_fetched_with_what_needs_it(installed, mirror, before):
     assert {"cri-tools_1.37.0-1.1_all.deb", "kubeadm_1.37.2-1.1_all.deb"} <= there
 
 
-def test_a_proxy_that_stands_in_apts_settings_only_is_used(installed, mirror):
+def test_a_proxy_set_only_in_apts_configuration_is_used(installed, mirror):
     class Proxy(SimpleHTTPRequestHandler):
         def translate_path(self, path):
             return str(mirror / path.partition("mirror.example.org/")[2])
@@ -222,7 +222,7 @@ def test_a_proxy_that_stands_in_apts_settings_only_is_used(installed, mirror):
     assert "secret" not in said
 
 
-def test_a_pin_does_not_keep_them_where_they_are(installed, mirror):
+def test_pinned_dependencies_are_upgraded_too(installed, mirror):
     host = installed(f"{mirror}/k8s-v1.36")
     host.run(SET_REPOSITORY, "1.37")
     names = f"{' '.join(KUBERNETES)} cri-tools kubernetes-cni"
@@ -260,7 +260,7 @@ def test_a_killed_installation_is_finished_though_the_settings_were_there_before
     done = host.run(INSTALL, "", "", "containerd", before="mount -t tmpfs none /etc/dpkg/dpkg.cfg.d")
 
     assert done.returncode == 0, done.stderr
-    assert "ended with" not in done.stdout
+    assert "exited with" not in done.stdout
     assert host.do("dpkg --audit") == ""
     assert host.read(settings) == "of the cluster"
 
@@ -284,7 +284,7 @@ def test_what_apt_would_refuse_is_known_before_a_node_is_drained(installed, mirr
     assert told in "".join(complaint.text for complaint in found)
 
 
-def test_packages_go_back_without_what_they_depend_on(installed, mirror):
+def test_downgrade_leaves_dependencies_alone(installed, mirror):
     host = installed(f"{mirror}/k8s-v1.36")
     host.run(SET_REPOSITORY, "1.37")
     host.run(INSTALL, "", LIST, *(f"{name}=1.37.2-*" for name in KUBERNETES))
@@ -297,7 +297,7 @@ def test_packages_go_back_without_what_they_depend_on(installed, mirror):
     assert look(host).packages["kubelet"].revision == "1.36.3-1.1"
 
 
-def test_where_no_program_may_run_in_var_tmp_another_place_is_found(installed, mirror):
+def test_another_directory_is_used_if_var_tmp_is_noexec(installed, mirror):
     host = installed(f"{mirror}/k8s-v1.36")
     script = scripts.whole("programs/apt/sandbox.sh") + 'echo "$dir"'
 

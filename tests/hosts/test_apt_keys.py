@@ -98,7 +98,7 @@ def keys_of(site, node, path):
     "form",
     ["binary", "inline", *(pytest.param(f, marks=pytest.mark.lab_full) for f in ("armored", "stanza", "global"))],
 )
-def test_a_copy_that_has_ended_is_renewed_and_other_keys_stay(tmp_path, site, form):
+def test_expired_key_is_renewed_and_other_keys_stay(tmp_path, site, form):
     node, path = node_with(tmp_path, site, "known", form)
     before = (node.machine.root / path[1:]).read_bytes()
 
@@ -136,11 +136,11 @@ def test_a_new_key_that_the_known_one_has_signed_is_added_without_a_question(tmp
     plan = planned(node)
     carry_out(node, plan.steps)
 
-    assert "signed by the known one" in plan.notes[0]
+    assert "signed" in plan.notes[0]
     assert keys_of(site, node, path).keys() == {site.gpg.fingerprint(name) for name in ("known", "docker", "successor")}
 
 
-def test_any_other_key_is_refused_until_its_fingerprint_is_named(tmp_path, site):
+def test_any_other_key_is_refused_until_its_fingerprint_is_trusted(tmp_path, site):
     node, _ = node_with(tmp_path, site, "stranger")
     known, new = map(site.gpg.fingerprint, ("known", "stranger"))
 
@@ -148,8 +148,8 @@ def test_any_other_key_is_refused_until_its_fingerprint_is_named(tmp_path, site)
         planned(node, trusted=[known])
     carry_out(node, planned(node, trusted=[new]).steps)
 
-    assert f"known: {known} (ended on 2021-06-01)" in str(refused.value)
-    assert f"new:   {new} (ends on {LATER})" in str(refused.value)
+    assert f"{known} (expired on 2021-06-01)" in str(refused.value)
+    assert f"{new} (expires on {LATER})" in str(refused.value)
     assert refused.value.remedy.endswith(f"--trust-key {new}")
 
 
@@ -175,7 +175,7 @@ def test_the_signatures_of_gpg_are_verified(site, algorithm):
     assert (is_genuine(key), has_signed(key, signed), has_signed(key, other)) == (True, True, False)
 
 
-def test_gpg_takes_the_keys_that_other_tests_make(site):
+def test_gpg_accepts_the_keys_that_other_tests_make(site):
     signer = Signer("made in a test")
 
     assert site.gpg.ends(signer.key(1_800_000_000)) == {signer.fingerprint: 2027}

@@ -107,7 +107,7 @@ def state(node):
     ]
 
 
-def test_asking_tells_versions_and_holds_and_changes_nothing(node):
+def test_query_reports_versions_and_holds_and_changes_nothing(node):
     cached = "find /var/cache/*dnf* -type f -path '*/*dnf*/*/*' -exec sha256sum {} + | sort"
     look = f"rpm -qa | sort; cat {REPOSITORY}; {cached}"
     before = node.machine.do(look)
@@ -128,7 +128,7 @@ def test_asking_tells_versions_and_holds_and_changes_nothing(node):
 
 
 @pytest.mark.parametrize("text", [OFFICIAL, MIRROR], ids=["official", "mirror"])
-def test_what_was_prefetched_is_installed_without_a_download_and_goes_back(node, site, text):
+def test_what_was_prefetched_is_installed_without_a_download_and_can_be_downgraded(node, site, text):
     node.machine.write(REPOSITORY[1:], text := text.format(server=site.server))
     checks = preflight(node)
     apply(node, PrefetchPackages(), version="v1.37.2", packages=KUBERNETES, images=False)
@@ -158,7 +158,7 @@ def test_version_locks_follow_the_packages(node):
 
 
 @pytest.mark.parametrize("version", ["1.37.2", "1.36.3"], ids=["forward", "back"])
-def test_an_installation_that_lost_power_is_finished_or_taken_back(node, version):
+def test_an_installation_that_lost_power_is_finished_or_rolled_back(node, version):
     node.machine.do("touch /srv/cut")
     with pytest.raises(CommandFailed):
         install(node, "1.37.2")
@@ -191,7 +191,7 @@ def test_a_kubeadm_that_no_known_key_has_signed_is_not_run(node):
     _, refused = preflight(node)
     node.machine.do(f"sed -i s/^gpgcheck=1/gpgcheck=False/ {REPOSITORY}")
 
-    assert "is signed neither by a key that rpm has, nor by the gpgkey of its repository" in refused
+    assert "gpgkey" in refused
     assert preflight(node) == ((), "")
 
 

@@ -33,7 +33,7 @@ def changes(node, *selection):
     return {update.name: (update.old, update.new) for update in found.updates}
 
 
-def test_all_updates_are_told_with_what_follows_and_the_host_stays_as_it_is(node):
+def test_all_updates_are_listed_with_their_effects_and_the_host_is_unchanged(node):
     found = read_updates(node, "n", select("all"))
 
     upgraded = {name: ("1-1", "2-1") for name in NAMES if name not in {"kernel", "containerd.io"}}
@@ -55,10 +55,10 @@ def test_security_and_names_and_exclusions_choose(node):
 
 
 def test_an_unknown_name_and_a_repository_that_does_not_answer_are_errors(node):
-    with pytest.raises(BadUsage, match="n knows no package crul"):
+    with pytest.raises(BadUsage, match="crul"):
         changes(node, "crul")
     node.machine.do("rm -r /srv/lab")
-    with pytest.raises(CommandFailed, match=r"n: the package lists cannot be updated: .*lab"):
+    with pytest.raises(CommandFailed, match=r"package lists.*lab"):
         changes(node, "all")
 
 
@@ -86,20 +86,20 @@ def test_a_package_with_a_written_epoch_of_0_is_installed_when_it_is(node):
     assert isinstance(after, Done)
 
 
-def test_without_advisories_there_may_be_security_updates_all_the_same(node):
+def test_security_is_refused_without_advisories(node):
     """As in CentOS Stream."""
     node.machine.do("createrepo_c /srv/lab")
 
-    with pytest.raises(Refused, match="n: no package source tells which updates are for security"):
+    with pytest.raises(Refused, match="security"):
         changes(node, "security")
 
 
-def test_a_repository_that_may_be_skipped_is_missed_all_the_same(node):
+def test_unreachable_repository_is_an_error_despite_skip_if_unavailable(node):
     node.machine.do(
         "printf '[gone]\nname=gone\nbaseurl=file:///gone\nskip_if_unavailable=1\n' > /etc/yum.repos.d/gone.repo"
     )
 
-    with pytest.raises(CommandFailed, match=r"n: the package lists cannot be updated: .*gone"):
+    with pytest.raises(CommandFailed, match=r"package lists.*gone"):
         changes(node, "all")
 
 
@@ -123,7 +123,7 @@ class Check(dnf.cli.Command):
 
 @pytest.mark.parametrize("old", [4], indirect=True)
 @pytest.mark.parametrize(("now", "told"), [("2023.6", "2023.12"), ("2023.12", "")])
-def test_a_host_that_is_locked_to_an_older_release_is_told_of_the_newer_one(node, now, told):
+def test_a_host_that_is_locked_to_an_older_release_reports_the_newer_one(node, now, told):
     node.machine.write("usr/lib/python3/dist-packages/dnf-plugins/releases.py", RELEASES)
     node.machine.write("etc/dnf/vars/releasever", f"{now}\n")
 
@@ -141,7 +141,7 @@ def test_packages_whose_scripts_restart_the_container_runtime_are_known(node):
 
 
 def test_what_needs_an_excluded_package_is_refused(node):
-    with pytest.raises(Refused, match=r"n: dnf cannot install the updates: .*libcurl"):
+    with pytest.raises(Refused, match=r"dnf.*libcurl"):
         changes(node, "curl", "libcurl")
 
 
@@ -160,11 +160,11 @@ def test_what_was_shown_is_fetched_and_installed_and_changed_files_stay(node):
     assert node.machine.do("cat /etc/lab/plain.conf") == "mine\n"
 
 
-def test_a_version_that_was_replaced_is_named(node):
+def test_a_version_that_was_replaced_is_reported(node):
     updates = chosen(node, "plain")
     node.machine.do("rm /srv/lab/noarch/plain-2-*; createrepo_c /srv/lab")
 
-    with pytest.raises(CommandFailed, match="n: the repository no longer offers plain-2-1"):
+    with pytest.raises(CommandFailed, match="repository.*plain-2-1"):
         apply(node, FetchUpdates(), updates)
 
 

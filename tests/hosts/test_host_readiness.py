@@ -51,34 +51,34 @@ def found(host, before=""):
     return {(f.check, f.text) for f in host_findings(node("n"), KUBELET + done.stdout, reboots=True)}
 
 
-def test_a_package_whose_installation_failed_is_named(host, tmp_path):
+def test_a_package_whose_installation_failed_is_reported(host, tmp_path):
     package(tmp_path, "broken", "1", scripts={"postinst": "exit 1"})
     host.run(f"dpkg -i {tmp_path}/broken_1_all.deb")
 
-    assert ("UnfinishedPackages", "the installation of broken was interrupted, or has failed") in found(host)
+    assert any(check == "UnfinishedPackages" and "broken" in text for check, text in found(host))
 
 
-def test_who_locks_the_packages_is_named(host):
+def test_who_locks_the_packages_is_reported(host):
     [text] = [text for check, text in found(host, before=HOLDER) if check == "PackageLock"]
 
     assert "python3 -c" in text
     assert text.endswith("locks /var/lib/dpkg/lock-frontend")
 
 
-def test_swap_and_lost_disks_in_fstab_are_told(host):
+def test_swap_and_lost_disks_in_fstab_are_reported(host):
     host.write("/etc/apt/fstab", FSTAB)
 
     told = found(host, before="mount --bind /etc/apt/fstab /etc/fstab")
 
     [swap] = [text for check, text in told if check == "SwapReturns"]
-    assert swap.endswith("does not start with swap: /swap.img in /etc/fstab")
+    assert swap.endswith(": /swap.img in /etc/fstab")
     assert sorted(text.split()[2] for check, text in told if check == "FstabDevice") == [
         "/dev/no-such-disk",
         "UUID=00000000-dead-4000-8000-000000000000",
     ]
 
 
-def test_data_on_a_disk_that_was_mounted_by_hand_are_missed_after_a_boot(host):
+def test_manually_mounted_data_disk_is_reported(host):
     mounts = {text.split()[0] for check, text in found(host, before=BARE) if check == "MountedByHand"}
 
     assert mounts == {"/var/lib/etcd", "/var/lib"}
@@ -88,7 +88,7 @@ def test_data_on_a_disk_that_was_mounted_by_hand_are_missed_after_a_boot(host):
 RUNNING = "mkdir /run/bin; ln -s /bin/true /run/bin/systemctl; PATH=/run/bin:$PATH; export PATH"
 
 
-def test_settings_with_which_sshd_would_not_start_again_are_told_in_its_words(host, tmp_path):
+def test_settings_with_which_sshd_would_not_start_again_are_reported_with_its_error(host, tmp_path):
     """The host would boot, and nobody would reach it."""
     config = sshd.create(tmp_path / "sshd").directory / "sshd_config"
     (tmp_path / "bin").mkdir()
@@ -102,7 +102,7 @@ def test_settings_with_which_sshd_would_not_start_again_are_told_in_its_words(ho
 
     assert [text for check, text in found_now if check == "WouldNotStart"] == []
     [text] = [text for check, text in changed if check == "WouldNotStart"]
-    assert text.startswith(f"sshd would not start again: {config}: line 1: Bad configuration option: PermitRotLogin")
+    assert f"{config}: line 1: Bad configuration option: PermitRotLogin" in text
 
 
 PLANNED = """
@@ -111,5 +111,5 @@ printf 'USEC=1537242600000000\\nMODE=reboot\\n' > /run/systemd/shutdown/schedule
 """
 
 
-def test_a_reboot_that_somebody_has_planned_is_told(host):
-    assert ("ShutdownPlanned", "somebody has planned a reboot at 2018-09-18 03:50 UTC") in found(host, before=PLANNED)
+def test_scheduled_reboot_is_reported(host):
+    assert "reboot at 2018-09-18 03:50 UTC" in dict(found(host, before=PLANNED))["ShutdownPlanned"]

@@ -70,7 +70,7 @@ def test_a_worker_follows_its_control_plane(tmp_path):
         site.real.ssh(worker, f"sed -i s/v1.34/v1.33/ {REPOSITORY} && {older} && systemctl restart kubelet")
         until("the old kubelet", lambda: site.kubelets()[worker][0] == f"v{OLD}")
 
-        site.command("upgrade", "apply", "--to", NEW, "--nodes", worker, "--yes", "--ssh", timeout_s=PATIENCE_S)
+        site.command("upgrade", "apply", "--to", NEW, worker, "--yes", "--ssh", timeout_s=PATIENCE_S)
 
         assert look(site, worker) == at(NEW)
         assert site.kubelets()[worker] == (f"v{NEW}", False)
@@ -95,7 +95,7 @@ class TestOneClusterThroughItsLife:
             until("the join", lambda: f"{new}: join the cluster\n" in command.stderr or adding.poll() is not None, 300)
             assert adding.poll() is None, command.stderr
             kill(adding)
-            command("release", "last", timeout_s=300)
+            command("undo", "last", timeout_s=300)
             released = real.ssh(new, BARE)
 
             command(*add, timeout_s=PATIENCE_S)
@@ -110,7 +110,7 @@ class TestOneClusterThroughItsLife:
 
     def test_a_control_plane_is_upgraded_and_rolled_back(self, site):
         with watched(site, by=site.workers[0]) as (client, _):
-            site.command(*APPLY, "--nodes", site.plane, timeout_s=PATIENCE_S)
+            site.command(*APPLY, site.plane, timeout_s=PATIENCE_S)
             upgraded = look(site, site.plane)
             # Data that go back take the run's own lease with them: it may have to resume.
             for words in (("upgrade", "rollback", site.plane, "--yes"), *[RESUME] * 3):
@@ -153,7 +153,7 @@ class TestOneClusterThroughItsLife:
 
 
 @pytest.mark.parametrize("packages", ["dnf", "none"])
-def test_a_machine_gets_plain_programs_and_is_put_back_and_then_replaces_a_worker(tmp_path, packages):
+def test_a_machine_gets_unpackaged_binaries_and_is_put_back_and_then_replaces_a_worker(tmp_path, packages):
     """The cluster has packages, or has none. A machine beside the second kind has apt."""
     files = ("--files", str(releasefiles.directory([OLD, NEW])))
     with (
@@ -167,7 +167,7 @@ def test_a_machine_gets_plain_programs_and_is_put_back_and_then_replaces_a_worke
         assert adding.poll() is None, command.stderr
         kill(adding)
         joined = site.kubelets()[new][0]
-        command("release", "last", timeout_s=300)
+        command("undo", "last", timeout_s=300)
         released = real.ssh(new, BARE)
 
         replace = ("--strategy", "replace", "--machines", new, *(files if packages == "none" else ()))

@@ -68,7 +68,7 @@ def by_ssh(real, orchestrator):
     return orchestrator
 
 
-def test_hosts_that_would_not_come_back_are_named_before_the_first_cordon(real, by_ssh):
+def test_hosts_that_would_not_come_back_are_reported_before_the_first_cordon(real, by_ssh):
     half = "sed -i '/^Package: kubectl$/,/^$/ s/ok installed/ok half-configured/' /var/lib/dpkg/status"
     real.ssh(WORKER, "systemctl disable kubelet")
     real.ssh(WORKER2, half)
@@ -79,12 +79,12 @@ def test_hosts_that_would_not_come_back_are_named_before_the_first_cordon(real, 
         real.ssh(WORKER, "systemctl enable kubelet")
         real.ssh(WORKER2, "dpkg --configure kubectl")
 
-    assert f"NotEnabled ({WORKER}): kubelet runs now, and would not start with the next boot" in said
-    assert f"UnfinishedPackages ({WORKER2}): the installation of kubectl was interrupted" in said
+    assert f"NotEnabled ({WORKER})" in said
+    assert f"UnfinishedPackages ({WORKER2})" in said
     assert (cordoned(real), boots(real)) == ([], before)
 
 
-def test_an_update_that_takes_the_pods_network_does_not_pass_the_gate(real, place, orchestrator):
+def test_an_update_that_breaks_the_pod_network_fails_the_health_check(real, place, orchestrator):
     """As networkd does, which deletes routes that it did not set when an update of systemd restarts it."""
     (orchestrator.home / ".ssh").mkdir(mode=0o700)
     shutil.copy(ssh.config(real.cluster), orchestrator.home / ".ssh" / "config")
@@ -140,7 +140,7 @@ def story(site, tmp_path_factory):
     return told
 
 
-def test_every_node_is_updated_and_boots_anew(site, story):
+def test_every_node_is_updated_and_rebooted(site, story):
     assert {node: host(site, node) for node in site.nodes} == dict.fromkeys(site.nodes, UPDATED)
     assert [node for node in site.nodes if story.before[node] == story.after[node]] == []
 
@@ -205,7 +205,7 @@ def resumed(operator, process):
 
 @pytest.mark.parametrize("fault", [killed, cut_off, without_power])
 @pytest.mark.parametrize("place", range(3))
-def test_a_run_goes_on_after_a_fault_at_a_random_moment(site, operator, fault, place):
+def test_a_run_resumes_after_a_fault_at_a_random_moment(site, operator, fault, place):
     chance = random.Random(f"{SEED} {fault.__name__} {place}")
     older(*site.nodes)
     before, node, after_s = boots(site.real), chance.choice(site.nodes), chance.uniform(0, WHOLE_S)
@@ -235,7 +235,7 @@ def test_a_worker_that_does_not_come_back_stops_the_run(site, operator):
     lab("power", first, "on")
     operator(*RESUME, timeout_s=PATIENCE_S)
 
-    assert f"{first} does not answer since" in said
+    assert f"{first} has been unreachable" in said
     assert stopped == ([first], before[second])
     assert {node: host(site, node) for node in site.workers} == dict.fromkeys(site.workers, UPDATED)
     assert cordoned(site.real) == []

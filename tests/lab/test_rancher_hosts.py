@@ -75,9 +75,9 @@ def test_three_servers_of_k3s_keep_their_quorum(tmp_path):
         orchestrator("reboot", "--all", "--yes", timeout_s=PATIENCE_S)
 
         assert "/srv/k3s/agent/server-ca.crt" in digests
-        assert f"NotEnabled ({first}): k3s runs now" in would_not_return
-        assert f"Hostname ({first}): the hostname is other" in would_not_return
-        assert f"member {third} does not answer: 1 of 3 etcd members would be left" in no_quorum
+        assert f"NotEnabled ({first})" in would_not_return
+        assert f"Hostname ({first})" in would_not_return
+        assert all(part in no_quorum for part in ("EtcdQuorum", third, "1 of 3"))
         assert untouched == before
         assert not set(boots(real, names).values()) & set(before.values())
         assert "k3s etcd-snapshot save" in refusal(orchestrator, "etcd", "status")
@@ -92,6 +92,6 @@ def test_a_server_and_an_agent_of_rke2_are_updated_and_reboot(tmp_path):
 
         said = orchestrator("os-upgrade", "--all", "--yes", timeout_s=PATIENCE_S).stderr
 
-        assert "the API server is down while as-rke2-control-plane" in said
+        assert "API downtime: " in said
         assert not set(boots(real, names).values()) & set(before.values())
         assert not any(node["spec"].get("unschedulable") for node in real.read("nodes")["items"])

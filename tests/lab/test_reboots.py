@@ -49,7 +49,7 @@ def test_a_full_node_comes_back_with_its_pods_and_they_reach_the_others(real, fu
     started = monotonic()
 
     seconds = real.reboot(full)
-    until("its pods to start anew", lambda: sum(map(starts, place.pods().values())) == MANY + 1)
+    until("its pods to restart", lambda: sum(map(starts, place.pods().values())) == MANY + 1)
     place.until_ready(MANY + 2)
 
     told(record_property, "full node, reboot to Ready", seconds)

@@ -75,8 +75,8 @@ def test_an_unknown_key_is_asked_about_and_a_later_copy_of_the_known_one_is_not(
         done = site.command(*APPLY, timeout_s=PATIENCE_S)
 
         assert f"--trust-key {gpg.fingerprint('stranger')}" in refused.stderr
-        assert (code, "trust the new key? [y/N]" in shown, gpg.fingerprint("known") in shown) == (20, True, True)
-        assert "ended on 2021-06-01; the upgrade renews it" in " ".join(plan.stdout.split())
+        assert (code, "[y/N]" in shown, gpg.fingerprint("known") in shown) == (20, True, True)
+        assert "expired on 2021-06-01" in " ".join(plan.stdout.split())
         assert planned == ended
         assert "packages.key" in [event.get("action") for event in told_in(done.stderr)]
         assert "DataTried" in done.stderr

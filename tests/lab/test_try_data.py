@@ -10,12 +10,12 @@ from tests.lab.upgrading import Site
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
 
-def test_what_the_next_version_cannot_read_or_refuses_is_named_and_nothing_else(real, tmp_path):
+def test_what_the_next_version_cannot_read_or_refuses_is_reported_and_nothing_else(real, tmp_path):
     run = Site(real, Access(real.cluster), None).operator(tmp_path)
     objects = (planted.DEVICE_CLASS, planted.RAW_DISK, planted.AUTOSCALER)
 
     with planted.planting(real, CONTROL_PLANE, objects):
-        plan = run.json("upgrade", "plan", "--try-data", "--nodes", CONTROL_PLANE, "--ssh", code=20)
+        plan = run.json("upgrade", "plan", "--try-data", CONTROL_PLANE, "--ssh", code=20)
 
     [tried] = plan["triedData"]
     planted.check_named(tried, objects)

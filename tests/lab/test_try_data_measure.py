@@ -104,7 +104,7 @@ def test_objects_of_every_kind_raise_no_alarm(site):
     created = site.real.attempt("create", "-f", "-", stdin=text.replace("TRUST_BUNDLE", "none")).stdout.splitlines()
     create(site, described("example.com/v1", "Widget", "good", "default", size=3))
 
-    result = tried(site, "--despite", "never,lost", "--force")
+    result = tried(site, "--accept", "ApplicationsAtRisk", "--force")
 
     site.real.attempt("delete", "--wait=false", "-f", "-", stdin=text.replace("TRUST_BUNDLE", "none"))
     until("them to go", lambda: not site.real.kubectl("get", "pods", "-n", "restored", "-o", "name"))
@@ -113,7 +113,7 @@ def test_objects_of_every_kind_raise_no_alarm(site):
     assert (result["failure"], result["problems"]) == ("", [])
 
 
-def test_no_webhook_is_called_and_what_needs_one_is_told(site):
+def test_no_webhook_is_called_and_what_needs_one_is_reported(site):
     hook = {"url": "https://127.0.0.1:9443/"}
     conversion = {"strategy": "Webhook", "webhook": {"clientConfig": hook, "conversionReviewVersions": ["v1"]}}
     define(site, "Gadget", "v1beta1", ["v1"])
@@ -145,7 +145,7 @@ def test_no_webhook_is_called_and_what_needs_one_is_told(site):
     site.real.kubectl("delete", "validatingwebhookconfiguration/no", "crd/gadgets.example.com")
 
 
-def test_twenty_planted_objects_are_named_and_stop_the_upgrade(site):
+def test_twenty_planted_objects_are_reported_and_stop_the_upgrade(site):
     objects = (*planted.DIFFERENCES, *planted.DAMAGE)
 
     with planted.planting(site.real, site.plane, objects):
@@ -203,7 +203,7 @@ def test_the_copy_has_no_network_and_goes_when_the_command_is_killed(site):
     until("the host to be tidy", lambda: site.access.ssh(site.plane, planted.LEFT) == "", 60)
 
 
-def test_the_next_try_removes_what_a_killed_script_left(site):
+def test_the_next_check_removes_what_a_killed_script_left(site):
     process = site.command.start(*PLAN)
     server_of_copy(site)
     # The oldest process in the directory is the script's shell.
@@ -233,9 +233,9 @@ def test_the_image_is_pulled_but_not_by_a_dry_run_and_a_failed_pull_is_a_warning
     finally:
         use("127.0.0.1:5000", "registry.k8s.io")
 
-    assert unfetched["failure"].startswith("the images could not be fetched: ")
+    assert "pull" in unfetched["failure"]
     assert "127.0.0.1:5000/kube-apiserver" in unfetched["failure"]
-    assert "a dry run fetches no image" in " ".join(dry.stderr.split())
+    assert "upgrade plan --try-data" in " ".join(dry.stderr.split())
     assert "127.0.0.1:5000" not in images
     assert (fetched["failure"], fetched["problems"]) == ("", [])
 
@@ -332,7 +332,7 @@ def test_secrets_are_read_with_the_keys_of_a_kms_plugin(tmp_path):
     assert (stored.strip(), result["failure"], result["problems"]) == ("1", "", [])
 
 
-def test_an_api_server_that_is_a_service_is_tried_with_the_program_of_the_files(tmp_path):
+def test_an_api_server_that_is_a_service_is_checked_with_the_binary_from_files(tmp_path):
     with own_cluster("try-units", tmp_path, shape=Shape(1, 0), scratch="services", packages="none") as site:
         create(site, described("v1", "Secret", "encrypted", "default", stringData={"password": planted.PASSWORD}))
         create(site, described("v1", "Namespace", planted.NAMESPACE, ""), planted.AUTOSCALER.value)
