@@ -193,7 +193,10 @@ def _upgrade(to: str, flags: Sequence[str]) -> list[Task]:
 
 def _playbook(what: str, to: str, flags: Sequence[str] | None, variables: Sequence[str]) -> Sequence[Task]:
     if to or flags:
-        raise BadUsage("--to and flags after `--` only apply to `rehearse upgrade`", remedy="set playbook variables with -e NAME=VALUE")
+        raise BadUsage(
+            "--to and flags after `--` only apply to `rehearse upgrade`",
+            remedy="set playbook variables with -e NAME=VALUE",
+        )
     playbook, words = read_playbook(playbook_path(what), given_variables(variables))
     return [
         spelled_out(root_command(), task, words[number]) if task.command else task

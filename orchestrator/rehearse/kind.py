@@ -63,7 +63,9 @@ class KindCluster:
                 raise _failed(
                     pulled, f"cannot pull {image}", "fix the error above, or use a mirror with --node-image IMAGE"
                 )
-        raise CommandFailed(f"kind has no node image for Kubernetes {version}", remedy="pass one with --node-image IMAGE")
+        raise CommandFailed(
+            f"kind has no node image for Kubernetes {version}", remedy="pass one with --node-image IMAGE"
+        )
 
     def create(self, roles: Sequence[str], image: str) -> None:
         """Create the cluster, replacing any that an earlier rehearsal left behind."""
@@ -97,9 +99,7 @@ class KindCluster:
                 more = f"sudo sysctl fs.inotify.max_user_instances={_ENOUGH_WATCHES}"
                 found.append(f"this machine allows too few inotify instances for several nodes: {more}")
         if cgroups.exists() and not (cgroups / "cgroup.controllers").exists():
-            found.append(
-                "this machine uses cgroup v1, on which kubelet 1.35 and later does not start; use cgroup v2"
-            )
+            found.append("this machine uses cgroup v1, on which kubelet 1.35 and later does not start; use cgroup v2")
         return found
 
     def delete(self) -> None:

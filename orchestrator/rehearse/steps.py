@@ -26,6 +26,13 @@ BINARIES = frozenset({"files", "binaries"})
 #: Flags that take a backup destination, and the commands for which they do.
 DESTINATIONS = ("to", "from")
 _USE_BACKUPS = ("etcd ", "resources ", "cluster ")
+#: The commands that never run on the copy, and why.
+_NOT_ON_COPY = {
+    **dict.fromkeys(("hosts check", "hosts trust", "node add"), "it connects to real hosts over SSH"),
+    **dict.fromkeys(("node lost", "node found"), "the copy has no lost nodes"),
+    **dict.fromkeys(("os-upgrade", "reboot"), "the copy's nodes are containers, without your hosts' packages"),
+    "etcd cleanup": "it refers to a run on the real cluster",
+}
 _WORD = re.compile(r"[\w.-]+")
 
 
@@ -77,14 +84,12 @@ def _why_left_out(task: Task, names: Mapping[str, str]) -> str:
     """Return why a step cannot run on the copy, or ""."""
     if task.shell:
         return "it runs a shell command"
-    if task.command.startswith(("hosts ", "node add")):
-        return "it connects to real hosts over SSH"
-    if task.command in ("node lost", "node found"):
-        return "the copy has no lost nodes"
-    if task.command in ("os-upgrade", "reboot"):
-        return "the copy's nodes are containers, without your hosts' packages"
-    if task.command == "etcd cleanup" or "confirm" in task.flags:
-        return "it refers to a run on the real cluster"
+    if "confirm" in task.flags:  # the old spelling of `etcd cleanup`
+        return _NOT_ON_COPY["etcd cleanup"]
+    return _NOT_ON_COPY.get(task.command) or _why_uses_real_backup(task, names)
+
+
+def _why_uses_real_backup(task: Task, names: Mapping[str, str]) -> str:
     arguments = [value.text for value in task.flags.get("", ())]
     # The copy would get the real nodes with their addresses, and the real workloads with their Secrets.
     if task.command in ("etcd restore", "resources restore") and (arguments != ["last"] or "onto" in task.flags):

@@ -34,7 +34,7 @@ from orchestrator.system.plan import RebootPolicy
 from orchestrator.system.readiness import ACCEPTABLE
 from orchestrator.system.reboot_steps import RebootParams
 from orchestrator.text import names
-from orchestrator.upgrade.output import durations, estimate_s, accept_flags, finding_list, findings_text, refusal
+from orchestrator.upgrade.output import durations, finding_list, findings_text, refusal
 from orchestrator.upgrade.preflight import all_checks
 
 _UPDATES, _STRATEGY = "Updates", "Strategy"
@@ -149,7 +149,9 @@ def os_upgrade(
     new = read_machines(machines, hook_timeout)
     check_machines(new, updates.strategy, hooks=False)
     if files and not new:
-        raise BadUsage("--files only applies to new machines", remedy="remove it, or add --machines or --create-machine")
+        raise BadUsage(
+            "--files only applies to new machines", remedy="remove it, or add --machines or --create-machine"
+        )
     hosts = maintenance.HostOptions(selection=select(updates.packages, updates.exclude), policy=updates.reboot)
     strategy = _Strategy(updates.strategy, new, tuple(files or ()))
     _carry_out(selection, hosts, strategy, flags=flags, drains=drains, common=common)
@@ -232,7 +234,7 @@ def _carry_out(
     prepared = maintenance.prepare(app, options, log)
     if unaccepted := all_checks.unaccepted(prepared.findings, accept):
         why, remedy = refusal(unaccepted, "the OS upgrade" if updates else "the reboot")
-        raise Refused(why, remedy=remedy, with_flags=accept_flags(unaccepted))
+        raise Refused(why, remedy=remedy, with_flags=())
     took = durations(run for previous in ("upgrade", "os-upgrade", "reboot") for run in runs.durations(previous))
     if app.settings.verbose or app.settings.dry_run is not DryRun.NONE:
         log(report.text(prepared.work, took))
@@ -243,7 +245,7 @@ def _carry_out(
         log(findings)
     if prepared.why:
         log(f"Using strategy {prepared.strategy}: {prepared.why}")
-    summary = report.confirmation(prepared, options, app.cluster_label, took, estimate_s(prepared.plan, took))
+    summary = report.confirmation(prepared, options, app.cluster_label, took, 0.0)
     outcome = perform.run_plan(app, prepared.plan, summary=summary, metadata=metadata)
     more = {"hosts": report.document(prepared.work), "findings": finding_list(prepared.findings, accept)}
     done = "updated" if updates else "rebooted"

@@ -36,7 +36,7 @@ from orchestrator.system.containers import find_unbootable
 from orchestrator.system.facts import HostUpdates, UpdateSelection
 from orchestrator.system.package_steps import read_updates
 from orchestrator.system.plan import HostTask, NewWorkers, RebootPolicy
-from orchestrator.system.readiness import BUSY_WAIT_S, TRANSIENT, READINESS, cluster_findings, host_findings
+from orchestrator.system.readiness import BUSY_WAIT_S, READINESS, TRANSIENT, cluster_findings, host_findings
 from orchestrator.system.servers import only_servers, quorum_findings
 from orchestrator.text import names
 from orchestrator.upgrade.preflight.facts import Finding

@@ -168,7 +168,9 @@ def parse_updates(node: str, answer: str) -> HostUpdates:
 
 def _check_known(node: str, absent: list[str]) -> None:
     if absent:
-        raise BadUsage(f"{node}: unknown package {', '.join(absent)}", remedy="check the names in --packages and --exclude")
+        raise BadUsage(
+            f"{node}: unknown package {', '.join(absent)}", remedy="check the names in --packages and --exclude"
+        )
 
 
 def _check_space(node: str, parts: Sections, updates: Iterable[Update]) -> None:
@@ -264,7 +266,7 @@ def _parse_apt(node: str, parts: Sections) -> tuple[tuple[Update, ...], tuple[st
         why = simulated.text.rpartition("unmet dependencies:")[2]
         raise Refused(
             f"{node}: apt cannot install the updates: {' '.join(why.split())}",
-            remedy=f"run `apt-get -s upgrade` on {node} to see why, or select other packages with --packages and --exclude",
+            remedy=f"run `apt-get -s upgrade` on {node} to see why, or change --packages or --exclude",
         )
     sizes = {(name, arch): int(size) for name, arch, size in _FILE.findall(parts.text("download"))}
     updates = tuple(
@@ -298,7 +300,7 @@ def _parse_dnf(node: str, parts: Sections) -> tuple[tuple[Update, ...], tuple[st
     if failed := _ERROR.search(said):
         raise Refused(
             f"{node}: dnf cannot install the updates: {' '.join(failed[1].split())}",
-            remedy=f"run `dnf upgrade --assumeno` on {node} to see why, or select other packages with --packages and --exclude",
+            remedy=f"run `dnf upgrade --assumeno` on {node} to see why, or change --packages or --exclude",
         )
     installed = dict(line.split() for line in parts.text("installed").splitlines())
     secure = set(parts.text("security").split())

@@ -161,7 +161,9 @@ def _host(host: HostUpdates, targets: list[HostTask]) -> list[str]:
 
 
 def _newer_release(release: str) -> str:
-    return f"locked to an older OS release. To get newer packages, run there: `echo {release} > /etc/dnf/vars/releasever`"
+    return (
+        f"locked to an older OS release. To get newer packages, run there: `echo {release} > /etc/dnf/vars/releasever`"
+    )
 
 
 def _summary(work: HostWork, target: HostTask) -> str:

@@ -168,9 +168,7 @@ def _installation(step: Step[Any], updates: Iterable[str]) -> Step[InstallUpdate
 
 
 def _state(reader: ClusterReader, step: Step[Any]) -> Facts:
-    return parse_installed_updates(
-        reader.ask(step.node, INSTALLED, *step.params.updates), step.params.updates
-    )
+    return parse_installed_updates(reader.ask(step.node, INSTALLED, *step.params.updates), step.params.updates)
 
 
 def _waited_for_earlier(writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext, why: str) -> bool:

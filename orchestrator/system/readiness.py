@@ -151,7 +151,9 @@ def other_activity(node: str, parts: Sections) -> Iterator[Finding]:
     for what, who, why, process in _INHIBITOR.findall(parts.text("inhibitors")):
         if "shutdown" in what.split(":") and process not in known:
             text = f"{who} (process {process}) is blocking shutdown: {why}"
-            yield Finding("ShutdownBlocked", Severity.ERROR, node, text, f"wait for it to finish, or run: kill {process}")
+            yield Finding(
+                "ShutdownBlocked", Severity.ERROR, node, text, f"wait for it to finish, or run: kill {process}"
+            )
 
 
 def _package_job_hint(what: str) -> str:

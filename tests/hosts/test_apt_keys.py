@@ -108,16 +108,12 @@ def test_expired_key_is_renewed_and_other_keys_stay(tmp_path, site, form):
 
     assert "EXPKEYSIG" in plan.before.error
     assert (plan.after.error, list(plan.after.versions), unchanged) == ("", [parse("1.37.2")], before)
-    assert plan.notes == [
-        (
-            f"the key of the package repository ended on 2021-06-01; the upgrade renews it, "
-            f"and then it ends on {LATER}: {path}"
-        )
-    ]
+    [note] = plan.notes
+    assert all(part in note for part in ("expired on 2021-06-01", f"expires on {LATER}", path))
     assert keys_of(site, node, path) == {site.gpg.fingerprint(name): 2090 for name in ("known", "docker")}
     assert (node.machine.root / f"{path[1:]}.bak").read_bytes() == before
     again = planned(node)
-    assert (again.steps, again.notes) == ([], [f"the key of the package repository ends on {LATER}: {path}"])
+    assert (again.steps, [LATER in note and "2021" not in note for note in again.notes]) == ([], [True])
 
 
 @pytest.mark.lab_full
@@ -150,7 +146,7 @@ def test_any_other_key_is_refused_until_its_fingerprint_is_trusted(tmp_path, sit
 
     assert f"{known} (expired on 2021-06-01)" in str(refused.value)
     assert f"{new} (expires on {LATER})" in str(refused.value)
-    assert refused.value.remedy.endswith(f"--trust-key {new}")
+    assert refused.value.with_flags == (f"--trust-key {new}",)
 
 
 @pytest.mark.lab_full

@@ -263,7 +263,7 @@ def test_a_version_that_was_replaced_before_the_download_is_reported(host, tmp_p
     host.write(LIST, offer(tmp_path / "four", "stable", "4"))
 
     for action in (FetchUpdates(), InstallUpdates()):
-        with pytest.raises(CommandFailed, match="repository.*plain=3") as failed:
+        with pytest.raises(CommandFailed, match=r"repository.*plain=3") as failed:
             apply(node, action, updates)
         assert "undo" in failed.value.remedy
 

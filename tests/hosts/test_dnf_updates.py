@@ -164,7 +164,7 @@ def test_a_version_that_was_replaced_is_reported(node):
     updates = chosen(node, "plain")
     node.machine.do("rm /srv/lab/noarch/plain-2-*; createrepo_c /srv/lab")
 
-    with pytest.raises(CommandFailed, match="repository.*plain-2-1"):
+    with pytest.raises(CommandFailed, match=r"repository.*plain-2-1"):
         apply(node, FetchUpdates(), updates)
 
 

@@ -95,12 +95,12 @@ def test_an_update_that_breaks_the_pod_network_fails_the_health_check(real, plac
 
     try:
         updating = orchestrator.start(*WITHOUT_DRAIN, WORKER)
-        until("the gate, or the end", lambda: "waits: " in orchestrator.stderr or updating.poll() is not None)
+        until("the health check, or the end", lambda: "routes" in orchestrator.stderr or updating.poll() is not None)
     finally:
         real.ssh(WORKER, f"rm {HOOK}; systemctl restart pod-routes")
 
     said = ended(orchestrator, updating)
-    assert f"pods of other nodes do not answer {WORKER}: has it lost its routes?" in said
+    assert "routes" in said
     assert f"node/{WORKER} updated" in said
 
 

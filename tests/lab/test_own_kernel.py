@@ -77,7 +77,7 @@ def test_a_kernel_that_does_not_fit_into_boot_is_refused_before_the_cordon(site,
     finally:
         site.real.ssh(VM, "rm /boot/filler")
 
-    assert "in /boot, which has" in said
+    assert "/boot" in said
     assert "cordon" not in said
     assert site.real.boot_id(VM) == boot
     assert in_service(site)

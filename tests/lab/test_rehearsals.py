@@ -40,7 +40,14 @@ def rehearse(command, tmp_path):
         }
         saved = tmp_path / "prod.json"
         saved.write_text(json.dumps(known))
-        words = ("--saved", str(saved), "--node-image", f"kindest/node:v{OLD}", "--package-repo", aptsite.url("{minor}"))
+        words = (
+            "--saved",
+            str(saved),
+            "--node-image",
+            f"kindest/node:v{OLD}",
+            "--package-repo",
+            aptsite.url("{minor}"),
+        )
         flags_of_upgrade = ("--", "--drain-timeout=60s", *more)
         done = command(
             "rehearse", "upgrade", "--to", NEW, *words, "-o", "json", *flags_of_upgrade, code=code, timeout_s=1500

@@ -35,7 +35,9 @@ def read_node_image(image: str, say: Callable[[str], None], architecture: str = 
     """
     engine = container_engine()
     if not image or image.startswith("-"):
-        raise BadUsage(f'invalid --files "image:{image}"', remedy="use a node image, such as image:kindest/node:v1.37.2")
+        raise BadUsage(
+            f'invalid --files "image:{image}"', remedy="use a node image, such as image:kindest/node:v1.37.2"
+        )
     if shutil.which(engine) is None:
         raise BadUsage(f"--files image:… needs {engine} on this machine", remedy="install it, or pass a directory")
 

@@ -70,7 +70,9 @@ def units(situation: ServiceSituation) -> Iterator[Finding]:
         if service.installed is None:
             text = f"{service.unit} starts {service.program}, which is not a {service.component} binary"
             text += ", so it cannot be upgraded"
-            remedy = f"upgrade it manually, and set services.units to [{host}/{service.component}=none]. See: {SETTINGS}"
+            remedy = (
+                f"upgrade it manually, and set services.units to [{host}/{service.component}=none]. See: {SETTINGS}"
+            )
             severity = Severity.WARNING if service.component == ETCD else Severity.FORBIDDEN
             yield Finding("ProgramUnknown", severity, host, text, remedy)
         elif not service.runs:
@@ -81,7 +83,9 @@ def units(situation: ServiceSituation) -> Iterator[Finding]:
             text += f", so a rollback to {service.running} is not possible"
             yield Finding("NotRestarted", Severity.WARNING, host, text, f"keep a copy of /proc/{service.pid}/exe")
     for placed in (placed for placed in situation.touched if placed.service.needs_reload):
-        text = f"{placed.service.unit} changed on disk after systemd loaded it; the changes would not be checked or used"
+        text = (
+            f"{placed.service.unit} changed on disk after systemd loaded it; the changes would not be checked or used"
+        )
         yield Finding("UnitChanged", Severity.ERROR, placed.host, text, "systemctl daemon-reload")
     for placed in situation.touched:
         running, configured = placed.service.flags.items(), placed.service.next_flags.items()
@@ -115,7 +119,9 @@ def binaries(situation: ServiceSituation) -> Iterator[Finding]:
         needed, free = GROWTH * sum(placed.program.size_bytes for placed in services), services[0].program.free_bytes
         if free < needed:
             text = f"{directory} has {size(free)} free, but the new binaries need {size(needed)}"
-            yield Finding("DiskSpace", Severity.ERROR, host, text, "free up space, for example: journalctl --vacuum-size=200M")
+            yield Finding(
+                "DiskSpace", Severity.ERROR, host, text, "free up space, for example: journalctl --vacuum-size=200M"
+            )
 
 
 def flags(situation: ServiceSituation) -> Iterator[Finding]:

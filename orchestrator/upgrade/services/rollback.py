@@ -16,8 +16,8 @@ from orchestrator.errors import ApiUnreachable, Locked, Refused
 from orchestrator.upgrade.services import facts
 from orchestrator.upgrade.services import plan as planner
 from orchestrator.upgrade.services.command import read_layout, with_leaders
-from orchestrator.upgrade.services.steps import SwitchParams
 from orchestrator.upgrade.services.rollback_target import rollback_target
+from orchestrator.upgrade.services.steps import SwitchParams
 from orchestrator.upgrade.situation import select_hosts
 
 if TYPE_CHECKING:

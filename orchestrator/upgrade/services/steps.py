@@ -92,7 +92,11 @@ class SwitchService:
         """Blocked if the version skew policy forbids the version, or the node is not drained."""
         params = step.params
         if facts["switched"]:
-            return Needed(facts["problem"]) if facts["problem"] else Done(f"{params.component} {params.version} is running")
+            return (
+                Needed(facts["problem"])
+                if facts["problem"]
+                else Done(f"{params.component} {params.version} is running")
+            )
         work = f"{params.component} {facts['running'] or 'not running'} to {params.version}"
         if facts["trace"] == "running":
             return Needed(f"{work} (already started)")
@@ -184,7 +188,10 @@ def _switch(writer: ClusterWriter, step: Step[SwitchParams], facts: Facts, run: 
         raise
     if done.rc:
         said = done.stderr.decode(errors="replace").strip().rpartition("\n")[2] or "its log shows no reason"
-        states = {SWITCHED_BACK: f"\nrolled back: {back} is running", STILL_DOWN: f"\n{back} was restored, but also fails"}
+        states = {
+            SWITCHED_BACK: f"\nrolled back: {back} is running",
+            STILL_DOWN: f"\n{back} was restored, but also fails",
+        }
         state = states.get(done.rc, "") if back else ""
         raise CommandFailed(
             f"{step.node}: {params.component} {params.version} failed to start: {said}{state}",

@@ -149,7 +149,9 @@ def _notes(
     """Report when each copy expires. The preflight warns about those that expire soon and are not renewed."""
     for each in renewals:
         if each.extends:
-            text = f"{_expiry(each.known[0].ends, now)}; the upgrade renews it, and then it {_expiry(each.key.ends, now)}"
+            text = (
+                f"{_expiry(each.known[0].ends, now)}; the upgrade renews it, and then it {_expiry(each.key.ends, now)}"
+            )
         else:
             signed = " and is signed by the known key" if each.vouched else ""
             text = f"is new{signed}; the upgrade adds {_described(each.key, now)}"

@@ -108,9 +108,9 @@ def test_binary_with_a_missing_or_wrong_checksum_is_refused(root):
     put(root / BIN / "kubeadm", program(), checksum=False)
     put(root / BIN / "kubelet", program()).write_bytes(program("changed"))
 
-    with pytest.raises(Refused, match="kubeadm.*no checksum"):
+    with pytest.raises(Refused, match=r"kubeadm.*no checksum"):
         content_of(files(root), "kubeadm")
-    with pytest.raises(Refused, match="kubelet.*wrong checksum"):
+    with pytest.raises(Refused, match=r"kubelet.*wrong checksum"):
         content_of(files(root))
 
 
@@ -240,7 +240,7 @@ def test_a_mirror_reports_its_newest_patch_and_each_file_is_downloaded_once(serv
 def test_a_download_with_a_wrong_checksum_is_not_kept(server, root, cache):
     (root / BIN / "kubelet").write_bytes(program("changed"))
 
-    with pytest.raises(Refused, match="kubelet.*wrong checksum"):
+    with pytest.raises(Refused, match=r"kubelet.*wrong checksum"):
         content_of(files(server.url))
 
     assert list(cache.iterdir()) == []

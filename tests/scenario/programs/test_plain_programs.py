@@ -1,4 +1,4 @@
-"""Unpackaged binaries are sent to a host, switched and switched back, by the real scripts in a directory of this machine."""
+"""Staging, switching and rolling back unpackaged binaries, with the real scripts in a local directory."""
 
 import hashlib
 import os

@@ -52,7 +52,7 @@ def test_host_limits_are_reported_before_kind_starts(cluster, tmp_path, limit, n
 
 
 def test_registry_error_is_quoted_and_suggests_a_mirror(cluster):
-    with pytest.raises(CommandFailed, match="kindest/node:v1.37.0") as failed:
+    with pytest.raises(CommandFailed, match=r"kindest/node:v1.37.0") as failed:
         cluster.image("1.37.0")
 
     assert failed.value.__notes__ == ["toomanyrequests: You have reached your pull rate limit."]

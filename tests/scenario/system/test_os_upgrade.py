@@ -110,7 +110,7 @@ def test_losing_an_etcd_member_during_the_drain_blocks_the_runtime_restart(tmp_p
         first.gone(["etcd"], 0.0, 3600.0)
         desk.world.cluster.pass_time(FRESH_S)
 
-    with pytest.raises(Refused, match="cp-2.*etcd"):
+    with pytest.raises(Refused, match=r"cp-2.*quorum"):
         desk.world.start(prepared(desk, "cp-2").plan, life=At(("cordon", "cp-2"), lose))
 
     assert second.system.newer() == {"nfs-common": "2.7"}

@@ -71,7 +71,7 @@ def test_container_whose_boot_id_cannot_change_is_not_rebooted(tmp_path, here, p
     as_container(desk.site.machines["node-1"], own_boot_id=False)
     desk.site.machines["node-1"].needs_reboot = needs_reboot
 
-    with pytest.raises(Refused, match="node-1.*container"):
+    with pytest.raises(Refused, match=r"node-1.*container"):
         ready(desk, "node-1", "node-2", policy=policy, here=here)
 
 

@@ -139,7 +139,7 @@ def test_a_server_without_curl_is_reported(tmp_path):
     desk = cluster(tmp_path, "k3s", SERVER, SERVER, SERVER)
     desk.site.machines["cp-3"].faults["etcd"] = "no curl"
 
-    with pytest.raises(Refused, match="cp-3.*curl"):
+    with pytest.raises(Refused, match=r"curl.*cp-3"):
         ready(desk, "cp-2")
 
 
@@ -148,7 +148,7 @@ def test_a_member_that_fails_during_the_drain_stops_the_reboot(tmp_path, program
     desk = cluster(tmp_path, program, SERVER, SERVER, SERVER, workers=0)
     fails = At(("cordon", "cp-2"), lambda: desk.site.machines["cp-3"].gone(("etcd",), 0.0, EVER_S))
 
-    with pytest.raises(Refused, match="cp-2.*etcd.*cp-3"):
+    with pytest.raises(Refused, match=r"cp-2.*member cp-3"):
         desk.world.start(ready(desk, "cp-2").plan, life=fails)
 
     assert rebooted(desk) == []
@@ -178,7 +178,7 @@ def test_an_agent_without_a_tunnel_fails_the_health_check(tmp_path):
     desk = cluster(tmp_path, "k3s", SERVER)
     cut = At(("systemd-run", "node-1"), lambda: desk.site.machines["node-1"].faults.update(network="firewall"))
 
-    with pytest.raises(GoalNotReached, match="node-1.*tunnel"):
+    with pytest.raises(GoalNotReached, match=r"node-1.*tunnel"):
         desk.world.start(ready(desk, "node-1").plan, life=cut)
 
 

@@ -96,7 +96,7 @@ def test_a_container_runtime_that_does_not_start_again_is_reported(tmp_path):
     machine = world.machine("node-1")
     world.cluster.after(30.0, lambda: machine.faults.update(units={"containerd": "failed"}))
 
-    with pytest.raises(GoalNotReached, match="node-1.*containerd.*failed"):
+    with pytest.raises(GoalNotReached, match=r"node-1.*containerd.*failed"):
         world.start(reboots(world, "node-1"))
 
 
@@ -146,7 +146,7 @@ def test_package_lock_that_is_never_released_blocks_the_reboot(tmp_path):
     world = SiteWorld(tmp_path)
     world.machine("node-1").readiness = (LOCKED, float("inf"))
 
-    with pytest.raises(Refused, match="node-1.*812.*apt-get upgrade.*/var/lib/dpkg/lock"):
+    with pytest.raises(Refused, match=r"node-1.*812.*apt-get upgrade.*/var/lib/dpkg/lock"):
         world.start(reboots(world, "node-1", "node-2"))
 
     assert boots(world) == {"cp-1": 1, "node-1": 1, "node-2": 1}
@@ -194,7 +194,7 @@ def test_lasting_problem_stops_the_run_before_the_remaining_nodes(tmp_path):
     world = SiteWorld(tmp_path)
     world.cluster.after(600.0, lambda: world.cluster.change_node("node-1", ready=False))
 
-    with pytest.raises(GoalNotReached, match="node-1.*Ready"):
+    with pytest.raises(GoalNotReached, match=r"node-1.*Ready"):
         world.start(reboots(world, "node-1", "node-2", canary=1, soak_s=900.0))
 
     assert boots(world) == {"cp-1": 1, "node-1": 2, "node-2": 1}

@@ -36,6 +36,8 @@ class ServicesView(FakeSiteView):
             return "".join(units) + section("architecture", text="x86_64")
         if query is PROGRAMS:
             return "".join(section("program", word, text=f"path={word}") for word in words if word.startswith("/"))
+        if query.name == "staged":
+            return ""
         if query is CHECK_FLAGS:
             return self._site.rejected_flags.get((node, words[0]), "")
         if query is queries.EXAMINE and not by_kubeadm:
@@ -144,7 +146,9 @@ def test_unsupported_option_is_refused(plan, files, words, code, text):
 
 
 def test_a_flag_that_is_gone_stops_the_upgrade_until_it_is_accepted(plan, site, files):
-    site.rejected_flags["cp-2", "kube-apiserver"] = section("flag", "name", "/etc/default/api", text="unknown flag: --name")
+    site.rejected_flags["cp-2", "kube-apiserver"] = section(
+        "flag", "name", "/etc/default/api", text="unknown flag: --name"
+    )
     flag = files("1.37.2")
 
     refused, accepted = plan(flag), plan(flag, "--accept", "FlagsRefused")

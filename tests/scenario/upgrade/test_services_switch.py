@@ -80,7 +80,7 @@ def test_binary_that_exits_immediately_is_quoted_with_the_state_of_the_old_one(r
 
 
 def test_binary_that_fails_later_suggests_a_rollback():
-    with pytest.raises(GoalNotReached, match="etcd.service.*failed") as failed:
+    with pytest.raises(GoalNotReached, match=r"etcd.service.*failed") as failed:
         switch(Members(pid="", ActiveState="failed"))
 
     assert failed.value.remedy.endswith("orchestrator upgrade rollback a")

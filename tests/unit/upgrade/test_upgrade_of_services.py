@@ -17,8 +17,8 @@ from orchestrator.upgrade.preflight.facts import Membership, MembershipSurvey
 from orchestrator.upgrade.services import checks, facts, output, plan
 from orchestrator.upgrade.services.facts import RefusedSetting
 from orchestrator.upgrade.services.plan import ServiceLayout
-from orchestrator.upgrade.services.steps import SwitchParams, SwitchService
 from orchestrator.upgrade.services.rollback_target import rollback_target
+from orchestrator.upgrade.services.steps import SwitchParams, SwitchService
 from tests.fakes.services import members, placed, section
 from tests.fakes.world import FLAGS
 
