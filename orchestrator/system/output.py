@@ -81,7 +81,8 @@ def confirmation(
     verb = "Reboot" if options.kind == "reboot" else "Update the OS on"
     estimate = f" (about {elapsed(max(1, round(estimate_s / 60)) * 60)})" if estimate_s else ""
     lines = [f"{verb} {count(len(todo), 'node')} of {cluster}{estimate}"]
-    groups = [(what, [t.name for t in same]) for what, same in groupby(todo, key=lambda t: _summary(work, t))]
+    alike = groupby(todo, key=lambda target: (target.control_plane, _summary(work, target)))
+    groups = [(what, [target.name for target in same]) for (_, what), same in alike]
     for number, (what, nodes) in enumerate(groups[:_MOST_GROUPS], start=1):
         lines.append(f"  {number}. {names(nodes, _MOST_NAMES)}: {what}")
     if more := sum(len(nodes) for _, nodes in groups[_MOST_GROUPS:]):

@@ -29,6 +29,11 @@ class ServicesSite(FakeSite):
 
 class ServicesView(FakeSiteView):
     def ask(self, node, query, *words, stdin=None):
+        if query.name == "staged":  # nothing is staged yet
+            return "".join(section("staged", word, text=f"/staged/{word}") for word in words)
+        return self._ask_about_services(node, query, *words)
+
+    def _ask_about_services(self, node, query, *words):
         own = {name: version for (host, name), version in self._site.services.items() if host == node}
         by_kubeadm = ("cp-1", "kube-apiserver") not in self._site.services
         if query is SERVICES:
@@ -36,8 +41,6 @@ class ServicesView(FakeSiteView):
             return "".join(units) + section("architecture", text="x86_64")
         if query is PROGRAMS:
             return "".join(section("program", word, text=f"path={word}") for word in words if word.startswith("/"))
-        if query.name == "staged":
-            return ""
         if query is CHECK_FLAGS:
             return self._site.rejected_flags.get((node, words[0]), "")
         if query is queries.EXAMINE and not by_kubeadm:
