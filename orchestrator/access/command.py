@@ -38,8 +38,8 @@ def places(
 ) -> tuple[Location, ...]:
     """Locate hosts: by default all nodes, else nodes by name, or other hosts in `~/.ssh/config`.
 
-    `say` tells if hosts are located without the cluster. With `for_keys`, this machine is reached by SSH, too, since
-    its host key is needed.
+    `say` reports that hosts had to be located without the cluster. With `for_keys`, even this machine is reached over
+    SSH, because its host key is needed.
     """
     wanted = tuple(dict.fromkeys(n.removeprefix("node/").removeprefix("nodes/") for n in names))
     try:
@@ -47,7 +47,7 @@ def places(
     except (ApiError, BadUsage) as err:
         if not wanted:
             raise
-        say(f"without the cluster's addresses, by ~/.ssh/config alone (an address can be named, too): {err}")
+        say(f"cannot get node addresses from the cluster; using the given names and ~/.ssh/config: {err}")
         nodes = {}
     at = (locate_by_ssh if app.settings.ssh else locate) if for_keys else app.location_of
     return tuple(at(nodes[n]) if n in nodes else parse_destination(n) or SshLocation(n, "") for n in wanted or nodes)
@@ -75,7 +75,7 @@ def check(hosts: HostPool, where: Sequence[Location], *, at_once: int) -> tuple[
 
 
 def _via(hosts: HostPool, where: Location) -> str:
-    """Return how a host is reached. SSH settings that cannot be read leave the address of the node."""
+    """Return how a host is reached. If its SSH settings cannot be read, return the node's address."""
     try:
         return hosts.host(where).transport.place
     except BadUsage:
@@ -96,7 +96,7 @@ def _reached(hosts: HostPool, where: Location) -> HostCheck:
 
 
 def readiness(hosts: HostPool, where: Sequence[Location], nodes: Sequence[Node]) -> tuple[Finding, ...]:
-    """Find what the next boot would change on the hosts of nodes. Hosts that do not answer are left out."""
+    """Find what a reboot would break on these nodes. Unreachable hosts are skipped."""
     known = {node.name: node for node in nodes}
     ask = ["sh", "-c", READINESS.script]
     outcomes = attempt_all(
@@ -127,23 +127,26 @@ def keys(
 ) -> tuple[tuple[tuple[Location, tuple[HostKey, ...], tuple[HostKeyStatus, ...]], ...], HostError | None]:
     """Read the keys of each host, and compare them with known_hosts. Change nothing.
 
-    Return the keys of the hosts that answer, and the error of a host that does not, with notes about the others, or
-    None. A changed key is an error without `replacing`, and a revoked one always.
+    Return the keys of the reachable hosts, and one error for the unreachable ones, or None. A revoked key is always an
+    error, and so is a changed key without `replacing`.
     """
     outcomes = attempt_all(where, lambda one: _shown(hosts, one, replacing=replacing))
     shown = tuple((o.item, *o.value) for o in outcomes if o.value)
     errors = sorted((o.error for o in outcomes if o.error), key=lambda e: isinstance(e, HostUnreachable))
-    away = merge_errors(errors) if errors else None
-    if away is None or (shown and isinstance(away, HostUnreachable)):
-        return shown, away
-    raise away
+    error = merge_errors(errors) if errors else None
+    if error is None or (shown and isinstance(error, HostUnreachable)):
+        return shown, error
+    raise error
 
 
 def _shown(
     hosts: HostPool, where: Location, *, replacing: bool
 ) -> tuple[tuple[HostKey, ...], tuple[HostKeyStatus, ...]]:
     if not isinstance(where, SshLocation):
-        raise BadUsage(f"{_name(where)} is reached by `{where}`: there is no host key to trust", remedy="leave it out")
+        raise BadUsage(
+            f"{_name(where)} is reached with `{where}`, so it has no host key to trust",
+            remedy="leave it out, or pass --ssh",
+        )
     route = hosts.route(where)
     hop = route[-1]
     shown = hosts.connections.keys(route)
@@ -161,7 +164,7 @@ def _shown(
 def trust(hosts: HostPool, where: Location, shown: Sequence[HostKey], *, replacing: bool) -> None:
     """Add the keys of a host to the first of its known_hosts files.
 
-    A line with several hosts that conflicts with the new keys is an error.
+    It is an error if a line that lists several hosts conflicts with the new keys.
     """
     assert isinstance(where, SshLocation)  # noqa: S101  others have no keys, and were refused
     hop = hosts.route(where)[-1]

@@ -5,9 +5,9 @@ from orchestrator.kube.permissions import FINDING
 
 FEATURE = Feature(
     commands=(
-        Command("hosts", "Check and trust the SSH connections to nodes", group=True),
-        Command("hosts check", "Check that nodes can be reached and worked on", "access.cli:check"),
-        Command("hosts trust", "Show host keys, and trust them from now on", "access.cli:trust"),
+        Command("hosts", "Set up and check SSH access to nodes", group=True),
+        Command("hosts check", "Check SSH and root access to nodes", "access.cli:check"),
+        Command("hosts trust", "Show SSH host keys, and add them to known_hosts", "access.cli:trust"),
     ),
     permissions={"hosts": FINDING},
 )

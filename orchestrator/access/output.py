@@ -11,24 +11,24 @@ from orchestrator.output.text import columns, count, wrapped
 from orchestrator.upgrade.schema import UpgradeFinding
 
 
-def checked(hosts: Sequence[HostCheck]) -> str:
-    """Return a table of the hosts, and the errors below."""
+def checked(hosts: Sequence[HostCheck], *, wide: bool = False) -> str:
+    """Return a table of the hosts, followed by their errors."""
     if not hosts:
         return "there are no hosts"
-    header = ("HOST", "VIA", "USER", "ROOT", "LATENCY", "DETACHED BY")
-    lines = columns(header, (_row(h) for h in hosts))
-    for host in (h for h in hosts if h.error):
+    header = ("HOST", "VIA", "USER", "ROOT", "LATENCY", "SYSTEMD", "STATUS")
+    lines = columns(header, map(_row, hosts), optional=("SYSTEMD", "LATENCY", "ROOT", "USER", "VIA"), wide=wide)
+    failed = [host for host in hosts if host.error]
+    for host in failed:
         lines += ["", *wrapped(f"  {host.error}", 4)]
-        lines += [line for part in host.remedy.splitlines() for line in wrapped(f"    hint: {part}", 12)]
-    bad = sum(bool(h.error) for h in hosts)
-    return "\n".join([*lines, "", f"{count(len(hosts), 'host')}: {len(hosts) - bad} can be worked on, {bad} cannot"])
+        lines += [line for part in host.remedy.splitlines() for line in wrapped(f"    hint: {part}", 6)]
+    return "\n".join([*lines, "", f"{count(len(hosts), 'host')}: {len(hosts) - len(failed)} ok, {len(failed)} failed"])
 
 
 def _row(host: HostCheck) -> tuple[str, ...]:
     if host.latency_s is None:
-        return (host.name, host.via, host.user or "-", "-", "-", "NOT REACHED")
-    by = "systemd" if host.systemd else "a session of its own"
-    return (host.name, host.via, host.user, host.root or "NO", f"{host.latency_s * 1000:.0f} ms", by)
+        return (host.name, host.via, host.user or "-", "-", "-", "-", "UNREACHABLE")
+    latency, systemd = f"{host.latency_s * 1000:.0f} ms", "yes" if host.systemd else "no"
+    return (host.name, host.via, host.user, host.root or "-", latency, systemd, "NO ROOT" if host.error else "ok")
 
 
 def host_list(hosts: Sequence[HostCheck], findings: list[UpgradeFinding]) -> schema.HostList:

@@ -7,19 +7,18 @@ from orchestrator.upgrade.schema import UpgradeFinding
 
 
 class HostShape(Shape):
-    """A host, and how it answered."""
+    """The result of checking one host."""
 
     name: str  # The name of the node, or the host in the arguments.
     via: str  # How it is reached: `ssh` and an address, or `docker exec` and a container.
     reached: bool  # Whether commands run there.
-    user: str | None  # The user of these commands. Null if the host was not reached.
-    #: How commands get root rights: `is root`, `sudo without a password` or `sudo with a password`. Null if they
-    #: cannot.
+    user: str | None  # The login user. Null if the host is unreachable.
+    #: How commands become root: `is root`, `sudo without a password` or `sudo with a password`. Null if they cannot.
     root: str | None
-    #: Whether systemd runs there. Then long commands are units of systemd. Null if the host was not reached.
+    #: Whether the host runs systemd. If so, long commands run as systemd units. Null if the host is unreachable.
     systemd: bool | None
-    latency_s: float | None  # Seconds that an empty command takes over an open connection.
-    error: str  # Why commands cannot work on this host. Empty if they can. With any error, the exit code is 11.
+    latency_s: float | None  # The round-trip time of an empty command over an open connection.
+    error: str  # Why the host is not usable; empty if it is. With any error, the exit code is 11.
     remedy: str  # What to do about the error.
 
 
@@ -27,7 +26,7 @@ class HostList(Document):
     """The result of `hosts check`."""
 
     hosts: list[HostShape]  # The hosts in the order of the arguments or of the cluster.
-    findings: list[UpgradeFinding]  # What the next boot would change on the hosts of nodes, and who works there.
+    findings: list[UpgradeFinding]  # What a reboot would break on the nodes, and who else is working there.
 
 
 class HostKeyShape(Shape):

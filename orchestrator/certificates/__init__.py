@@ -1,1 +1,1 @@
-"""`certificates`: when they end, their renewal, and new certificate authorities."""
+"""`certificates`: list expiry dates, renew certificates, and replace CAs."""

@@ -1,4 +1,4 @@
-# What this host lacks for a change of certificates. The arguments are the binaries that the run calls.
+# Report what this host lacks for a certificate change. The arguments are the binaries that the run calls.
 . ./cluster/facts/frame.sh; . ./certificates/places.sh
 for binary; do command -v "$binary" > /dev/null || head missing "$binary"; done
 for directory in "$pki" /etc/kubernetes "$pods" "${pending%/*}"; do

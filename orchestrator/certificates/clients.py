@@ -1,13 +1,13 @@
-"""What a CA replacement means for the cluster's clients: which workloads are rolled out, and who loses access."""
+"""The effect of a CA replacement on the cluster's clients: which workloads restart, and who loses access."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from orchestrator.certificates import queries
+from orchestrator.certificates import hints, queries
 from orchestrator.certificates.copies import find_copies
-from orchestrator.certificates.facts import Authority, HostCertificates, PemCertificate, Phase
+from orchestrator.certificates.facts import CaKind, HostCertificates, PemCertificate, Phase
 from orchestrator.certificates.host_api import read_through
 from orchestrator.certificates.pods import cutoff_of, find_stale_pods, parse_tokens
 from orchestrator.cluster.connection import Connection
@@ -30,10 +30,10 @@ _NOT_ASKED = "--no-restart-pods"
 
 @dataclass(frozen=True, slots=True)
 class PodRestarts:
-    """The workloads and pods with credentials of a service account."""
+    """The workloads and pods that have service account credentials."""
 
-    rollouts: tuple[str, ...] = ()  # `NAMESPACE/KIND/NAME`, in their order
-    #: Those that are not restarted and do not know the new CAs, each with the reason.
+    rollouts: tuple[str, ...] = ()  # `NAMESPACE/KIND/NAME`, in rollout order
+    #: Those that are not restarted and have not loaded the new CAs, each with the reason.
     left: Mapping[str, str] = field(default_factory=dict)
     infrastructure: tuple[str, ...] = ()  # those in `left` that other pods depend on, such as the network plugin
     with_empty_dir: tuple[str, ...] = ()  # those in `left` that `--delete-emptydir-data` would roll out
@@ -43,20 +43,20 @@ class PodRestarts:
 def plan_pod_restarts(
     app: Connection,
     source: HostCertificates,
-    authorities: Collection[Authority],
+    cas: Collection[CaKind],
     *,
     restart: bool,
     delete_emptydir_data: bool,
 ) -> PodRestarts:
     """Decide which workloads are rolled out: only those whose pods come back with their data."""
-    if {Authority.CLUSTER, Authority.SERVICE_ACCOUNTS}.isdisjoint(authorities):
+    if {CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS}.isdisjoint(cas):
         return PodRestarts()
     began, tokens = source.replacement.began, parse_tokens(_ask(app, source, queries.TOKENS))
     pods = _ask(app, source, queries.PODS)
     stale = find_stale_pods(pods, began.get(Phase.PODS, ""), tokens)
     unaware = find_stale_pods(pods, cutoff_of(began), tokens)
     warnings = []
-    if tokens and Authority.SERVICE_ACCOUNTS in authorities:
+    if tokens and CaKind.SERVICE_ACCOUNTS in cas:
         warnings.append(f"copies of the tokens in these Secrets stop working: {names(list(tokens), 10)}")
     if not restart:
         left = dict.fromkeys(unaware.controllers, _NOT_ASKED) | dict.fromkeys(unaware.others, _NO_ROLLOUT)
@@ -81,7 +81,7 @@ def plan_pod_restarts(
 
 
 def _find_infrastructure(api: ApiReader, pods: Collection[Pod]) -> set[str]:
-    """Return the names of the pods that others depend on, and of their workloads. A Job's pod finishes by itself."""
+    """Return the names of the pods that others depend on, and of their workloads. Jobs finish by themselves."""
     webhooks = find_webhook_services(api)
     lasting = [pod for pod in find_infrastructure(pods, webhooks) if application(pod).kind != "Job"]
     return {name for pod in lasting for name in (pod.key, _name_of(application(pod)))}
@@ -92,62 +92,60 @@ def _name_of(workload: ApplicationKey) -> str:
 
 
 def describe_left(left: Mapping[str, str], *, old_is_trusted: bool) -> str:
-    """Return the list of what is not restarted, what happens to it, and what the operator can do."""
+    """List what is not restarted, what that means, and what the user can do."""
     by_reason: dict[str, list[str]] = {}
     for name, reason in left.items():
         by_reason.setdefault(reason, []).append(name)
     lines = ["these workloads and pods are not restarted:"]
     for reason, listed in by_reason.items():
         lines += [f"  {reason}:", *(f"    {name}" for name in listed)]
-    when = "once the old CAs are removed" if old_is_trusted else "now"
+    when = "once the old CAs are removed" if old_is_trusted else "on their next connection"
     return "\n".join(
         [
             *lines,
-            f"They keep running. Those that read ca.crt or their token only at startup cannot use the API {when}.",
-            "To restart one on its node, with its data, run there: crictl stop CONTAINER",
-            "Or deal with the reason first, then: kubectl -n NAMESPACE delete pod POD",
+            f"They keep running, but if they read ca.crt or their token only at startup, they lose API access {when}.",
+            "To restart one with its data, run this on its node: crictl stop CONTAINER",
+            f"Or fix the cause first, then: {hints.delete_pod()}",
         ]
     )
 
 
-def warn_of_copies(app: Connection, source: HostCertificates, authorities: Sequence[Authority]) -> Iterator[str]:
-    """Yield a warning for each CA of which Secrets or ConfigMaps have a copy, or a certificate."""
-    with_certificate = [authority for authority in authorities if authority is not Authority.SERVICE_ACCOUNTS]
+def describe_copies(app: Connection, source: HostCertificates, cas: Sequence[CaKind]) -> Iterator[str]:
+    """Yield a warning for each CA that Secrets or ConfigMaps contain, or contain a certificate from."""
+    with_certificate = [ca for ca in cas if ca is not CaKind.SERVICE_ACCOUNTS]
     if not with_certificate:
         return
     answer = sections(app.reader.ask(source.node, queries.COPIES))
     for part in answer.get("unread", ()):
         yield f"{part.words[0]}s could not be searched for copies of the old CAs and their certificates"
     staged = source.replacement
-    for authority in with_certificate:
-        new = staged.certificate(authority, "new") if staged.authorities else None
-        if copies := find_copies(answer, old_ca(source, authority), new):
+    for ca in with_certificate:
+        new = staged.certificate(ca, "new") if staged.cas else None
+        if copies := find_copies(answer, old_ca(source, ca), new):
             listed = "".join(f"\n  {name}" for name in copies)
             yield (
-                f"these contain the old {authority} CA or a certificate from it, and stop working with it:{listed}\n"
-                f"Update them from {source.pki} on {source.node} once the new CA signs."
+                f"these contain the old {ca} CA or a certificate from it, and will stop working:{listed}\n"
+                f"Update them from {source.pki} on {source.node} after switching to the new CAs."
             )
 
 
-def warn_of_users(app: Connection, source: HostCertificates) -> str:
+def describe_users(app: Connection, source: HostCertificates) -> str:
     """Return the warning about other kubeconfigs, with the users and groups that have roles."""
     subjects = set(_ask(app, source, queries.PEOPLE).text("people").splitlines()) - {""}
     bound = sorted(subject for subject in subjects if not subject.partition(" ")[2].startswith(_BUILT_IN))
-    who = f"; roles are bound to {names(bound, 10)}" if bound else ""
-    return f"all other kubeconfigs of this cluster stop working, also those in CI{who}"
+    who = f" (roles are bound to {names(bound, 10)})" if bound else ""
+    return f"all other kubeconfigs for this cluster will stop working, including those in CI{who}"
 
 
-def old_ca(source: HostCertificates, authority: Authority) -> PemCertificate:
+def old_ca(source: HostCertificates, ca: CaKind) -> PemCertificate:
     """Return the CA that is being replaced, or else the one in use."""
-    if authority in source.replacement.authorities:
-        return source.replacement.certificate(authority, "old")
-    return source.ca(authority)
+    if ca in source.replacement.cas:
+        return source.replacement.certificate(ca, "old")
+    return source.ca(ca)
 
 
 def _ask(app: Connection, source: HostCertificates, query: Query) -> Sections:
     answer = sections(app.reader.ask(source.node, query))
     if broken := answer.text("broken"):
-        raise Refused(
-            f"{source.node}: admin.conf cannot read the cluster: {broken}", remedy="orchestrator certificates renew"
-        )
+        raise Refused(f"{source.node}: admin.conf cannot read the cluster: {broken}", remedy=hints.renew())
     return answer

@@ -1,4 +1,4 @@
-"""The steps that wait for the cluster or change its objects, through the API server of a control plane."""
+"""The steps that wait for the cluster or change its objects, through the API server of a control plane node."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ import json
 from datetime import datetime
 from typing import Any
 
-from orchestrator.certificates import queries
-from orchestrator.certificates.facts import Authority, Phase
+from orchestrator import suggest
+from orchestrator.certificates import hints, queries
+from orchestrator.certificates.facts import CaKind, Phase
 from orchestrator.certificates.pods import cutoff_of, find_stale_pods, parse_tokens
-from orchestrator.certificates.steps import OVERTAKEN, CertificateParams, read_replacement, run_script
+from orchestrator.certificates.steps import CertificateParams, read_replacement, run_script, superseded
 from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.plan import Decision, Done, Facts, Needed, Past, Step
@@ -19,15 +20,15 @@ from orchestrator.kube.causes import why_short
 from orchestrator.output.text import count
 from orchestrator.steps.health_gate import LEADERS
 from orchestrator.steps.poll import poll_until_clear
-from orchestrator.text import names, shorten
+from orchestrator.text import elapsed, names, shorten
 
 #: Source: client-go `transport/token_source.go`: a token is read from its file again after a minute.
 REREAD_S = 70.0
-#: For the pods of one controller to be replaced.
+#: The timeout for the rollout of one workload.
 ROLLOUT_S = 900.0
-#: How often a rollout that takes long is asked why.
+#: How often to look up why a rollout is slow.
 CAUSE_S = 20.0
-#: On a Secret, as in list_tokens.sh: the key for which its token was renewed.
+#: A Secret annotation, also used in list_tokens.sh: the key that signed the Secret's token.
 SIGNING_KEY = "kube-orchestrator.io/signing-key"
 
 
@@ -37,7 +38,7 @@ def parse_pairs(answer: Sections, name: str) -> dict[str, str]:
 
 
 def _silent(facts: Facts, step: Step[Any]) -> Needed:
-    return Needed(f"the API server of {step.node} does not answer: {facts['broken']}", again=True)
+    return Needed(f"the API server on {step.node} does not respond: {facts['broken']}", again=True)
 
 
 def _patch(writer: ClusterWriter, node: str, name: str, patch: dict[str, Any]) -> None:
@@ -51,17 +52,17 @@ class AwaitHeartbeatsParams(CertificateParams, frozen=True, kw_only=True):
     ACTION = "certificates.gate"
 
     nodes: tuple[str, ...] = ()
-    leaders: bool = False  # the controller manager and the scheduler have to work, too
+    leaders: bool = False  # also wait for the controller manager and the scheduler
 
 
 class AwaitHeartbeats:
-    """Wait until kubelets and controllers have logged in anew. A node stays Ready while nobody can say otherwise."""
+    """Wait until kubelets and controllers have authenticated again. The Ready condition alone may be stale."""
 
     params = AwaitHeartbeatsParams
     only_waits = True
 
     def __init__(self) -> None:
-        self._first: dict[str, dict[str, str]] = {}  # step -> the leases at the first answer
+        self._first: dict[str, dict[str, str]] = {}  # step -> the leases in the first response
 
     def probe(self, reader: ClusterReader, step: Step[AwaitHeartbeatsParams]) -> Facts:
         answer = sections(reader.ask(step.node, queries.HEARTBEATS))
@@ -80,11 +81,11 @@ class AwaitHeartbeats:
     def decide(self, facts: Facts, step: Step[AwaitHeartbeatsParams], previous: Past) -> Decision:
         """Done when each has renewed its lease, and the nodes are Ready."""
         if not facts:
-            return Needed("the nodes have to be Ready")
+            return Needed("until the nodes are Ready")
         if "broken" in facts:
             return _silent(facts, step)
         if facts["silent"]:
-            return Needed(f"no heartbeat yet of {names(facts['silent'])}")
+            return Needed(f"no heartbeat yet from {names(facts['silent'])}")
         if facts["unready"]:
             return Needed(f"not Ready: {names(facts['unready'])}")
         return Done(f"{count(len(step.params.nodes), 'node')} Ready")
@@ -93,23 +94,23 @@ class AwaitHeartbeats:
         """Change nothing."""
 
 
-class PublishAuthoritiesParams(CertificateParams, frozen=True, kw_only=True):
-    """The authorities are those in the files of the step's node."""
+class PublishCasParams(CertificateParams, frozen=True, kw_only=True):
+    """Publish the CAs in the files on the step's node."""
 
     ACTION = "certificates.publish"
 
 
-class PublishAuthorities:
-    """Put the authorities into the ConfigMaps from which pods, joining nodes and extension API servers take them."""
+class PublishCas:
+    """Write the CAs to the ConfigMaps that pods, joining nodes and extension API servers read."""
 
-    params = PublishAuthoritiesParams
+    params = PublishCasParams
 
-    def probe(self, reader: ClusterReader, step: Step[PublishAuthoritiesParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[PublishCasParams]) -> Facts:
         answer = sections(reader.ask(step.node, queries.PUBLISHED))
         return {"broken": answer.text("broken"), "old": sorted(set(answer.text("unpublished").split()))}
 
-    def decide(self, facts: Facts, step: Step[PublishAuthoritiesParams], previous: Past) -> Decision:
-        """Done when the ConfigMaps have what the files have."""
+    def decide(self, facts: Facts, step: Step[PublishCasParams], previous: Past) -> Decision:
+        """Done when the ConfigMaps match the files."""
         everything = "cluster-info, extension-apiserver-authentication, kube-root-ca.crt"
         if not previous:
             return Needed(everything)
@@ -119,7 +120,7 @@ class PublishAuthorities:
         return Needed(", ".join(facts["old"]), again=not by_controller) if facts["old"] else Done(everything)
 
     def apply(
-        self, writer: ClusterWriter, step: Step[PublishAuthoritiesParams], facts: Facts, run: StepContext
+        self, writer: ClusterWriter, step: Step[PublishCasParams], facts: Facts, run: StepContext
     ) -> None:
         run.guard()
         if not facts["broken"]:
@@ -127,13 +128,13 @@ class PublishAuthorities:
 
 
 class RenewTokensParams(CertificateParams, frozen=True, kw_only=True):
-    """All Secrets with a token of a service account."""
+    """All Secrets with a service account token."""
 
     ACTION = "certificates.tokens"
 
 
 class RenewTokens:
-    """Have the controller manager sign the tokens in Secrets anew.
+    """Make the controller manager sign the tokens in Secrets again.
 
     Source: `pkg/controller/serviceaccount/tokens_controller.go`, `secretUpdateNeeded`: it fills in a missing token.
     """
@@ -142,7 +143,7 @@ class RenewTokens:
 
     def probe(self, reader: ClusterReader, step: Step[RenewTokensParams]) -> Facts:
         answer = sections(reader.ask(step.node, queries.TOKENS))
-        key = read_replacement(reader, step.node).keys.get(f"{Authority.SERVICE_ACCOUNTS}.key", "")[:16]
+        key = read_replacement(reader, step.node).keys.get(f"{CaKind.SERVICE_ACCOUNTS}.key", "")[:16]
         tokens = parse_tokens(answer)
         return {
             "broken": answer.text("broken"),
@@ -152,14 +153,14 @@ class RenewTokens:
         }
 
     def decide(self, facts: Facts, step: Step[RenewTokensParams], previous: Past) -> Decision:
-        """Done when each Secret has a token of the new key."""
+        """Done when each Secret has a token signed with the new key."""
         if facts["broken"]:
-            return _silent(facts, step) if previous else Needed("those in Secrets")
+            return _silent(facts, step) if previous else Needed("the tokens in Secrets")
         if previous and not facts["key"]:
-            return OVERTAKEN
+            return superseded()
         if facts["old"] or facts["empty"]:
             return Needed(names(facts["old"] or facts["empty"]), again=bool(facts["old"]))
-        return Done("no Secret has a token of the old key")
+        return Done("no Secret has a token signed with the old key")
 
     def apply(self, writer: ClusterWriter, step: Step[RenewTokensParams], facts: Facts, run: StepContext) -> None:
         patch = {"metadata": {"annotations": {SIGNING_KEY: facts["key"]}}, "data": {"token": None}}
@@ -173,7 +174,7 @@ class RestartPodsParams(CertificateParams, frozen=True, kw_only=True):
 
     ACTION = "certificates.pods"
 
-    restart: bool = False  # else they only get the time to read their new tokens
+    restart: bool = False  # if not, pods only get time to reload their tokens
     #: The workloads whose pods come back with their data, as `NAMESPACE/KIND/NAME`. None: all.
     workloads: tuple[str, ...] | None = None
 
@@ -183,7 +184,7 @@ class RestartPodsParams(CertificateParams, frozen=True, kw_only=True):
 
 
 class RestartPods:
-    """Replace the pods that started with an old authority or token, one controller after another."""
+    """Replace the pods that started with an old CA or token, one workload at a time."""
 
     params = RestartPodsParams
 
@@ -206,25 +207,25 @@ class RestartPods:
         }
 
     def decide(self, facts: Facts, step: Step[RestartPodsParams], previous: Past) -> Decision:
-        """Done when no rollout is left, and the pods that stay have had the time to read their tokens."""
+        """Done when no rollout is left, and the remaining pods have had time to reload their tokens."""
         if "broken" in facts:
-            return _silent(facts, step) if previous else Needed("those with a token of a service account")
+            return _silent(facts, step) if previous else Needed("those with a service account token")
         if previous and not facts["since"]:
-            return OVERTAKEN
+            return superseded()
         if facts["controllers"]:
             return Needed(names(facts["controllers"]), again=True)
         if facts["rereading"]:
-            return Needed("the pods that stay get a minute to read their new tokens")
-        return Done("no rollout is left" if step.params.restart else "none, as asked")
+            return Needed("giving the remaining pods a minute to reload their tokens")
+        return Done("no rollout is left" if step.params.restart else "none (--no-restart-pods)")
 
-    def apply(self, writer: ClusterWriter, step: Step[RestartPodsParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[RestartPodsParams], facts: Facts, run: StepContext) -> None:
         """Replace the pods of the first controller."""
-        if not now.get("controllers"):
+        if not facts.get("controllers"):
             return
-        controller = now["controllers"][0]
+        controller = facts["controllers"][0]
         run.waiting()
-        # Source: kubectl, `polymorphichelpers/objectrestarter.go`. The same time again starts no second rollout.
-        template = {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": now["since"]}}}
+        # Source: kubectl, `polymorphichelpers/objectrestarter.go`. Repeating the same time starts no second rollout.
+        template = {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": facts["since"]}}}
         _patch(writer, step.node, controller, {"spec": {"template": template}})
 
         cause, asked_at = "", run.clock.now()
@@ -239,10 +240,11 @@ class RestartPods:
 
         if why := poll_until_clear(run, check, ROLLOUT_S):
             namespace, name = controller.split("/", 1)
+            watch = suggest.kubectl("rollout status", name, "-n", namespace)
             raise GoalNotReached(
-                f"{why} after {ROLLOUT_S:g} s",
-                remedy=f"kubectl -n {namespace} rollout status {name}; repair it, then orchestrator resume {run.run}\n"
-                "or, to continue without restarts, add --no-restart-pods",
+                f"{why} after {elapsed(ROLLOUT_S)}",
+                remedy=f"fix the rollout, then resume; to watch it: {watch}\n"
+                f"or continue without restarting pods: {hints.replace_ca('--no-restart-pods')}",
             )
 
 
@@ -256,6 +258,6 @@ def _why_stuck(reader: ClusterReader, controller: str) -> str:
             creates_pods = workload.kind != "Deployment" and workload.wanted != 0
             if is_part and creates_pods and (says := why_short(reader, workload)):
                 return shorten(says, 200)
-    except ApiError:  # this asks with the operator's own credentials, which may not work any more
+    except ApiError:  # this uses the user's own credentials, which may no longer work
         pass
     return ""

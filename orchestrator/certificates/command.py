@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from orchestrator import suggest
+from orchestrator.certificates import hints
 from orchestrator.certificates import plan as planner
 from orchestrator.certificates import preflight
 from orchestrator.certificates.configuration import CertificateSettings, missing_names, parse_settings
@@ -32,7 +34,7 @@ from orchestrator.text import names
 
 @dataclass(frozen=True, slots=True)
 class PreparedRun:
-    """A plan, and what the operator reads before confirming it."""
+    """A plan, and what the user reads before confirming it."""
 
     plan: Plan
     summary: tuple[str, ...]
@@ -51,38 +53,39 @@ class Options:
 
 @dataclass(slots=True)
 class PlanNotes:
-    """What the operator reads about a plan."""
+    """What the user reads about a plan."""
 
     summary: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
 
 def choose_source(found: Survey) -> HostCertificates:
-    """Return the control plane that is furthest in a replacement, or else has the most keys of authorities."""
+    """Return the control plane node that is furthest along in a replacement, or else has the most CA keys."""
     for distribution in (K3S, RKE2):
         if any(host.rancher == distribution.program for host in found.hosts.values()):
             raise Refused(
-                f"{distribution.name} manages its certificates itself",
+                f"{distribution.name} manages its own certificates",
                 remedy=f"{distribution.renewal}\nnew CAs: {distribution.program} certificate rotate-ca",
             )
     if not found.control_planes:
         refuse_unreached(found, [name for name in found.unreached if found.nodes[name].control_plane])
         if not found.listed and not any("kube-apiserver" in f.users for h in found.hosts.values() for f in h.files):
             raise Refused(
-                f"no API server on {names(list(found.hosts))}", remedy="specify a control plane node: --node HOST"
+                f"no API server on {names(list(found.hosts))}", remedy="pass a control plane node with --via HOST"
             )
         raise Refused(
-            "no host has a kubeadm control plane, so it is not known who issues the certificates",
-            remedy="use the tool that issued them; `orchestrator certificates` lists the files and who uses them",
+            "no host has a kubeadm control plane, so the issuer of the certificates is unknown",
+            remedy=f"use the tool that issued them; to list them: {suggest.orchestrator('certificates -o wide')}",
         )
     return max(found.control_planes, key=lambda host: (len(host.replacement.began), len(host.signers)))
 
 
 def refuse_unreached(found: Survey, needed: Sequence[str]) -> None:
-    """Raise the error of the first host that is needed and did not answer."""
+    """Raise the error of the first needed host that is unreachable."""
     if needed:
         err = found.unreached[needed[0]]
-        err.remedy += f"\nor continue without them: {' '.join(f'--skip {name}' for name in needed)}"
+        err.remedy += f"\nor continue without {names(needed)}"
+        err.with_flags = tuple(f"--skip-node {name}" for name in needed)
         for other in needed[1:]:
             err.add_note(str(found.unreached[other]))
         raise err
@@ -91,12 +94,12 @@ def refuse_unreached(found: Survey, needed: Sequence[str]) -> None:
 def left_out(found: Survey) -> Iterator[str]:
     """Yield the hosts and files that a run does not change."""
     for name, err in found.unreached.items():
-        yield f"left out, until orchestrator certificates renew {name}: {err}"
+        yield f"skipping {name}: {err}\n  to renew it later: {hints.renew(name)}"
     if found.skipped:
-        yield f"left out, as asked: {names(sorted(found.skipped))}"
+        yield f"skipping {names(sorted(found.skipped))} (--skip-node)"
     for host in found.hosts.values():
         if host.damaged:
-            yield f"{host.node}: no certificate can be read in {names(host.damaged)}"
+            yield f"{host.node}: no valid certificate in {names(host.damaged)}"
 
 
 def plan_rollout(
@@ -109,7 +112,7 @@ def plan_rollout(
     *,
     restarts_servers: bool,
 ) -> planner.Rollout:
-    """Return how the hosts take turns, and note what that means for the API. Refuse while etcd is out of space."""
+    """Return the order of the restarts, and note the API downtime. Refuse while etcd is out of space."""
     planes = {host.node: host for host in found.control_planes}
     serving = run_all(planes, lambda node: not planes[node].has_invalid_server() and serves(app.reader, node))
     at_once, now = not any(serving.values()), app.clock.wall()
@@ -117,7 +120,7 @@ def plan_rollout(
     # With invalid certificates, each call of etcdctl would only wait for its timeout.
     valid = [node for node, host in planes.items() if not host.has_invalid_server()]
     etcd = preflight.read_etcd(app.reader, sorted(valid, key=lambda node: not serving[node]))
-    # Nothing delays the repair of invalid certificates: `etcd disarm` may need them itself.
+    # Never delay the repair of invalid certificates, because `etcd disarm` may need them too.
     needed = [f for host in found.hosts.values() for f in host.files if f.users and not f.is_self_signed]
     urgent = not all(file.is_valid(now) for file in needed)
     notes.warnings += preflight.check_alarms(etcd, accepted=urgent or preflight.ETCD_ALARM in options.accept)
@@ -143,11 +146,12 @@ def plan_rollout(
 def _describe_downtime(rollout: planner.Rollout, *, stacked: bool) -> str:
     servers = len(rollout.servers)
     if rollout.at_once:
-        return "no API server works, so all control plane nodes restart at once"
+        return "API downtime: already down, so all control plane nodes restart at once"
     if servers == 1 or (servers == 2 and stacked):
-        return f"with {count(servers, 'control plane node')}, the API is down during each restart"
-    detour = "; iptables sends new connections to another one meanwhile" if rollout.detour else ""
-    return f"control plane nodes restart one after another{detour}"
+        return f"API downtime: during each restart, with only {count(servers, 'control plane node')}"
+    if not rollout.detour:
+        return "API downtime: none, but requests to a restarting node fail (--no-detour)"
+    return "API downtime: none; clients of a restarting node are redirected (iptables)"
 
 
 def can_ask_api(app: Connection, host: HostCertificates) -> bool:
@@ -168,7 +172,7 @@ def read_settings(app: Connection, found: Survey, notes: PlanNotes) -> Certifica
             why = str(err)
     notes.warnings.append(
         f"the certSANs, validity period and key algorithm in kubeadm-config are not applied: {why}\n"
-        "if you have set any, run this once it can be read: orchestrator certificates renew"
+        f"if you have set any, renew again once it can be read: {hints.renew()}"
     )
     return CertificateSettings()
 
@@ -183,23 +187,23 @@ def with_settings(
     """Apply kubeadm's settings. `issued` has the paths of the certificates that the run issues on each node."""
     policy = settings.policy
     if policy.validity_s:
-        notes.summary.append(f"new certificates are valid for {ago(policy.validity_s)} (certificateValidityPeriod)")
+        notes.summary.append(f"New certificates are valid for {ago(policy.validity_s)} (certificateValidityPeriod)")
     if policy.algorithm:
-        notes.summary.append(f"new keys are {policy.algorithm} (encryptionAlgorithm)")
+        notes.summary.append(f"New keys use {policy.algorithm} (encryptionAlgorithm)")
     if settings.invalid_names:
-        notes.warnings.append(f"ignored in kubeadm-config, not a DNS name or address: {names(settings.invalid_names)}")
+        notes.warnings.append(f"ignoring invalid SANs in kubeadm-config: {names(settings.invalid_names)}")
     added = {}
     for node, paths in issued.items():
         host = found.hosts[node]
         added[node] = {path: new for path, new in missing_names(host, settings).items() if path in paths}
         notes.summary += [
-            f"{node}: add to {host.short_path(path)}: {', '.join(new)}" for path, new in added[node].items()
+            f"Add to {host.short_path(path)} on {node}: {', '.join(new)}" for path, new in added[node].items()
         ]
     return replace(rollout, policy=policy, added_names=added)
 
 
 def refuse_wrong_clocks(app: Connection, found: Survey) -> None:
-    """Certificates get the time of this machine. To a host whose clock is behind, they would not be valid yet."""
+    """Refuse if clocks differ. Certificates get this machine's time, so a host that is behind would reject them."""
 
     def is_off(node: str) -> bool:
         before = app.clock.wall()
@@ -209,19 +213,19 @@ def refuse_wrong_clocks(app: Connection, found: Survey) -> None:
     suspects = [node for node, host in found.hosts.items() if abs(host.clock - app.clock.wall()) > BACKDATE_S / 2]
     if wrong := [node for node, off in run_all(suspects, is_off).items() if off]:
         raise Refused(
-            f"the clocks of {names(wrong)} and of this machine differ by more than {BACKDATE_S / 2:g} s",
-            remedy="set the wrong clock (timedatectl); it may be the only reason why certificates seem to be invalid",
+            f"the clock on {names(wrong)} differs from this machine's by more than {BACKDATE_S / 2:g}s",
+            remedy="correct the wrong clock (timedatectl); it may be the only reason why certificates seem invalid",
         )
 
 
 def read_own_kubeconfig(app: Connection) -> OwnKubeconfig:
-    """Read the operator's context."""
+    """Read the user's kubeconfig context."""
     choice = app.session.choice
     return read_own([str(path) for path in choice.files], choice.context)
 
 
 def kubeconfig_params(app: Connection, client: PemCertificate | None) -> UpdateKubeconfigParams:
-    """Return the step for the operator's context, which replaces this client certificate if there is one."""
+    """Return the step that updates the user's context, and replaces this client certificate if there is one."""
     choice = app.session.choice
     files = tuple(str(path.absolute()) for path in choice.files)
     return UpdateKubeconfigParams(files=files, context=choice.context, fingerprint=client.fingerprint if client else "")

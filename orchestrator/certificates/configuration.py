@@ -15,6 +15,7 @@ from enum import StrEnum
 import msgspec
 import yaml
 
+from orchestrator import suggest
 from orchestrator.addresses import split_url
 from orchestrator.certificates.facts import HostCertificates
 from orchestrator.errors import FactUnreadable
@@ -27,7 +28,9 @@ YEAR_S, CA_VALIDITY_S = 365 * DAY_S, 3650 * DAY_S
 #: Source: kubeadm, `pkiutil.appendSANsToAltNames`: a name is an IP address or a DNS name, which may be a wildcard.
 _LABEL = r"[a-z0-9]([-a-z0-9]*[a-z0-9])?"
 _DNS_NAME = re.compile(rf"(\*\.)?{_LABEL}(\.{_LABEL})*")
-_EDIT = "kubectl -n kube-system edit configmap kubeadm-config"
+#: Source: Go, `time.ParseDuration`: unlike our own flags, kubeadm accepts no days, weeks or years.
+_GO_DURATION = re.compile(r"[0-9.hms]+")
+_EDIT = suggest.kubectl("edit configmap kubeadm-config -n kube-system")
 
 
 class KeyAlgorithm(StrEnum):
@@ -118,7 +121,7 @@ def parse_settings(text: str) -> CertificateSettings:
 
 
 def missing_names(host: HostCertificates, settings: CertificateSettings) -> dict[str, tuple[str, ...]]:
-    """Return the path of each server certificate that lacks configured names or advertised addresses, and those."""
+    """Map the path of each server certificate to the configured names and advertised addresses that it lacks."""
     api_server, etcd = host.flags.get("kube-apiserver", {}), host.flags.get("etcd", {})
     # Source: kind's `entrypoint` puts a node's new address into the manifests, but not into etcd's certificates.
     client_hosts = _hosts_of(etcd.get("advertise-client-urls", ""))
@@ -141,7 +144,7 @@ def _period(text: str | None, default_s: float) -> float | None:
     """Return the seconds of a validity period; None if it is kubeadm's default."""
     if not text:
         return None
-    seconds = parse_duration(text)
+    seconds = parse_duration(text) if _GO_DURATION.fullmatch(text) else None
     if not seconds:
         raise FactUnreadable(f'"{text}" is not a validity period such as 2160h', remedy=_EDIT)
     return None if seconds == default_s else seconds
@@ -161,7 +164,7 @@ def _valid_names(names: Iterable[str]) -> tuple[str, ...]:
 
 
 def _normalized(name: str) -> str:
-    """Return a name as `PemCertificate.alternative_names` has it; "" if no certificate can have it."""
+    """Return a name in the form of `PemCertificate.alternative_names`; "" if it is not a valid SAN."""
     try:
         return str(ipaddress.ip_address(name))
     except ValueError:

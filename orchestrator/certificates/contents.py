@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from orchestrator.certificates.facts import SIGNER_FLAG, CertificateFile, Edit, FileChange, HostCertificates
 from orchestrator.errors import Refused
 
-#: Returns the new certificates and the new key for a file, by the authority that the change names.
+#: Returns the new certificates and the new key for a file, signed by the CA that the change specifies.
 Issue = Callable[[CertificateFile, str], tuple[bytes, bytes]]
 
 
@@ -18,7 +18,7 @@ def new_contents(  # noqa: C901  a case for each edit
     changes: Iterable[FileChange],
     *,
     read: Callable[[str], bytes],  # a file of the host
-    read_key: Callable[[str], bytes],  # a file of the control plane that has the authorities
+    read_key: Callable[[str], bytes],  # a file on the control plane node that has the CAs
     issue: Issue,
 ) -> dict[str, bytes | None]:
     """Return path -> contents, in the order in which the files are replaced. None removes a file."""
@@ -30,7 +30,7 @@ def new_contents(  # noqa: C901  a case for each edit
         pattern = rf"""({before}["']?)[^\s"',}}]+""".encode()
         files[path], found = re.subn(pattern, lambda match: match[1] + value, files.get(path) or read(path))
         if found != 1:
-            raise Refused(f"{host.node}: {path} cannot be edited", remedy="write the file as kubeadm does, then resume")
+            raise Refused(f"{host.node}: cannot edit {path}", remedy="restore kubeadm's format of the file, then resume")
 
     def embed(path: str, name: str, content: bytes) -> None:
         edit(path, rf"""{name}-data["']?: *""", base64.b64encode(content))
@@ -56,11 +56,11 @@ def new_contents(  # noqa: C901  a case for each edit
                     embed(path, "client-key", key)
                 elif file.key == path:
                     files[path] = certificates + key
-                else:  # the certificate comes last: while it is the old one, a resumed run makes both anew
+                else:  # the certificate comes last: as long as it is the old one, a resumed run recreates both
                     files |= {file.key: key, path: certificates}
     return files
 
 
 def embedded_key(kubeconfig: bytes) -> bytes:
-    """Return the private key in a kubeconfig of kubeadm."""
+    """Return the private key in a kubeconfig that kubeadm wrote."""
     return b"".join(map(base64.b64decode, re.findall(rb"""client-key-data["']?: *["']?([\w+/=]+)""", kubeconfig)))

@@ -1,4 +1,4 @@
-# $1 the phase that begins. Each line of the input is `NAME BASE64`, a file of the stage; none if the stage exists.
+# $1 the phase that begins. Each input line is `NAME BASE64`, a file to stage. There is no input if the stage exists.
 set -eu; umask 077
 . ./certificates/places.sh
 if [ ! -d "$stage" ]; then

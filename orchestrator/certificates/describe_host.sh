@@ -20,7 +20,7 @@ describe() {
     if grep -q -e 'PRIVATE KEY-----' "$1"; then key=$1; elif [ -f "${1%.crt}.key" ]; then key=${1%.crt}.key; else key=; fi
     head file "$1" "$real" "$key"; blocks CERTIFICATE < "$1"
   elif is_kubeconfig "$1"; then
-    # Of a kubeconfig with several clusters or users, it is not known here what belongs together.
+    # With several clusters or users in a kubeconfig, this script cannot tell which belong together.
     for field in certificate-authority-data client-certificate-data; do
       [ "$(grep -o "$field" "$1" | wc -l)" -le 1 ] || return 0
     done
@@ -32,7 +32,7 @@ describe() {
   fi
 }
 
-# `describe_named USER`: the files that the input names, and those that its kubeconfigs and settings name.
+# `describe_named USER`: the files that the input refers to, and those that its kubeconfigs and config files refer to.
 describe_named() {
   for named in $(paths); do
     [ -f "$named" ] || continue

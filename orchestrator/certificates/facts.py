@@ -1,4 +1,4 @@
-"""The certificates of a host, and which of its files a renewal or a new authority changes. Pure."""
+"""The certificates on a host, and which of its files a renewal or a new CA changes. Pure."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.errors import FactUnreadable, Refused
 from orchestrator.kube.pem import load_certificates
@@ -35,7 +36,7 @@ MINIKUBE_PKI = "/var/lib/minikube/certs"
 MINIKUBE_FILES = ("ca.crt", "apiserver.crt", "proxy-client-ca.crt", "proxy-client.crt")
 
 
-class Authority(StrEnum):
+class CaKind(StrEnum):
     """What can be replaced. The service accounts have a key pair, and no certificate."""
 
     CLUSTER = "cluster"
@@ -52,15 +53,15 @@ class Authority(StrEnum):
     @property
     def public(self) -> str:
         """The file of the certificate, or of the public key, relative to the certificate directory."""
-        return self.key.removesuffix("key") + ("pub" if self is Authority.SERVICE_ACCOUNTS else "crt")
+        return self.key.removesuffix("key") + ("pub" if self is CaKind.SERVICE_ACCOUNTS else "crt")
 
 
 class Phase(StrEnum):
-    """The parts of a replacement, in their order."""
+    """The phases of a replacement, in order."""
 
     TRUST = "trust"  # both are trusted, the old one signs
     SWITCH = "switch"  # both are trusted, everything is signed by the new one
-    PODS = "pods"  # pods get new tokens, and read the authorities again
+    PODS = "pods"  # pods get new tokens, and read the CAs again
     DROP = "drop"  # only the new one is trusted
 
 
@@ -72,26 +73,26 @@ class PemCertificate:
     fingerprint: str
     name: str  # the common name of its subject
     issuer: str  # the common name of its issuer
-    begins: float
-    ends: float
-    is_authority: bool
+    valid_from: float
+    expires: float
+    is_ca: bool
     parsed: x509.Certificate = field(compare=False, repr=False)
 
-    def is_issued_by(self, authority: PemCertificate) -> bool:
-        """Return whether the authority has signed this certificate."""
+    def is_issued_by(self, ca: PemCertificate) -> bool:
+        """Return whether the CA has signed this certificate."""
         try:
-            self.parsed.verify_directly_issued_by(authority.parsed)
+            self.parsed.verify_directly_issued_by(ca.parsed)
         except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
             return False
         return True
 
     def is_among(self, others: Iterable[PemCertificate]) -> bool:
-        """Return whether one of the others is for the same key. People prolong an authority that way."""
+        """Return whether one of the others has the same key. People extend a CA's lifetime that way."""
         return any(other.parsed.public_key() == self.parsed.public_key() for other in others)
 
     @property
-    def is_of_server(self) -> bool:
-        """Whether a server may show this certificate."""
+    def is_serving(self) -> bool:
+        """Whether this is a serving certificate."""
         usages = (e.value for e in self.parsed.extensions if isinstance(e.value, x509.ExtendedKeyUsage))
         return any(ExtendedKeyUsageOID.SERVER_AUTH in usage for usage in usages)
 
@@ -103,11 +104,11 @@ class PemCertificate:
 
     def is_valid(self, now: float) -> bool:
         """Return whether the certificate is neither expired nor dated in the future."""
-        return self.begins <= now < self.ends
+        return self.valid_from <= now < self.expires
 
-    def used_up(self, now: float) -> float:
-        """Return the part of the lifetime that is over."""
-        return (now - self.begins) / max(1.0, self.ends - self.begins)
+    def lifetime_used(self, now: float) -> float:
+        """Return the fraction of the lifetime that has passed."""
+        return (now - self.valid_from) / max(1.0, self.expires - self.valid_from)
 
 
 def parse_certificates(text: str) -> tuple[PemCertificate, ...]:
@@ -136,22 +137,22 @@ def _certificate(parsed: x509.Certificate) -> PemCertificate:
 
 @dataclass(frozen=True, slots=True)
 class CertificateFile:
-    """A certificate with its chain, or a list of trusted authorities. A kubeconfig can have one of each."""
+    """A certificate with its chain, or a list of trusted CAs. A kubeconfig can have one of each."""
 
     path: str
     chain: tuple[PemCertificate, ...]
     key: str = ""  # the file of the private key, which may be the same; "" if it is not known
     embedded: bool = False  # the file is a kubeconfig
-    users: tuple[str, ...] = ()  # the components that name the file
+    users: tuple[str, ...] = ()  # the components that refer to the file
 
     @property
     def first(self) -> PemCertificate:
-        """The certificate itself, or the first authority."""
+        """The certificate itself, or the first CA."""
         return self.chain[0]
 
     def is_valid(self, now: float) -> bool:
-        """Return whether the certificate is valid; of a list of CAs, whether any is."""
-        candidates = self.chain if self.first.is_authority else self.chain[:1]
+        """Return whether the certificate is valid. For a list of CAs, one valid CA is enough."""
+        candidates = self.chain if self.first.is_ca else self.chain[:1]
         return any(certificate.is_valid(now) for certificate in candidates)
 
     @property
@@ -161,32 +162,32 @@ class CertificateFile:
 
     @property
     def is_self_signed(self) -> bool:
-        """Whether the kubelet made the certificate, as it does at a start without one. It never renews that one."""
+        """Whether the kubelet created the certificate because it started without one. It never renews those."""
         # Source: client-go `util/cert`, `GenerateSelfSignedCertKey`.
         return self.path.endswith("/kubelet.crt") and bool(re.fullmatch(r".+-ca@\d+", self.first.issuer))
 
 
 @dataclass(frozen=True, slots=True)
 class StagedReplacement:
-    """The replacement of authorities that is in progress on a control plane."""
+    """The CA replacement that is in progress on a control plane node."""
 
     public: Mapping[str, str]  # `AUTHORITY.old`, `AUTHORITY.new` and `cluster.cross` -> PEM
     keys: Mapping[str, str]  # `AUTHORITY.key` -> SHA-256 of the new private key's file
     began: Mapping[str, str]  # phase -> when it began, in RFC 3339
 
     @property
-    def authorities(self) -> tuple[Authority, ...]:
+    def cas(self) -> tuple[CaKind, ...]:
         """What is replaced; nothing if no replacement is in progress."""
-        return tuple(authority for authority in Authority if f"{authority}.new" in self.public)
+        return tuple(ca for ca in CaKind if f"{ca}.new" in self.public)
 
-    def certificate(self, authority: Authority, which: str) -> PemCertificate:
+    def certificate(self, ca: CaKind, which: str) -> PemCertificate:
         """Return the `old`, the `new` or the `cross` certificate."""
-        return parse_certificates(self.public[f"{authority}.{which}"])[0]
+        return parse_certificates(self.public[f"{ca}.{which}"])[0]
 
-    def trusted(self, authority: Authority, phase: Phase) -> tuple[str, ...]:
-        """Return what is trusted in a phase. kubeadm takes the first certificate of a file for that of the key."""
+    def trusted(self, ca: CaKind, phase: Phase) -> tuple[str, ...]:
+        """Return what is trusted in a phase. kubeadm assumes that the first certificate in a file matches the key."""
         order = {Phase.TRUST: ("old", "new"), Phase.DROP: ("new",)}.get(phase, ("new", "old"))
-        return tuple(self.public[f"{authority}.{which}"] for which in order)
+        return tuple(self.public[f"{ca}.{which}"] for which in order)
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,9 +199,9 @@ class HostCertificates:
     pki: str  # the certificate directory
     directories: Mapping[str, str]  # directory of certificates -> its path without symbolic links
     files: tuple[CertificateFile, ...]
-    damaged: tuple[str, ...]  # files that should have a certificate
+    damaged: tuple[str, ...]  # files that should contain a certificate, but do not
     flags: Mapping[str, Mapping[str, str]]  # static pod -> its flags for files and addresses
-    keys: Mapping[str, str]  # the private keys of authorities -> their SHA-256
+    keys: Mapping[str, str]  # the private keys of CAs -> their SHA-256
     token_keys: str  # the public keys of service accounts, in PEM
     rancher: str  # `k3s`, `rke2` or ""
     replacement: StagedReplacement
@@ -212,17 +213,17 @@ class HostCertificates:
 
     @property
     def leaves(self) -> tuple[CertificateFile, ...]:
-        """The files with a certificate of a server or a client."""
-        return tuple(file for file in self.files if not file.first.is_authority)
+        """The files with a server or client certificate."""
+        return tuple(file for file in self.files if not file.first.is_ca)
 
     @property
     def signers(self) -> tuple[CertificateFile, ...]:
-        """The authorities whose private key is here."""
-        return tuple(file for file in self.files if file.first.is_authority and file.key and not file.embedded)
+        """The CAs whose private key is here."""
+        return tuple(file for file in self.files if file.first.is_ca and file.key and not file.embedded)
 
     @property
     def kubelet_name(self) -> str:
-        """The name of the node by its kubelet's certificate; "" without one."""
+        """The node name in the kubelet's certificate; "" without one."""
         names = (file.first.name for file in self.leaves if "kubelet" in file.users)
         return next((name.removeprefix(NODE_PREFIX) for name in names if name.startswith(NODE_PREFIX)), "")
 
@@ -235,7 +236,7 @@ class HostCertificates:
 
     @property
     def service_address(self) -> str:
-        """The address of the Service `kubernetes`, the first of the first range; "" if the manifest has no range."""
+        """The address of the `kubernetes` Service: the first in the first range, or "" if the manifest has none."""
         try:
             ranges = self.flags["kube-apiserver"]["service-cluster-ip-range"]
             return str(ipaddress.ip_network(ranges.partition(",")[0], strict=False)[1])
@@ -243,12 +244,12 @@ class HostCertificates:
             return ""
 
     def file(self, path: str) -> CertificateFile | None:
-        """Return the certificates in a file; of a kubeconfig, the client's."""
+        """Return the certificates in a file. For a kubeconfig, return the client certificate."""
         return next((file for file in reversed(self.files) if self.is_same_file(file.path, path)), None)
 
-    def ca(self, authority: Authority) -> PemCertificate:
+    def ca(self, ca: CaKind) -> PemCertificate:
         """Return the CA that signs. Raise Refused if its file is missing."""
-        path = self.in_pki(authority.public)
+        path = self.in_pki(ca.public)
         if file := self.file(path):
             return file.first
         raise Refused(f"{self.node} has no {path}", remedy="copy it from another control plane node")
@@ -271,14 +272,14 @@ class HostCertificates:
         return self.pki == MINIKUBE_PKI and path in map(self.in_pki, MINIKUBE_FILES)
 
     def short_path(self, path: str) -> str:
-        """Return a path without the directories in which everybody looks for it."""
+        """Return a path without its well-known directory."""
         for directory in (self.pki, "/etc/kubernetes", "/var/lib/kubelet/pki"):
             path = path.removeprefix(f"{directory}/")
         return path
 
-    def trusts(self, authorities: Sequence[PemCertificate]) -> bool:
-        """Return whether one of these authorities is trusted on this host."""
-        return any(c.is_among(authorities) for file in self.files if file.first.is_authority for c in file.chain)
+    def trusts(self, cas: Sequence[PemCertificate]) -> bool:
+        """Return whether one of these CAs is trusted on this host."""
+        return any(c.is_among(cas) for file in self.files if file.first.is_ca for c in file.chain)
 
     def has_invalid_server(self) -> bool:
         """Return whether a certificate that the API server or etcd needs has expired, or is not valid yet."""
@@ -299,7 +300,9 @@ def parse_host_certificates(node: str, text: str) -> HostCertificates:
     """Parse the answer to `CERTIFICATES`."""
     answer = sections(text)
     if "pki" not in answer:
-        raise FactUnreadable(f"{node}: the list of certificates cannot be read", remedy="orchestrator hosts check")
+        raise FactUnreadable(
+            f"{node}: cannot read the list of certificates", remedy=suggest.orchestrator("hosts check", node)
+        )
     uses = [section.words for section in answer.get("uses", ())]
     files, damaged = [], []
     for embedded, section in ((kind == "embedded", s) for kind in ("file", "embedded") for s in answer.get(kind, ())):
@@ -334,11 +337,11 @@ def parse_host_certificates(node: str, text: str) -> HostCertificates:
 class Edit(StrEnum):
     """What happens to a file."""
 
-    ISSUE = "issue"  # a new key, and a certificate for the same names; `value` tells the authority
-    REMOVE = "remove"  # the certificate and its key go
+    ISSUE = "issue"  # a new key, and a certificate for the same names; `value` is the issuing CA
+    REMOVE = "remove"  # the certificate and its key are deleted
     PUT = "put"  # `value` is the new text
-    EMBED = "embed"  # `value` has the authorities that a kubeconfig trusts
-    COPY = "copy"  # `value` is the path of the new private key on the control plane that has the authorities
+    EMBED = "embed"  # `value` contains the CAs that a kubeconfig trusts
+    COPY = "copy"  # `value` is the path of the new private key on the source node
     POINT = "point"  # `value` is the certificate with which the controller manager signs
 
 
@@ -356,12 +359,12 @@ def is_due(file: CertificateFile, now: float) -> bool:
     if not file.is_valid(now):
         return True
     if file.rotates:
-        return file.first.used_up(now) > ROTATED_AFTER
-    return not file.is_self_signed or file.first.used_up(now) > 1 / 2
+        return file.first.lifetime_used(now) > ROTATED_AFTER
+    return not file.is_self_signed or file.first.lifetime_used(now) > 1 / 2
 
 
 def renewal_of(file: CertificateFile, signers: Iterable[CertificateFile]) -> FileChange | None:
-    """Return the change that renews a certificate; None if its key or that of its authority is elsewhere."""
+    """Return the change that renews a certificate; None if its key or its CA's key is elsewhere."""
     if file.is_self_signed:
         return FileChange(file.path, Edit.REMOVE)
     signer = next((signer for signer in signers if file.first.is_issued_by(signer.first)), None)
@@ -369,13 +372,13 @@ def renewal_of(file: CertificateFile, signers: Iterable[CertificateFile]) -> Fil
 
 
 def with_trust(chain: Iterable[PemCertificate], replacement: StagedReplacement, phase: Phase) -> str:
-    """Return a list of trusted authorities as it has to be in a phase. Authorities that are not replaced stay."""
+    """Return a list of trusted CAs as it has to be in a phase. Authorities that are not replaced stay."""
     listed = list(chain)
-    for authority in replacement.authorities:
-        both = parse_certificates("".join(replacement.trusted(authority, Phase.TRUST)))
+    for ca in replacement.cas:
+        both = parse_certificates("".join(replacement.trusted(ca, Phase.TRUST)))
         others = [certificate for certificate in listed if not certificate.is_among(both)]
         if others != listed:
-            listed = [*parse_certificates("".join(replacement.trusted(authority, phase))), *others]
+            listed = [*parse_certificates("".join(replacement.trusted(ca, phase))), *others]
     return "".join(certificate.pem for certificate in listed)
 
 
@@ -383,49 +386,49 @@ def replacement_changes(host: HostCertificates, replacement: StagedReplacement, 
     """Return what a phase still has to change on a host, in the order in which the files are replaced."""
     changes = []
     for file in host.files:
-        if file.first.is_authority and file.path != host.in_pki(SIGNER):
+        if file.first.is_ca and file.path != host.in_pki(SIGNER):
             wanted = with_trust(file.chain, replacement, phase)
             if wanted != "".join(certificate.pem for certificate in file.chain):
                 changes.append(FileChange(file.path, Edit.EMBED if file.embedded else Edit.PUT, wanted))
-    for authority in replacement.authorities:
+    for ca in replacement.cas:
         if host.is_control_plane:
-            changes += _key_changes(host, replacement, authority, phase)
-        if authority is not Authority.SERVICE_ACCOUNTS and phase is not Phase.TRUST:
-            changes += _certificate_changes(host, replacement, authority, phase)
+            changes += _key_changes(host, replacement, ca, phase)
+        if ca is not CaKind.SERVICE_ACCOUNTS and phase is not Phase.TRUST:
+            changes += _certificate_changes(host, replacement, ca, phase)
     signing = list(_signer_changes(host, replacement, phase))
     # A controller manager that starts in between never signs with a file of two certificates.
     return (*changes, *signing) if phase is Phase.DROP else (*signing, *changes)
 
 
 def _key_changes(
-    host: HostCertificates, replacement: StagedReplacement, authority: Authority, phase: Phase
+    host: HostCertificates, replacement: StagedReplacement, ca: CaKind, phase: Phase
 ) -> Iterator[FileChange]:
-    trusted = "".join(replacement.trusted(authority, phase))
-    if authority is Authority.SERVICE_ACCOUNTS and host.token_keys != trusted:
-        yield FileChange(host.in_pki(authority.public), Edit.PUT, trusted)
-    key = host.in_pki(authority.key)
-    if phase is not Phase.TRUST and host.keys.get(key) != replacement.keys[f"{authority}.key"]:
-        yield FileChange(key, Edit.COPY, f"{STAGE_DIRECTORY}/{authority}.key")
+    trusted = "".join(replacement.trusted(ca, phase))
+    if ca is CaKind.SERVICE_ACCOUNTS and host.token_keys != trusted:
+        yield FileChange(host.in_pki(ca.public), Edit.PUT, trusted)
+    key = host.in_pki(ca.key)
+    if phase is not Phase.TRUST and host.keys.get(key) != replacement.keys[f"{ca}.key"]:
+        yield FileChange(key, Edit.COPY, f"{STAGE_DIRECTORY}/{ca}.key")
 
 
 def _certificate_changes(
-    host: HostCertificates, replacement: StagedReplacement, authority: Authority, phase: Phase
+    host: HostCertificates, replacement: StagedReplacement, ca: CaKind, phase: Phase
 ) -> Iterator[FileChange]:
-    old = replacement.certificate(authority, "old")
+    old = replacement.certificate(ca, "old")
     for file in host.leaves:
-        crossed = any(link.pem == replacement.public.get(f"{authority}.cross") for link in file.chain)
+        crossed = any(link.pem == replacement.public.get(f"{ca}.cross") for link in file.chain)
         if file.key and (file.first.is_issued_by(old) or (crossed and phase is Phase.DROP)):
-            yield FileChange(file.path, Edit.ISSUE, authority)
+            yield FileChange(file.path, Edit.ISSUE, ca)
 
 
 def _signer_changes(host: HostCertificates, replacement: StagedReplacement, phase: Phase) -> Iterator[FileChange]:
     named = host.flags.get("kube-controller-manager", {}).get(SIGNER_FLAG)
-    if not named or Authority.CLUSTER not in replacement.authorities:
+    if not named or CaKind.CLUSTER not in replacement.cas:
         return
-    signing, file = replacement.trusted(Authority.CLUSTER, phase)[0], host.file(host.in_pki(SIGNER))
+    signing, file = replacement.trusted(CaKind.CLUSTER, phase)[0], host.file(host.in_pki(SIGNER))
     if phase is not Phase.DROP and (not file or file.first.pem != signing):
         yield FileChange(host.in_pki(SIGNER), Edit.PUT, signing)
     # The flag keeps its directory: a link to it may not exist in the container.
-    wanted = posixpath.join(posixpath.dirname(named), Authority.CLUSTER.public if phase is Phase.DROP else SIGNER)
+    wanted = posixpath.join(posixpath.dirname(named), CaKind.CLUSTER.public if phase is Phase.DROP else SIGNER)
     if named != wanted:
         yield FileChange(CONTROLLER_MANAGER, Edit.POINT, wanted)

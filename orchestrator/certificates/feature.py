@@ -24,15 +24,15 @@ _RESULT = "certificates.cli:result"
 
 FEATURE = Feature(
     commands=(
-        Command("certificates", "List, renew and replace certificates", "certificates.cli:certificates", group=True),
+        Command("certificates", "List and renew certificates, rotate CAs", "certificates.cli:certificates", group=True),
         Command("certificates renew", "Renew certificates, even if all have expired", "certificates.cli:renew"),
-        Command("certificates replace-ca", "Replace the certificate authorities", "certificates.cli:replace_ca"),
+        Command("certificates replace-ca", "Rotate the CAs and the service account key", "certificates.cli:replace_ca"),
     ),
     permissions={"certificates": (*need.FINDING, *need.LEASE)},
     steps={
-        "certificates.begin": "begin a phase",
+        "certificates.begin": "begin the next phase",
         "certificates.write": "write certificates",
-        "certificates.restart": "restart",
+        "certificates.restart": "restart components",
         "certificates.kubeconfig": "update your kubeconfig",
         "certificates.finish": "finish the replacement",
         "certificates.gate": "wait for heartbeats",

@@ -1,6 +1,6 @@
-"""Read the cluster through the API server and the admin.conf of a control plane node, over the connection to its host.
+"""Read the cluster over SSH, through a control plane node's own API server and admin.conf.
 
-The operator's own credentials may have expired, or belong to a CA that was just replaced.
+The user's own credentials may have expired, or belong to a CA that was just replaced.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from urllib.parse import urlencode
 
-from orchestrator.certificates import queries
+from orchestrator.certificates import hints, queries
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
@@ -32,7 +32,7 @@ _FROM_CURL = re.compile(r"returned error: (\d{3})")
 
 
 def read_through(app: Connection, node: str) -> KubeMaintenance:
-    """Return a reader that asks the API server of this node. Not for steps: a run records the answers of its hosts."""
+    """Return a reader for this node's API server. Steps must not use it, because a run records what hosts return."""
     return KubeMaintenance(HostSession(app.reader, node), app.clock, app.sink, patience_s=PATIENCE_S)
 
 
@@ -70,8 +70,5 @@ class HostSession(Session):
             status, message = int(match[1]), text
         else:
             last_line = text.rpartition("\n")[2]
-            raise ApiError(
-                f"{self._node}: admin.conf cannot read the cluster: {last_line}",
-                remedy="orchestrator certificates renew",
-            )
+            raise ApiError(f"{self._node}: admin.conf cannot read the cluster: {last_line}", remedy=hints.renew())
         return Response(status, {}, json.dumps({"kind": "Status", "message": message, "code": status}).encode())

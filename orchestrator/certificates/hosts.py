@@ -1,4 +1,4 @@
-"""Find the hosts of a cluster and read their certificates, also if the API server accepts nobody."""
+"""Find the hosts of a cluster and read their certificates, even if the API server rejects all clients."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from orchestrator.certificates import queries
-from orchestrator.certificates.facts import Authority, HostCertificates, PemCertificate, parse_certificates
+from orchestrator.certificates.facts import CaKind, HostCertificates, PemCertificate, parse_certificates
 from orchestrator.certificates.steps import read_host
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import sections
@@ -22,13 +22,14 @@ from orchestrator.errors import ApiError, BadUsage, OrchestratorError, OtherMach
 from orchestrator.hosts.locate import destination_of
 from orchestrator.kube import wire
 from orchestrator.kube.model import Node
+from orchestrator.text import names
 
 
 @dataclass(slots=True)
 class Survey:
     """The hosts of a cluster."""
 
-    nodes: dict[str, Node] = field(default_factory=dict)  # also the hosts that are no nodes
+    nodes: dict[str, Node] = field(default_factory=dict)  # including hosts that are not nodes
     hosts: dict[str, HostCertificates] = field(default_factory=dict)
     unreached: dict[str, OrchestratorError] = field(default_factory=dict)
     skipped: set[str] = field(default_factory=set)
@@ -36,11 +37,11 @@ class Survey:
 
     @property
     def control_planes(self) -> list[HostCertificates]:
-        """The control planes of kubeadm that answered."""
+        """The reachable kubeadm control plane nodes."""
         return [host for _, host in sorted(self.hosts.items()) if host.is_control_plane]
 
     def read(self, app: Connection, nodes: Iterable[Node], skip: Collection[str]) -> None:
-        """Read the hosts that were not asked yet."""
+        """Read the hosts that have not been read yet."""
         new = {node.name: node for node in nodes if node.name not in self.nodes}
         self.nodes |= new
         self.skipped |= new.keys() & set(skip)
@@ -58,18 +59,18 @@ def _read(app: Connection, node: Node) -> HostCertificates:
     if not node.boot_id and not destination_of(node) and host.kubelet_name not in ("", node.name):
         raise OtherMachine(
             f"the address of {node.name} leads to {host.kubelet_name}",
-            remedy=f"see `Host {node.name}` in ~/.ssh/config",
+            remedy=f"check `Host {node.name}` in ~/.ssh/config",
         )
     return host
 
 
 def _in_any_boot(nodes: Iterable[Node]) -> tuple[Node, ...]:
-    """Forget the boots: kubelets that are locked out report none. Hosts are recognized by their certificates then."""
+    """Drop the boot IDs, which locked-out kubelets cannot update. Hosts are then identified by their certificates."""
     return tuple(replace(node, boot_id="") for node in nodes)
 
 
 def survey(app: Connection, named: Sequence[str], skip: Collection[str], say: Callable[[str], None]) -> Survey:
-    """Read all hosts but those to `skip`. `named` has control planes for SSH, which matter if the API does not tell."""
+    """Read all hosts except those to `skip`. `named` is `--via`, which only matters without the API."""
     cluster, found = discover(app, named), Survey()
     if cluster.api_error:
         _read_without_api(cluster, found, skip, cluster.api_error, say)
@@ -80,7 +81,7 @@ def survey(app: Connection, named: Sequence[str], skip: Collection[str], say: Ca
             with contextlib.suppress(ApiError):
                 found.read(app, cluster.services(all_nodes=False).places.values(), skip)
     if unknown := sorted(set(skip) - found.skipped):
-        raise BadUsage(f"--skip: there is no node {unknown[0]}", remedy=f"known nodes: {', '.join(found.nodes)}")
+        raise BadUsage(f'invalid --skip-node "{unknown[0]}": not found', remedy=f"the nodes are {names(list(found.nodes), 20)}")
     return found
 
 
@@ -92,10 +93,10 @@ def _has_only_static_pods(found: Survey) -> bool:
 def _read_without_api(
     cluster: Topology, found: Survey, skip: Collection[str], why: ApiError, say: Callable[[str], None]
 ) -> None:
-    """Begin with the named and the saved control planes. They know the nodes, or at least the members of etcd."""
+    """Start with the control plane nodes from `--via` and the saved list. They know the nodes, or etcd's members."""
     app, saved = cluster.app, _in_any_boot(cluster.nodes)
     if not cluster.hosts:
-        why.remedy = "name a control plane, which is asked over SSH: --node [USER@]HOST"
+        why.remedy = "to continue over SSH, pass a control plane node with --via [USER@]HOST"
         raise why
     say(f"the API is unavailable ({why}); continuing over SSH")
     found.read(app, [_identify(app, host) for host in _in_any_boot(cluster.named)], skip)
@@ -105,7 +106,8 @@ def _read_without_api(
         gone = found.unreached.keys() - {node.name for node in nodes}
         found.unreached = {name: err for name, err in found.unreached.items() if name not in gone}
         found.read(app, nodes, skip)
-        found.nodes |= {node.name: replace(found.nodes[node.name], ready=node.ready) for node in nodes}
+        for node in nodes:
+            found.nodes[node.name] = replace(found.nodes[node.name], ready=node.ready, labels=node.labels)
         found.listed = True
     else:
         found.read(app, saved, skip)
@@ -116,12 +118,12 @@ def _read_without_api(
 
 
 def _identify(app: Connection, host: Node) -> Node:
-    """Return a host of `--node` under its node's name, which its kubelet's certificate has."""
+    """Return a `--via` host under its node name, which is in its kubelet's certificate."""
     return replace(host, name=_read(app, host).kubelet_name or host.name)
 
 
 def list_nodes(app: Connection, control_plane: str) -> tuple[Node, ...]:
-    """Return the nodes by the API server and the admin.conf of a control plane; none if these do not work."""
+    """List the nodes with a control plane node's API server and admin.conf; none if those do not work."""
     answer = sections(app.reader.ask(control_plane, queries.NODES))
     try:
         listed = decoder(wire.ListObject[wire.NodeObject]).decode(answer.text("nodes"))
@@ -131,20 +133,20 @@ def list_nodes(app: Connection, control_plane: str) -> tuple[Node, ...]:
 
 
 def _members(app: Connection, found: Survey) -> list[Node]:
-    """Return the control planes by etcd's files. kubeadm names a member after its node."""
+    """Find the control plane nodes in etcd's database file. kubeadm names each member after its node."""
     answers = (sections(app.reader.ask(host.node, queries.MEMBERS)) for host in found.control_planes[:1])
     lines = [line.split() for answer in answers for line in answer.text("members").splitlines()]
     return [node_at(words[1], urlsplit(words[0]).hostname or "", control_plane=True) for words in lines if words[1:]]
 
 
 def _refuse_other_cluster(app: Connection, found: Survey) -> None:
-    """Raise unless all nodes trust an authority of the kubeconfig, or without one that of the first control plane."""
+    """Raise unless all nodes trust the kubeconfig's CA or, without one, the CA of the first control plane node."""
     known: tuple[PemCertificate, ...] = ()
     whose = f"context {app.session.choice.context}"
     with contextlib.suppress(ApiError):
         known = parse_certificates(app.session.identities.authority.decode(errors="replace"))
     for first in found.control_planes[:1]:
-        if not known and (file := first.file(first.in_pki(Authority.CLUSTER.public))):
+        if not known and (file := first.file(first.in_pki(CaKind.CLUSTER.public))):
             known, whose = file.chain, first.node
     for host in found.control_planes:  # during a replacement, the cluster has two
         both = parse_certificates("".join(host.replacement.public.get(f"cluster.{age}", "") for age in ("old", "new")))
@@ -152,7 +154,7 @@ def _refuse_other_cluster(app: Connection, found: Survey) -> None:
     for host in found.hosts.values():
         if known and (host.kubelet_name or host.is_control_plane) and not host.trusts(known):
             raise Refused(
-                f"{host.node} does not trust the authority of {whose}: it is in another cluster, or the authority "
-                "was replaced",
-                remedy=f"check --context and --node; or fetch a fresh kubeconfig; or leave it out: --skip {host.node}",
+                f"{host.node} does not trust the CA of {whose}: it belongs to a different cluster, or the CA was "
+                "replaced",
+                remedy=f"check --context and --via, get a new kubeconfig, or pass --skip-node {host.node}",
             )

@@ -1,6 +1,6 @@
-"""Make keys and certificates. Private keys exist only in the memory of this process, on their way to a host.
+"""Create keys and certificates. On this machine, private keys exist only in memory.
 
-`kubeadm certs renew` cannot do this: it leaves out the kubelets, and writes one authority into each kubeconfig.
+`kubeadm certs renew` is not enough: it skips the kubelets, and writes only one CA into each kubeconfig.
 Source: kubeadm 1.36, `phases/certs/renewal/readwriter.go`.
 """
 
@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes, PublicKeyTypes
 
 from orchestrator.certificates.configuration import CA_VALIDITY_S, DAY_S, YEAR_S, IssuingPolicy, KeyAlgorithm
-from orchestrator.certificates.facts import Authority, PemCertificate
+from orchestrator.certificates.facts import CaKind, PemCertificate
 from orchestrator.errors import Refused
 
 #: Source: kubeadm's constants: `CertificateBackdate`.
@@ -32,7 +32,7 @@ _CURVES = {KeyAlgorithm.ECDSA_P256: ec.SECP256R1(), KeyAlgorithm.ECDSA_P384: ec.
 
 @dataclass(frozen=True, slots=True)
 class Issuer:
-    """An authority with its private key."""
+    """A CA with its private key."""
 
     certificate: PemCertificate
     key: PrivateKey = field(repr=False)
@@ -44,23 +44,23 @@ class Issuer:
         policy: IssuingPolicy,
         *,
         names: Sequence[str] = (),
-        ends: float | None = None,
+        expires: float | None = None,
     ) -> tuple[bytes, bytes]:
         """Return a certificate with the names and usages of `old` and with these `names`, and its new key.
 
-        Unless `ends` or the policy say otherwise, it is valid for a year, or as long as `old` was if that is longer. It
+        Unless `expires` or the policy say otherwise, it is valid for a year, or as long as `old` was if that is longer. It
         never outlives the issuer.
         """
         key = new_key(old.parsed.public_key(), policy.algorithm)
-        validity_s = policy.validity_s or max(YEAR_S, (old.ends - old.begins) // DAY_S * DAY_S)
-        return self.certify(old.parsed, key.public_key(), now, ends or now + validity_s, names), private_pem(key)
+        validity_s = policy.validity_s or max(YEAR_S, (old.expires - old.valid_from) // DAY_S * DAY_S)
+        return self.certify(old.parsed, key.public_key(), now, expires or now + validity_s, names), private_pem(key)
 
     def certify(
-        self, like: x509.Certificate, key: CertificatePublicKeyTypes, now: float, ends: float, names: Sequence[str] = ()
+        self, like: x509.Certificate, key: CertificatePublicKeyTypes, now: float, expires: float, names: Sequence[str] = ()
     ) -> bytes:
         """Return a certificate for a key, with the subject and the extensions of `like`, and with more names."""
         own = self.certificate.parsed
-        builder = _builder(like.subject, own.subject, key, now, min(ends, self.certificate.ends))
+        builder = _builder(like.subject, own.subject, key, now, min(expires, self.certificate.expires))
         same_key = key == like.public_key()
         for extension in _with_names(like, names):
             if isinstance(extension.value, x509.SubjectKeyIdentifier) and not same_key:
@@ -75,8 +75,8 @@ class Issuer:
 
 
 def load_issuer(certificate: PemCertificate, key_pem: bytes, where: str) -> Issuer:
-    """Return an authority with its key. `where` names the key's file in errors."""
-    remedy = "copy the right key there, from another control plane or a recovery set"
+    """Return a CA with its key. `where` describes the key file for error messages."""
+    remedy = "copy the right key there from another control plane node or a recovery set"
     try:
         key = serialization.load_pem_private_key(key_pem, None)
     except (ValueError, TypeError, UnsupportedAlgorithm):
@@ -104,14 +104,14 @@ def private_pem(key: PrivateKey) -> bytes:
     return key.private_bytes(_PEM, serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption())
 
 
-def next_authority(authority: Authority, old: Issuer, now: float, policy: IssuingPolicy) -> dict[str, bytes]:
-    """Return the files of the stage for an authority.
+def next_ca(ca: CaKind, old: Issuer, now: float, policy: IssuingPolicy) -> dict[str, bytes]:
+    """Return the files to stage for a new CA.
 
-    The old authority of the cluster also certifies the new one. Servers show that certificate until the old authority
-    goes, so that clients which know only the old one still trust them. Source: RFC 4210, 4.4, "NewWithOld".
+    The old cluster CA also cross-signs the new one. Servers present that certificate until the old CA is removed, so
+    that clients that know only the old CA still trust them. Source: RFC 4210, 4.4, "NewWithOld".
     """
     key = new_key(old.key.public_key(), policy.algorithm)
-    # Clients that find an issuer by its name alone can tell the two apart.
+    # A different name, for clients that look up an issuer by its name alone.
     common_name = f"{old.certificate.name.partition('@')[0][:50]}@{now:.0f}"
     others = [part for part in old.certificate.parsed.subject if part.oid != x509.NameOID.COMMON_NAME]
     name = x509.Name([*others, x509.NameAttribute(x509.NameOID.COMMON_NAME, common_name)])
@@ -128,17 +128,17 @@ def next_authority(authority: Authority, old: Issuer, now: float, policy: Issuin
         .sign(key, hashes.SHA256())
     )
     files = {"old": old.certificate.pem.encode(), "new": new.public_bytes(_PEM), "key": private_pem(key)}
-    if authority is Authority.CLUSTER and old.certificate.is_valid(now):
-        files["cross"] = old.certify(new, key.public_key(), now, old.certificate.ends)
-    return {f"{authority}.{which}": content for which, content in files.items()}
+    if ca is CaKind.CLUSTER and old.certificate.is_valid(now):
+        files["cross"] = old.certify(new, key.public_key(), now, old.certificate.expires)
+    return {f"{ca}.{which}": content for which, content in files.items()}
 
 
 def next_token_key(old: str, policy: IssuingPolicy) -> dict[str, bytes]:
-    """Return the files of the stage for the service accounts. `old` has their public keys."""
+    """Return the files to stage for a new service account key. `old` contains the current public keys."""
     key = new_key(serialization.load_pem_public_key(old.encode()), policy.algorithm)
     new = key.public_key().public_bytes(_PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
     files = {"old": old.encode(), "new": new, "key": private_pem(key)}
-    return {f"{Authority.SERVICE_ACCOUNTS}.{which}": content for which, content in files.items()}
+    return {f"{CaKind.SERVICE_ACCOUNTS}.{which}": content for which, content in files.items()}
 
 
 def _with_names(like: x509.Certificate, added: Sequence[str]) -> list[x509.Extension[x509.ExtensionType]]:
@@ -161,15 +161,15 @@ def _general_name(name: str) -> x509.GeneralName:
 
 
 def _builder(
-    subject: x509.Name, issuer: x509.Name, key: CertificatePublicKeyTypes, now: float, ends: float
+    subject: x509.Name, issuer: x509.Name, key: CertificatePublicKeyTypes, now: float, expires: float
 ) -> x509.CertificateBuilder:
-    begins, end = (datetime.fromtimestamp(at, UTC) for at in (min(now, ends) - BACKDATE_S, ends))
+    valid_from, end = (datetime.fromtimestamp(at, UTC) for at in (min(now, expires) - BACKDATE_S, expires))
     return (
         x509.CertificateBuilder()
         .issuer_name(issuer)
         .subject_name(subject)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(begins)
+        .not_valid_before(valid_from)
         .not_valid_after(end)
     )

@@ -1,4 +1,4 @@
-# The members of etcd by the file of its database, which needs no running etcd. Free pages may have former members.
+# List etcd's members from its database file, which works without a running etcd. Free pages may contain former members.
 # Source: etcd, `membership.Member`, which the bucket `members` has as JSON.
 . ./cluster/facts/frame.sh; . ./cluster/facts/data_of.sh; . ./certificates/places.sh
 head members

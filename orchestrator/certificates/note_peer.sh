@@ -1,3 +1,3 @@
-# $1 `ADDRESS:PORT` of the API server that takes this one's new connections during the restart, or ""
+# $1 `ADDRESS:PORT` of the API server that receives this one's new connections during the restart, or ""
 . ./certificates/places.sh
 [ ! -e "$pending" ] || echo "$1" > "$pending"

@@ -1,4 +1,4 @@
-"""The operator's own kubeconfig. Only the certificates and the key of one context change; comments and order stay."""
+"""The user's own kubeconfig. Only the certificates and the key of one context change; comments and order stay."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ ADMIN, SUPER_ADMIN = "kubernetes-admin", "kubernetes-super-admin"
 
 @dataclass(frozen=True, slots=True)
 class Credential:
-    """The authorities, the certificate or the key of a context."""
+    """The CAs, the certificate or the key of a context."""
 
     content: bytes = field(repr=False)  # b"" if the context has none
-    path: Path | None  # the file that has it; None if that is not known, or is no regular file
+    path: Path | None  # the file that contains it; None if that is unknown, or not a regular file
     embedded: bool
 
     @property
@@ -40,7 +40,7 @@ class Credential:
 class OwnKubeconfig:
     """What a context trusts, and how it logs in."""
 
-    authority: Credential
+    ca: Credential
     certificate: Credential
     key: Credential
 
@@ -51,7 +51,7 @@ class OwnKubeconfig:
 
     @property
     def can_take_key(self) -> bool:
-        """Whether certificate and key can be replaced, without harm to another user who has the same key."""
+        """Whether the certificate and key can be replaced without breaking another user with the same key."""
         if not (self.certificate.is_writable and self.key.is_writable):
             return False
         return _occurrences(self.key) <= _occurrences(self.certificate)
@@ -79,17 +79,17 @@ def read_own(files: Sequence[str], context: str) -> OwnKubeconfig:
 
 
 def copy_of(path: Path, plan: str) -> Path:
-    """Return where a file is kept as it was before a plan."""
+    """Return the path of the backup that a plan makes of a file."""
     return path.with_name(f"{path.name}.before-{plan}")
 
 
 def replace_credentials(new: Mapping[Credential, bytes], plan: str) -> None:
-    """Write new contents. Each file is replaced once, and kept as it was before the plan. Only its owner reads it."""
+    """Write the new contents. Each file is backed up and replaced once, and only its owner can read it."""
     files: dict[Path, bytes] = {}
     try:
         for old, content in new.items():
             if old.path is None:
-                raise Refused("your kubeconfig cannot be edited any more", remedy="undo your change of it, then resume")
+                raise Refused("your kubeconfig can no longer be edited", remedy="revert your change to it, then resume")
             if old.embedded:
                 text = files.get(old.path) or old.path.read_bytes()
                 files[old.path] = text.replace(base64.b64encode(old.content), base64.b64encode(content))
@@ -100,11 +100,11 @@ def replace_credentials(new: Mapping[Credential, bytes], plan: str) -> None:
             if not copy_of(path, plan).exists():
                 replace_file(copy_of(path, plan), path.read_bytes())
             replace_file(path, content)
-            if os.geteuid() == 0:  # under sudo, the files stay the user's
+            if os.geteuid() == 0:  # under sudo, keep the files' owner
                 for written in (path, copy_of(path, plan)):
                     os.chown(written, owner.st_uid, owner.st_gid)
     except OSError as err:
-        raise Refused(f"cannot write {err.filename}: {err.strerror}", remedy="correct that, then resume") from err
+        raise Refused(f"cannot write {err.filename}: {err.strerror}", remedy="fix that, then resume") from err
 
 
 def _occurrences(credential: Credential) -> int:

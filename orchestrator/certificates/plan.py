@@ -1,4 +1,4 @@
-"""The order of a renewal, and of a replacement of the authorities. Pure."""
+"""The plans for a renewal and for a CA replacement. Pure."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from orchestrator.certificates.cluster_steps import (
     AwaitHeartbeatsParams,
-    PublishAuthoritiesParams,
+    PublishCasParams,
     RenewTokensParams,
     RestartPodsParams,
 )
 from orchestrator.certificates.configuration import IssuingPolicy
-from orchestrator.certificates.facts import Authority, Phase
+from orchestrator.certificates.facts import CaKind, Phase
 from orchestrator.certificates.steps import (
     BeginPhaseParams,
     FinishReplacementParams,
@@ -35,19 +35,19 @@ WORKER_WAVES = 10
 
 @dataclass(frozen=True, slots=True)
 class Rollout:
-    """The hosts of a run, and how they take turns."""
+    """The hosts of a run, and the order of their restarts."""
 
     name: str  # of the plan
-    source: str  # the control plane that has the authorities
-    servers: Mapping[str, str]  # control plane -> `ADDRESS:PORT` of its API server, in the order of their restarts
+    source: str  # the control plane node that has the CAs
+    servers: Mapping[str, str]  # control plane node -> `ADDRESS:PORT` of its API server, in restart order
     workers: tuple[str, ...]
-    lock: str  # the control plane whose disk has the run lock
-    leader: str = ""  # the control plane with the leader of etcd, which is the last of `servers`
-    at_once: bool = False  # no API server serves, so nothing is gained by taking turns
+    lock: str  # the control plane node whose disk holds the run lock
+    leader: str = ""  # the node with the etcd leader, which is the last of `servers`
+    at_once: bool = False  # no API server is up, so a rolling restart gains nothing
     detour: bool = True
-    service: str = ""  # the address of the Service `kubernetes`
-    unready: frozenset[str] = frozenset()  # nodes that are not Ready for another reason than their certificates
-    kubeconfig: UpdateKubeconfigParams | None = None  # None if the operator's kubeconfig stays as it is
+    service: str = ""  # the address of the `kubernetes` Service
+    unready: frozenset[str] = frozenset()  # nodes that are not Ready for a reason other than their certificates
+    kubeconfig: UpdateKubeconfigParams | None = None  # None if the user's kubeconfig is not changed
     policy: IssuingPolicy = field(default_factory=IssuingPolicy)
     #: Node -> path of a certificate -> the names that it gains.
     added_names: Mapping[str, Mapping[str, tuple[str, ...]]] = field(default_factory=dict)
@@ -70,16 +70,16 @@ def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]], *, veri
 
 def phases_left(began: Collection[str], *, at_once: bool, keep_old: bool) -> tuple[Phase, ...]:
     """Return the phases of a run. The latest one that has begun is repeated."""
-    if at_once or Phase.DROP in began:  # without an API, no client is left to be spared, and pods can only come last
+    if at_once or Phase.DROP in began:  # without an API, there are no clients to protect, and pods must come last
         return Phase.DROP, Phase.PODS
     phases = list(Phase)
     first = max((phases.index(Phase(name)) for name in began), default=0)
     return tuple(phases[first : phases.index(Phase.PODS) if keep_old else None])
 
 
-def replace_authorities(
+def replace_cas(
     rollout: Rollout,
-    authorities: Sequence[Authority],
+    cas: Sequence[CaKind],
     phases: Sequence[Phase],
     pods: RestartPodsParams,
     *,
@@ -89,29 +89,29 @@ def replace_authorities(
     build, source, planes = _builder(rollout), rollout.source, list(rollout.servers)
     others = [node for node in rollout.servers if node != source]
     # Kubelets ask for new tokens when they start. Source: `pkg/kubelet/token`: their tokens are only in memory.
-    for_pods = not {Authority.CLUSTER, Authority.SERVICE_ACCOUNTS}.isdisjoint(authorities)
+    for_pods = not {CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS}.isdisjoint(cas)
     for phase in phases:
-        created = tuple(authorities) if create and phase is phases[0] else ()
+        created = tuple(cas) if create and phase is phases[0] else ()
         build.add(source, BeginPhaseParams(phase=phase, create=created), FILES_S)
         if others:
             build.wave(*([build.step(node, BeginPhaseParams(phase=phase), FILES_S)] for node in others))
         if phase is Phase.PODS:
-            if Authority.SERVICE_ACCOUNTS in authorities:
+            if CaKind.SERVICE_ACCOUNTS in cas:
                 build.add(source, RenewTokensParams(), GATE_S)
             if for_pods:
                 build.add(source, pods, None)
             continue
-        # The leader of etcd comes last each time. Source: etcd, `longestConnected`: a leader that stops hands over to
+        # The etcd leader comes last each time. Source: etcd, `longestConnected`: a leader that stops hands over to
         # the member that restarted first.
         turn = int(phase is Phase.DROP and Phase.TRUST in phases)
         nodes = [*planes[turn:], *planes[:turn], *(rollout.workers if for_pods else ())]
-        spared = planes if phase is Phase.SWITCH or Authority.ETCD not in authorities else ()
+        spared = planes if phase is Phase.SWITCH or CaKind.ETCD not in cas else ()
         _change_hosts(build, rollout, dict.fromkeys(nodes, WriteFilesParams(phase=phase)), spared=spared)
-        if (own := rollout.kubeconfig) and Authority.CLUSTER in authorities:
+        if (own := rollout.kubeconfig) and CaKind.CLUSTER in cas:
             login = "" if phase is Phase.TRUST else own.fingerprint
             build.add(source, replace(own, phase=phase, fingerprint=login), FILES_S)
         _wait_for_nodes(build, rollout, nodes)
-        build.add(source, PublishAuthoritiesParams(), GATE_S)
+        build.add(source, PublishCasParams(), GATE_S)
     if Phase.DROP in phases and Phase.PODS in phases:
         for node in (*others, source):
             build.add(node, FinishReplacementParams(), FILES_S)
@@ -129,9 +129,9 @@ def _builder(rollout: Rollout) -> PlanBuilder:
 def _change_hosts(
     build: PlanBuilder, rollout: Rollout, files: Mapping[str, WriteFilesParams], *, spared: Collection[str]
 ) -> None:
-    """Write the files and restart their readers: control planes one after another, then the workers in waves.
+    """Write the files and restart their readers: control plane nodes one at a time, then the workers in waves.
 
-    etcd goes on running on the `spared` control planes, as long as they take turns.
+    In a rolling restart, etcd keeps running on the `spared` nodes.
     """
 
     def restart(node: str) -> RestartReadersParams:
@@ -153,7 +153,7 @@ def _change_hosts(
 
 
 def _tidy(build: PlanBuilder) -> None:
-    """Remove what the restarts have left on their hosts."""
+    """Clean up the temporary files of the restarts."""
     steps = (step for wave in build.waves for lane in wave.lanes for step in lane.steps)
     if nodes := dict.fromkeys(step.node for step in steps if step.action == RestartReadersParams.ACTION):
         build.wave(*([build.step(node, TidyParams(), FILES_S)] for node in nodes))

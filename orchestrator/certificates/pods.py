@@ -1,4 +1,4 @@
-"""The pods that may still have an old authority or an old token in their memory. Pure."""
+"""Find the pods that may still have an old CA or an old token in memory. Pure."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from orchestrator.cluster.facts.sections import Sections
 
 @dataclass(frozen=True, slots=True)
 class StalePods:
-    """Pods with credentials of a service account, whose programs started before a time."""
+    """Pods with service account credentials whose containers started before a given time."""
 
-    controllers: tuple[str, ...]  # `NAMESPACE/KIND/NAME` of those that replace their pods in a rollout, in their order
+    controllers: tuple[str, ...]  # `NAMESPACE/KIND/NAME` of the workloads that a rollout restarts, in order
     others: tuple[str, ...]  # `NAMESPACE/NAME` of the pods that no rollout replaces
 
 
 def cutoff_of(began: Mapping[str, str]) -> str:
-    """Return since when new containers trust the new CAs, by the beginnings of the phases; "" if they do not yet."""
+    """Return the time from which new containers trust the new CAs, or "". `began` has the start of each phase."""
     return began.get(Phase.SWITCH) or began.get(Phase.DROP, "")  # a replacement without the API has no switch
 
 
@@ -52,11 +52,11 @@ def find_stale_pods(answer: Sections, since: str, token_secrets: Collection[str]
 def _last_start(created: str, started: str, clock: str) -> str:
     """Return when a container last started; "" if that is not known.
 
-    Its node's clock may be behind, so the pod's creation counts too. Future times are from a clock that was fast.
+    The node's clock may be behind, so the pod's creation time counts too. Future times come from a fast clock.
     """
     return max((time for time in (created, started) if time <= clock), default="")
 
 
 def parse_tokens(answer: Sections) -> dict[str, tuple[str, ...]]:
-    """Return `NAMESPACE/NAME` of each Secret in an answer to `TOKENS` -> `filled` if it is, and its signing key."""
+    """Parse the response to `TOKENS`: `NAMESPACE/NAME` -> `filled` if the Secret has a token, and its signing key."""
     return {name: tuple(words) for name, *words in map(str.split, answer.text("tokens").splitlines())}

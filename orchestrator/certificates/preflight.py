@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from datetime import datetime
 
-from orchestrator.certificates import queries
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag
+from orchestrator.certificates import hints, queries
 from orchestrator.certificates.cluster_steps import parse_pairs
 from orchestrator.certificates.facts import ADMIN_CONF, HostCertificates
 from orchestrator.certificates.steps import RestartReadersParams, serves
@@ -41,32 +43,32 @@ def check_alarms(etcd: EtcdFacts, *, accepted: bool) -> list[str]:
     # Source: etcd, "Maintenance", "Space quota": the cluster then only accepts reads and deletes. Leases are writes.
     if not any(alarm.startswith(NOSPACE) for alarm in etcd.alarms):
         return []
-    problem = f"etcd has the alarm {NOSPACE}: it rejects the heartbeats that the run waits for"
+    problem = f"etcd has the {NOSPACE} alarm, so it rejects the heartbeats that the run waits for"
+    remedy = f"to clear the alarm: {suggest.orchestrator('etcd disarm')}"
     if accepted:
-        return [f"{problem}\nto clear it: orchestrator etcd disarm"]
-    raise Refused(problem, remedy="clear the alarm: orchestrator etcd disarm", with_flags=[f"--accept {ETCD_ALARM}"])
+        return [f"{problem}\n{remedy}"]
+    raise Refused(problem, remedy=remedy, with_flags=[accept_flag(ETCD_ALARM)])
 
 
 def check_heartbeats(reader: ClusterReader, source: HostCertificates, *, repairs: bool, optional: bool) -> None:
-    """Refuse if the run could not see whether the nodes come back.
+    """Refuse if the run could not verify that the nodes come back.
 
     If the run `repairs` the API server or the admin.conf of the source, only its kubectl can be checked now.
     """
-    flags = [f"--accept {UNVERIFIED}"] if optional else []
+    flags = [accept_flag(UNVERIFIED)] if optional else []
     if not reader.layout(source.node).kubectl:
         raise Refused(
-            f"{source.node} has no kubectl, which checks that the nodes come back",
+            f"{source.node} has no kubectl, which is needed to verify that the nodes come back",
             remedy=f"install kubectl on {source.node}: https://kubernetes.io/docs/tasks/tools/",
             with_flags=flags,
         )
     if not repairs and (broken := sections(reader.ask(source.node, queries.HEARTBEATS)).text("broken")):
         admin = source.file(ADMIN_CONF)
         expired = admin is not None and not admin.first.is_valid(source.clock)
+        remedy = f"make this work on {source.node}: kubectl --kubeconfig {ADMIN_CONF} get nodes,leases -A"
         raise Refused(
-            f"{source.node}: admin.conf cannot check that the nodes come back: {broken}",
-            remedy=f"orchestrator certificates renew {source.node}"
-            if expired
-            else f"on {source.node}, this has to work: kubectl --kubeconfig {ADMIN_CONF} get nodes,leases -A",
+            f"{source.node}: cannot verify with admin.conf that the nodes come back: {broken}",
+            remedy=hints.renew(source.node) if expired else remedy,
             with_flags=flags,
         )
 
@@ -77,10 +79,10 @@ def check_leaders(reader: ClusterReader, source: HostCertificates) -> None:
     for component in LEADERS:
         renewed = leases.get(component, "")
         if renewed[:1].isdigit() and (age_s := source.clock - datetime.fromisoformat(renewed).timestamp()) > SILENT_S:
+            describe = suggest.kubectl("describe pods -n kube-system -l", f"component={component}")
             raise Refused(
-                f"{component} has not renewed its lease for {ago(age_s)}, and each phase waits for that",
-                remedy=f"find out why: kubectl -n kube-system describe pods -l component={component}\n"
-                "if its certificate has expired: orchestrator certificates renew",
+                f"{component} has not renewed its lease for {ago(age_s)}, and each phase needs it to be running",
+                remedy=f"to find out why: {describe}\nif its certificate has expired: {hints.renew()}",
             )
 
 
@@ -103,29 +105,29 @@ def check_restarts(reader: ClusterReader, plan: Plan) -> None:
 def _find_missing(reader: ClusterReader, node: str, control_planes: Collection[str]) -> list[str]:
     binaries = list(_BINARIES)
     if node in control_planes and not reader.layout(node).kubectl:
-        binaries.append("curl")  # asks /readyz in place of kubectl
+        binaries.append("curl")  # queries /readyz instead of kubectl
     answer = sections(reader.ask(node, queries.HOST_CHECK, *binaries))
     missing = ["kubectl or curl" if part.words == ("curl",) else part.words[0] for part in answer.get("missing", ())]
     problems = [f"{binary} is not installed" for binary in missing]
     problems += [f"{part.words[0]} is read-only" for part in answer.get("read-only", ())]
     if answer.text("kubelet") != "loaded":
-        problems.append(f"systemd cannot start kubelet.service ({answer.text('kubelet') or 'no answer'})")
+        problems.append(f"systemd cannot start kubelet.service ({answer.text('kubelet') or 'no response'})")
     return problems
 
 
 def _check_first_restart(reader: ClusterReader, step: Step[RestartReadersParams]) -> None:
-    """Ask what the step will ask after the files are written. Later restarts may depend on what earlier ones repair."""
+    """Check now what the first restart will check. Later restarts may depend on what earlier ones repair."""
     params = step.params
     if not params.peers or not serves(reader, step.node):
         return
     others = [node for node, _ in params.peers]
     if not any(serves(reader, node) for node in others):
-        skip = " ".join(f"--skip {node}" for node in others)
         raise Refused(
             f"the API server on {step.node} has to restart, but no other API server is ready",
-            remedy=f"repair {names(others)}; or, to accept API downtime, repeat the command with {skip}",
+            remedy=f"repair {names(others)}, or accept API downtime and continue without them",
+            with_flags=[f"--skip-node {node}" for node in others],
         )
     if params.spare_etcd or len(params.control_planes) < 3:
         return
     if why := why_not_restart(reader, step.node, params.control_planes):
-        raise Refused(f"etcd on {step.node} has to restart, but {why}", remedy="orchestrator etcd status")
+        raise Refused(f"etcd on {step.node} has to restart, but {why}", remedy=suggest.orchestrator("etcd status"))

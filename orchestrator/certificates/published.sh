@@ -1,6 +1,6 @@
-# `unpublished` prints the ConfigMaps that do not have the authorities of this control plane's files.
+# `unpublished` prints the ConfigMaps whose CAs differ from the files on this control plane node.
 # Source: kubeadm, `clusterinfo.go`: joining nodes read `cluster-info`. `cluster_authentication_trust_controller.go`: API
-# servers add their authorities to `extension-apiserver-authentication`, and remove none before it ends.
+# servers add their CAs to `extension-apiserver-authentication`, and remove none before it expires.
 # `rootcacertpublisher`: the controller manager copies its file to `kube-root-ca.crt` in each namespace.
 . ./certificates/ask_cluster.sh
 value() { kube get configmap -n "$1" "$2" --ignore-not-found -o go-template="{{index .data \"$3\"}}"; }

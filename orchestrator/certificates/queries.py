@@ -1,4 +1,4 @@
-"""What the commands for certificates ask hosts. No answer has a private key or a Secret's token."""
+"""The host queries of the certificate commands. No response contains a private key or a Secret's token."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ STAGE = define("certificates-stage", script(__file__, "describe_stage.sh"), 30.0
 PENDING = define("certificates-pending", script(__file__, "is_pending.sh"), 30.0)
 SERVES = define("certificates-serves", script(__file__, "serves.sh"), 30.0)
 MEMBERS = define("certificates-members", script(__file__, "list_members.sh"), 120.0)
-#: Takes the binaries to look for.
+#: The arguments are the binaries to look for.
 HOST_CHECK = define("certificates-host-check", script(__file__, "check_host.sh"), 30.0)
 
-#: These ask the API server of a control plane.
+#: These query the API server of a control plane node.
 NODES = define("certificates-nodes", script(__file__, "list_nodes.sh"), 60.0)
 HEARTBEATS = define("certificates-heartbeats", script(__file__, "heartbeats.sh"), 120.0)
 PUBLISHED = define("certificates-published", script(__file__, "describe_published.sh"), 120.0)
@@ -21,5 +21,5 @@ TOKENS = define("certificates-tokens", script(__file__, "list_tokens.sh"), 120.0
 PODS = define("certificates-pods", script(__file__, "list_pods.sh"), 300.0)
 PEOPLE = define("certificates-people", script(__file__, "list_people.sh"), 120.0)
 COPIES = define("certificates-copies", script(__file__, "list_copies.sh"), 300.0)
-#: Takes the method and the path. The answer is the API's, so steps must not ask it: a run records their answers.
+#: The arguments are the method and the path. Steps must not use it: a run records their responses, here the API's.
 REQUEST = define("certificates-request", script(__file__, "request.sh"), 120.0)

@@ -1,10 +1,12 @@
-"""Refuse what is impossible, and build the plan of `certificates renew`."""
+"""Run the checks for `certificates renew`, and build its plan."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import replace
 
+from orchestrator import suggest
+from orchestrator.certificates import hints
 from orchestrator.certificates import plan as planner
 from orchestrator.certificates import preflight
 from orchestrator.certificates.command import (
@@ -25,7 +27,7 @@ from orchestrator.certificates.command import (
 from orchestrator.certificates.configuration import YEAR_S
 from orchestrator.certificates.facts import (
     ADMIN_CONF,
-    Authority,
+    CaKind,
     CertificateFile,
     HostCertificates,
     is_due,
@@ -40,8 +42,6 @@ from orchestrator.output import bodies
 from orchestrator.output.text import ago, count, day
 from orchestrator.text import names
 
-_SIGN_ELSEWHERE = "have them signed there: kubeadm certs generate-csr; orchestrator help certificates"
-
 
 def prepare_renewal(app: Connection, found: Survey, only: Collection[str], options: Options) -> PreparedRun:
     """Plan the renewal on these nodes; without any, on all."""
@@ -54,7 +54,9 @@ def prepare_renewal(app: Connection, found: Survey, only: Collection[str], optio
     hosts = [host for host in found.hosts.values() if not only or host.node in only]
     renewals = {host.node: _find_renewals(host, source, now, notes) for host in hosts}
     renewals = {node: files for node, files in sorted(renewals.items()) if files}
-    notes.summary += [f"{node}: {count(len(files), 'certificate')}" for node, files in renewals.items()]
+    if renewals:
+        total = count(sum(map(len, renewals.values())), "certificate")
+        notes.summary.append(f"Renew {total} on {names(list(renewals))}, and restart their components")
     servers = {
         node: [each.path for each in files] for node, files in renewals.items() if found.hosts[node].is_control_plane
     }
@@ -63,10 +65,10 @@ def prepare_renewal(app: Connection, found: Survey, only: Collection[str], optio
         rollout = with_settings(rollout, read_settings(app, found, notes), found, servers, notes)
         rollout = _with_renewed_kubeconfig(app, rollout, source, notes) if options.kubeconfig else rollout
     notes.warnings += [
-        f"{source.short_path(file.path)} expires on {day(file.first.ends)}, and so do its certificates: "
-        "orchestrator certificates replace-ca"
+        f"{source.short_path(file.path)} expires on {day(file.first.expires)}, and so will the new certificates. "
+        f"To replace it: {hints.replace_ca()}"
         for file in source.signers
-        if file.first.ends < now + (rollout.policy.validity_s or YEAR_S)
+        if file.first.expires < now + (rollout.policy.validity_s or YEAR_S)
     ]
     verify = preflight.UNVERIFIED not in options.accept
     plan = planner.renew(rollout, renewals, verify=verify)
@@ -80,7 +82,7 @@ def prepare_renewal(app: Connection, found: Survey, only: Collection[str], optio
 def _find_renewals(
     host: HostCertificates, source: HostCertificates, now: float, notes: PlanNotes
 ) -> tuple[Renewal, ...]:
-    """Return the certificates to renew on a host, and warn of those that are due but not kubeadm's."""
+    """Return the certificates to renew on a host, and warn about those that are due but not kubeadm's."""
     renewals, foreign = [], []
     for file in (file for file in host.leaves if is_due(file, now)):
         change = renewal_of(file, source.signers)
@@ -89,7 +91,7 @@ def _find_renewals(
         else:
             foreign.append(host.short_path(file.path))
     if foreign:
-        notes.warnings.append(f"{host.node}: not renewed: not issued by kubeadm's CAs: {names(foreign)}")
+        notes.warnings.append(f"{host.node}: not renewed (not issued by kubeadm's CAs): {names(foreign)}")
     if copied := [host.short_path(each.path) for each in renewals if host.is_copied_by_minikube(each.path)]:
         notes.warnings.append(
             f"{host.node}: the next `minikube start` replaces {names(copied)} with minikube's own copies, "
@@ -101,35 +103,35 @@ def _find_renewals(
 def _refuse_invalid_or_external_ca(source: HostCertificates, now: float) -> None:
     for file in source.signers:
         if not file.first.is_valid(now):
+            by_minikube = source.is_copied_by_minikube(file.path) and file.first.expires <= now
             raise Refused(
-                f"the CA {source.short_path(file.path)} {_why_invalid(file, now)}: its certificates would not work",
-                remedy="minikube start"
-                if source.is_copied_by_minikube(file.path) and file.first.ends <= now
-                else "orchestrator certificates replace-ca",
+                f"the CA {source.short_path(file.path)} {_why_invalid(file, now)}, so new certificates would not work",
+                remedy="minikube start" if by_minikube else hints.replace_ca(),
             )
-    if source.in_pki(Authority.CLUSTER.public) not in (file.path for file in source.signers):
+    if source.in_pki(CaKind.CLUSTER.public) not in (file.path for file in source.signers):
         raise Refused(
-            f"no control plane node has {source.in_pki(Authority.CLUSTER.key)}: an external CA issues the certificates",
-            remedy=_SIGN_ELSEWHERE,
+            f"no control plane node has {source.in_pki(CaKind.CLUSTER.key)}: an external CA issues the certificates",
+            remedy="have that CA sign the requests from `kubeadm certs generate-csr`; "
+            f"see `{suggest.orchestrator('help certificates')}`",
         )
 
 
 def _why_invalid(file: CertificateFile, now: float) -> str:
-    if now < file.first.begins:
-        return f"is not valid until {bodies.utc(file.first.begins)} (in {ago(file.first.begins - now)})"
-    return f"expired on {day(file.first.ends)}"
+    if now < file.first.valid_from:
+        return f"is not valid until {bodies.utc(file.first.valid_from)} (in {ago(file.first.valid_from - now)})"
+    return f"expired on {day(file.first.expires)}"
 
 
 def _with_renewed_kubeconfig(
     app: Connection, rollout: planner.Rollout, source: HostCertificates, notes: PlanNotes
 ) -> planner.Rollout:
-    """Add the step for the operator's kubeconfig, if that is a copy of admin.conf."""
+    """Add the step for the user's kubeconfig, if that is a copy of admin.conf."""
     own = read_own_kubeconfig(app)
     client = own.client
-    if not client or client.name not in (ADMIN, SUPER_ADMIN) or not client.is_issued_by(source.ca(Authority.CLUSTER)):
+    if not client or client.name not in (ADMIN, SUPER_ADMIN) or not client.is_issued_by(source.ca(CaKind.CLUSTER)):
         return rollout
     if not own.can_take_key:
-        notes.warnings.append(f"your kubeconfig cannot be edited: fetch {ADMIN_CONF} from {source.node}")
+        notes.warnings.append(f"your kubeconfig cannot be edited; afterwards, copy {ADMIN_CONF} from {source.node}")
         return rollout
-    notes.summary.append(f"{own.certificate.path} gets the new certificate of {client.name}; a copy is kept")
+    notes.summary.append(f"Update your certificate in {own.certificate.path} (a backup is kept)")
     return replace(rollout, kubeconfig=kubeconfig_params(app, client))

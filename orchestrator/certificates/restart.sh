@@ -1,20 +1,20 @@
-# Restart the kubelet, and the static pods that read certificates. $1 the address of the Service `kubernetes`, or "";
-# $2 seconds for which they have to work before the next host may follow; $3 `spare` if etcd goes on running.
-# note_peer.sh has named the end of the detour.
-# The processes are ended while the kubelet is stopped. A kubelet that starts runs them again at once, without a back-off,
-# and also without an API server.
+# Restart the kubelet, and the static pods that read certificates. $1 the address of the `kubernetes` Service, or "";
+# $2 seconds that they have to stay up before the next host may follow; $3 `spare` if etcd keeps running.
+# note_peer.sh has recorded the target of the detour.
+# The processes are terminated while the kubelet is stopped. A starting kubelet runs them again immediately, without a
+# back-off, and even without an API server.
 . ./cluster/facts/ask_api.sh; . ./steps/kubelet.sh; . ./certificates/places.sh; . ./steps/detour.sh
 . ./cluster/facts/pod_logs.sh
 take_turn
 [ -e "$pending" ] || exit 0
 
-# `finish SECONDS PROCESS…` ends processes. An API server would wait for its watches, which never end.
+# `finish SECONDS PROCESS…` terminates processes. An API server would wait for its watches, which never close.
 finish() {
   patience=$1; shift
   for process; do kill "$process" 2> /dev/null; done
   for process; do timeout "$patience" tail -s 0.1 --pid="$process" -f /dev/null || kill -9 "$process"; done
 }
-# The processes of all static pods but kubeadm's own that read a kubeconfig or a certificate, such as kube-vip.
+# The processes of other static pods that read a kubeconfig or a certificate, such as kube-vip.
 # Source: see processes.sh.
 other_static_pods() {
   grep -l -s -E -e '/etc/kubernetes/(pki|[a-z-]*\.conf)' -e "$pki" "$pods"/* | while read -r file; do
@@ -29,13 +29,13 @@ other_static_pods() {
   done
 }
 is_back() {
-  said="the kubelet does not run: journalctl -u kubelet"
+  said="the kubelet is not running; see journalctl -u kubelet"
   systemctl is-active --quiet kubelet || return
   [ -n "$address" ] || return 0
   for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
     [ -f "$pods/$name.yaml" ] && ! runs "$name" || continue
     said=$(last_log_line "$name")
-    said="$name does not run: ${said:-crictl ps -a --name $name}"
+    said="$name is not running: ${said:-see crictl ps -a --name $name}"
     return 1
   done
   said=$(api get --raw /readyz) || {
@@ -53,7 +53,7 @@ if [ -n "$address" ]; then
   if [ -n "$peer" ] && detour "${port:-6443}" "$1" "$peer"; then
     steady=1; sleep 1  # for the requests that have just arrived
   elif [ -n "$peer" ]; then
-    end_detour; echo "no detour: iptables does not take the rules"
+    end_detour; echo "no detour: iptables rejected the rules"
   fi
 fi
 systemctl stop kubelet || exit

@@ -11,18 +11,20 @@ class CertificateShape(Shape):
     node: str | None  # The host; null for the kubeconfig on this machine.
     path: str  # The file; for the kubeconfig on this machine, `context NAME`.
     subject: str  # The common name.
-    issuer: str  # The common name of the authority that signed it.
-    authority: bool  # It is a certificate authority.
-    used_by: list[str]  # The components whose flags or settings name the file.
+    issuer: str  # The common name of the CA that signed it.
+    authority: bool  # Whether it is a CA.
+    used_by: list[str]  # The components whose flags or configuration refer to the file.
     begins: str  # When it becomes valid.
     ends: str  # When it expires.
-    rotates: bool  # The kubelet renews it by itself.
-    due: bool  # It is not valid now, or expires within `--check`; if it rotates, only when the kubelet is late.
+    rotates: bool  # Whether the kubelet rotates it automatically.
+    #: Whether it is not valid now, or expires within `--expires-within`. If it rotates, it counts only once the
+    #: kubelet is late.
+    due: bool
 
 
 class CertificateList(Document):
     """The result of `certificates`."""
 
-    certificates: list[CertificateShape]  # By host, and the first to end first.
+    certificates: list[CertificateShape]  # Sorted by host, then by expiry date.
     unread: list[str]  # Why hosts or files could not be read.
-    replacing: list[str]  # The authorities of a `replace-ca` that is not finished.
+    replacing: list[str]  # The CAs of an unfinished `replace-ca`.

@@ -1,4 +1,4 @@
-# An API server that refuses an admin.conf that has ended serves all the same.
+# An API server that rejects an expired admin.conf is still serving.
 . ./cluster/facts/ask_api.sh
 said=$(api get --raw /readyz) && head serves
 case $said in *"must be logged in"*) head serves ;; esac

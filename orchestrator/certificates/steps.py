@@ -1,4 +1,4 @@
-"""The steps that change files and restart programs, on hosts and on this machine."""
+"""The steps that change files and restart components, on hosts and on this machine."""
 
 from __future__ import annotations
 
@@ -10,13 +10,14 @@ from typing import Any
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.certificates import issuing, queries
 from orchestrator.certificates.configuration import IssuingPolicy
 from orchestrator.certificates.contents import embedded_key, new_contents
 from orchestrator.certificates.facts import (
     ADMIN_CONF,
     STAGE_DIRECTORY,
-    Authority,
+    CaKind,
     CertificateFile,
     Edit,
     FileChange,
@@ -44,12 +45,9 @@ from orchestrator.text import names
 FILES_S = 120.0
 #: How long a restart waits for another API server to serve.
 PEER_WAIT_S = 60.0
-#: Without a detour, load balancers get this long to notice an API server that is back. A kubelet has to last this long.
+#: How long a restarted component has to stay up: an API server until load balancers notice it, and a kubelet.
 NOTICE_S, KUBELET_S = 10, 2
 
-OVERTAKEN = Blocked(
-    "another run has continued or finished this replacement", "see what is left: orchestrator certificates"
-)
 _GOALS = {
     Phase.TRUST: "trust the old and the new CAs",
     Phase.SWITCH: "certificates and keys from the new CAs",
@@ -58,12 +56,18 @@ _GOALS = {
 }
 
 
+def superseded() -> Blocked:
+    """Return the decision for a step of a replacement that another run has taken over."""
+    remedy = f"to see what is left: {suggest.orchestrator('certificates')}"
+    return Blocked("another run has continued or finished this replacement", remedy)
+
+
 class CertificateParams(Params, frozen=True, kw_only=True):
-    """What all steps for certificates have."""
+    """The parameters that all certificate steps share."""
 
     LOCK = "both"
 
-    source: str = ""  # the control plane that has the authorities, and whose API server is asked
+    source: str = ""  # the control plane node that has the CAs, and whose API server is queried
     phase: Phase | None = None  # None in a renewal
     policy: IssuingPolicy = IssuingPolicy()
 
@@ -74,12 +78,12 @@ def read_host(reader: ClusterReader, node: str) -> HostCertificates:
 
 
 def read_replacement(reader: ClusterReader, node: str) -> StagedReplacement:
-    """Read the replacement that is in progress on a control plane."""
+    """Read the replacement that is in progress on a control plane node."""
     return parse_replacement(sections(reader.ask(node, queries.STAGE)))
 
 
 def serves(reader: ClusterReader, node: str) -> bool:
-    """Return whether the API server of a control plane answers. A host that is off has none."""
+    """Return whether a control plane node's API server responds. False if the host is unreachable."""
     try:
         return "serves" in sections(reader.ask(node, queries.SERVES))
     except HostError:
@@ -90,8 +94,8 @@ def run_script(writer: ClusterWriter, node: str, name: str, *words: str, lines: 
     """Run a script on a host. Its input is not recorded."""
     host, stdin = writer.host(node), "".join(f"{line}\n" for line in lines).encode()
     done = host.run(["sh", "-c", script(__file__, name), "sh", *words], timeout_s=FILES_S, stdin=stdin, repeatable=True)
-    check_result(host, done, remedy=f"correct that on {node}, then resume")
-    writer.host(node)  # drops what was read of the host meanwhile
+    check_result(host, done, remedy=f"fix the problem on {node}, then resume")
+    writer.host(node)  # invalidates the cached facts about the host
 
 
 def _read_file(writer: ClusterWriter, node: str, path: str) -> bytes:
@@ -99,19 +103,19 @@ def _read_file(writer: ClusterWriter, node: str, path: str) -> bytes:
 
 
 def _is_current(replacement: StagedReplacement, phase: Phase) -> bool:
-    """Return whether the phase is the latest that has begun. Steps of an earlier one would take the hosts back."""
+    """Return whether the phase is the latest that has begun. Steps of an earlier one would revert the hosts."""
     return [each for each in Phase if each in replacement.began][-1:] == [phase]
 
 
 def _issuer(writer: ClusterWriter, source: str, name: str) -> issuing.Issuer:
-    """Return a new authority by its name, or one that is in use by the path of its certificate."""
+    """Return a new CA by its name, or one that is in use by the path of its certificate."""
     if name.startswith("/"):
         listed = parse_certificates(_read_file(writer, source, name).decode(errors="replace"))
         if not listed:
-            raise Refused(f"{source}: {name} has no certificate", remedy="put it back, then resume")
+            raise Refused(f"{source}: {name} contains no certificate", remedy="restore the file, then resume")
         certificate, key = listed[0], re.sub(r"\.crt$", ".key", name)
     else:
-        certificate = read_replacement(writer, source).certificate(Authority(name), "new")
+        certificate = read_replacement(writer, source).certificate(CaKind(name), "new")
         key = f"{STAGE_DIRECTORY}/{name}.key"
     return issuing.load_issuer(certificate, _read_file(writer, source, key), f"{key} on {source}")
 
@@ -122,30 +126,30 @@ class BeginPhaseParams(CertificateParams, frozen=True, kw_only=True):
     ACTION = "certificates.begin"
     CONFIRMED = True
 
-    create: tuple[Authority, ...] = ()  # the authorities that this step creates
+    create: tuple[CaKind, ...] = ()  # the CAs that this step creates
 
 
 class BeginPhase:
-    """Note on a control plane that a phase begins. The first phase brings the new authorities there."""
+    """Record on a control plane node that a phase begins. The first phase also stages the new CAs there."""
 
     params = BeginPhaseParams
 
     def probe(self, reader: ClusterReader, step: Step[BeginPhaseParams]) -> Facts:
         own, source = (read_replacement(reader, node) for node in (step.node, step.params.source))
-        return {"began": sorted(own.began), "staged": bool(source.authorities), "same": own.keys in ({}, source.keys)}
+        return {"began": sorted(own.began), "staged": bool(source.cas), "same": own.keys in ({}, source.keys)}
 
     def decide(self, facts: Facts, step: Step[BeginPhaseParams], previous: Past) -> Decision:
-        """Done when the host has the note."""
+        """Done when the host has recorded the phase."""
         phase, create = step.params.phase or Phase.TRUST, step.params.create
         if not facts["same"]:
             return Blocked(
-                f"{step.node} has different new CAs than {step.params.source}",
+                f"the new CAs on {step.node} differ from those on {step.params.source}",
                 f"if no run has used them, on {step.node}: rm -r {STAGE_DIRECTORY}",
             )
         if phase in facts["began"]:
             return Done(_GOALS[phase])
         if previous and not facts["staged"] and not create:
-            return OVERTAKEN
+            return superseded()
         return Needed(f"create {', '.join(create)}" if create else _GOALS[phase])
 
     def apply(self, writer: ClusterWriter, step: Step[BeginPhaseParams], facts: Facts, run: StepContext) -> None:
@@ -153,7 +157,8 @@ class BeginPhase:
         source, files = step.params.source, {}
         if not facts["staged"]:
             if not step.params.create:
-                raise Refused(OVERTAKEN.why, remedy=OVERTAKEN.remedy)
+                blocked = superseded()
+                raise Refused(blocked.why, remedy=blocked.remedy)
             files = self._create(writer, step.params, run.clock.wall())
         elif not facts["began"]:
             staged = read_replacement(writer, source)
@@ -165,12 +170,12 @@ class BeginPhase:
     def _create(self, writer: ClusterWriter, params: BeginPhaseParams, now: float) -> dict[str, bytes]:
         source = read_host(writer, params.source)
         files: dict[str, bytes] = {}
-        for authority in params.create:
-            if authority is Authority.SERVICE_ACCOUNTS:
+        for ca in params.create:
+            if ca is CaKind.SERVICE_ACCOUNTS:
                 files |= issuing.next_token_key(source.token_keys, params.policy)
             else:
-                old = _issuer(writer, source.node, source.in_pki(authority.public))
-                files |= issuing.next_authority(authority, old, now, params.policy)
+                old = _issuer(writer, source.node, source.in_pki(ca.public))
+                files |= issuing.next_ca(ca, old, now, params.policy)
         return files
 
 
@@ -179,7 +184,7 @@ class Renewal(msgspec.Struct, frozen=True):
 
     path: str
     fingerprint: str  # of the old certificate
-    authority: str  # the path of the authority on the source; "" if the kubelet makes the new certificate itself
+    authority: str  # the path of the CA on the source node; "" if the kubelet creates the new certificate itself
 
 
 class WriteFilesParams(CertificateParams, frozen=True, kw_only=True):
@@ -205,7 +210,7 @@ class WriteFiles:
     def decide(self, facts: Facts, step: Step[WriteFilesParams], previous: Past) -> Decision:
         """Done when no file is left to change."""
         if facts["files"] is None:
-            return OVERTAKEN if previous else Needed(_GOALS[step.params.phase or Phase.TRUST])
+            return superseded() if previous else Needed(_GOALS[step.params.phase or Phase.TRUST])
         if facts["files"]:
             return Needed(names(facts["files"], 20), again=True)
         return Done(_GOALS[step.params.phase] if step.params.phase else f"{len(step.params.renewals)} renewed")
@@ -215,14 +220,14 @@ class WriteFiles:
         issuer = cache(partial(_issuer, writer, source))
         cross = read_replacement(writer, source).public.get("cluster.cross", "") if phase is Phase.SWITCH else ""
 
-        def issue(file: CertificateFile, authority: str) -> tuple[bytes, bytes]:
+        def issue(file: CertificateFile, ca: str) -> tuple[bytes, bytes]:
             # kubeadm's settings do not apply to the certificates that the controller manager signs for kubelets.
             policy = IssuingPolicy() if file.rotates else step.params.policy
             added = dict(step.params.added_names).get(file.path, ())
-            certificate, key = issuer(authority).reissue(file.first, run.clock.wall(), policy, names=added)
+            certificate, key = issuer(ca).reissue(file.first, run.clock.wall(), policy, names=added)
             if phase is None:
                 return certificate + "".join(link.pem for link in file.chain[1:]).encode(), key
-            shown = cross if authority == Authority.CLUSTER and file.first.is_of_server else ""
+            shown = cross if ca == CaKind.CLUSTER and file.first.is_serving else ""
             return certificate + shown.encode(), key
 
         files = new_contents(
@@ -253,20 +258,20 @@ class WriteFiles:
 
 
 class RestartReadersParams(CertificateParams, frozen=True, kw_only=True):
-    """How a control plane restarts. On a worker, only the kubelet does."""
+    """How a control plane node restarts. On a worker, only the kubelet restarts."""
 
     ACTION = "certificates.restart"
 
-    peers: tuple[tuple[str, str], ...] = ()  # the other control planes, each with `ADDRESS:PORT`, if one has to serve
-    detour: bool = False  # send new connections to one of them meanwhile
-    service: str = ""  # the address of the Service `kubernetes`
-    #: A change of etcd's leader fails the reads of that instant, and only new authorities need a restart.
+    peers: tuple[tuple[str, str], ...] = ()  # the other control plane nodes with `ADDRESS:PORT`, if one must be up
+    detour: bool = False  # redirect new connections to one of them during the restart
+    service: str = ""  # the address of the `kubernetes` Service
+    #: A change of the etcd leader fails the reads in flight, and only new CAs need an etcd restart.
     #: Source: etcd, "Transport security model": certificates are read again for each connection.
     spare_etcd: bool = False
 
 
 class RestartReaders:
-    """Restart the programs that read the changed files. The command goes on if this process ends."""
+    """Restart the components that read the changed files. The restart continues even if this process dies."""
 
     params = RestartReadersParams
 
@@ -275,31 +280,34 @@ class RestartReaders:
         return {"pending": pending, "trace": reader.job_status(step.node, _job(step)).state if pending else ""}
 
     def decide(self, facts: Facts, step: Step[RestartReadersParams], previous: Past) -> Decision:
-        """Done when the programs have started since the last change."""
+        """Done when the components have restarted since the last change."""
         what = "the static pods and the kubelet" if step.node in step.params.control_planes else "the kubelet"
         return Needed(what) if facts["pending"] or not previous else Done(what)
 
     def apply(self, writer: ClusterWriter, step: Step[RestartReadersParams], facts: Facts, run: StepContext) -> None:
         params, peer = step.params, ""
         if params.peers and facts["trace"] != "running":
-            if serves(writer, step.node):  # else no client loses anything, and the restart may be the repair
+            if serves(writer, step.node):  # otherwise no client is affected, and the restart may be the repair
                 if not params.spare_etcd:
                     wait_for_quorum_without(writer, step, facts, run)
                 peer = self._wait_for_peer(writer, step, run)
             else:
                 peer = _serving_peer(writer, params)
         run.guard()
-        steady_s = NOTICE_S if params.peers else 0 if step.node in params.control_planes else KUBELET_S
-        # A command that is found again has to have the same arguments, so the peer, which may differ, is in a file.
+        steady_s = KUBELET_S
+        if step.node in params.control_planes or params.peers:
+            steady_s = NOTICE_S if params.peers else 0
+            run.emit("step.progress", doing="restarting the control plane", api_down=True)
+        # A resumed run finds the command by its arguments. The peer may differ by then, so it is passed in a file.
         if facts["trace"] != "running":
             run_script(writer, step.node, "note_peer.sh", peer if params.detour else "")
         argv = ["sh", "-c", script(__file__, "restart.sh"), "sh", params.service, str(steady_s)]
         argv += ["spare"] if params.spare_etcd else []
         done = writer.run_to_completion(step.node, argv, _job(step), timeout_s=step.timeout_s or 600.0, restart=True)
         if "no detour" in done.text:
-            why = "iptables refuses the detour: requests may have failed until the load balancer noticed"
+            why = "cannot redirect clients with iptables; requests may have failed until the load balancer noticed"
             run.emit("step.waiting", level="warning", why=why)
-        check_result(writer.host(step.node), done, remedy=f"correct that on {step.node}, then resume")
+        check_result(writer.host(step.node), done, remedy=f"fix the problem on {step.node}, then resume")
 
     def _wait_for_peer(self, writer: ClusterWriter, step: Step[RestartReadersParams], run: StepContext) -> str:
         found = [""]
@@ -311,7 +319,7 @@ class RestartReaders:
         if why := poll_until_clear(run, check, PEER_WAIT_S):
             raise Refused(
                 f"{step.node}: its API server has to restart, but {why}",
-                remedy=f"repair another control plane, then orchestrator resume {run.run}",
+                remedy="repair another control plane node, then resume",
             )
         return found[0]
 
@@ -325,7 +333,7 @@ def _job(step: Step[Any]) -> JobId:
 
 
 class UpdateKubeconfigParams(CertificateParams, frozen=True, kw_only=True):
-    """The operator's context, and what changes in it."""
+    """The user's kubeconfig context, and what changes in it."""
 
     ACTION = "certificates.kubeconfig"
 
@@ -335,7 +343,7 @@ class UpdateKubeconfigParams(CertificateParams, frozen=True, kw_only=True):
 
 
 class UpdateKubeconfig:
-    """Give the operator's kubeconfig the authorities of the phase, and a new certificate."""
+    """Update the CAs and the client certificate in the user's kubeconfig."""
 
     params = UpdateKubeconfigParams
 
@@ -343,11 +351,15 @@ class UpdateKubeconfig:
         own = read_own(step.params.files, step.params.context)
         trust = self._trust(reader, step.params, own)
         login = bool(own.client and own.client.fingerprint == step.params.fingerprint)
-        paths = [*([own.authority.path] if trust or step.params.phase else []), *([own.certificate.path] * login)]
+        paths = []
+        if trust or step.params.phase:
+            paths.append(own.ca.path)
+        if login:
+            paths.append(own.certificate.path)
         return {"trust": trust, "login": login, "paths": [str(path) for path in dict.fromkeys(paths)]}
 
     def decide(self, facts: Facts, step: Step[UpdateKubeconfigParams], previous: Past) -> Decision:
-        """Done when the context has the authorities of the phase, and no longer the old certificate."""
+        """Done when the context has the CAs of the phase, and no longer the old certificate."""
         if facts["trust"] or facts["login"] or (step.params.phase and not previous):
             return Needed(f"{', '.join(facts['paths'])} on this machine; a backup is kept next to it")
         return Done(f"context {step.params.context}")
@@ -355,26 +367,26 @@ class UpdateKubeconfig:
     def apply(self, writer: ClusterWriter, step: Step[UpdateKubeconfigParams], facts: Facts, run: StepContext) -> None:
         params = step.params
         own = read_own(params.files, params.context)
-        new: dict[Credential, bytes] = {own.authority: facts["trust"].encode()} if facts["trust"] else {}
+        new: dict[Credential, bytes] = {own.ca: facts["trust"].encode()} if facts["trust"] else {}
         if facts["login"] and own.client:
             admin = read_host(writer, step.node).file(ADMIN_CONF)
             if admin and admin.embedded and admin.first.name == own.client.name == ADMIN:
                 certificate, key = admin.first.pem.encode(), embedded_key(_read_file(writer, step.node, ADMIN_CONF))
-            else:  # another user stays who they are, and for no longer than before
-                in_use = read_host(writer, params.source).in_pki(Authority.CLUSTER.public)
-                issuer = _issuer(writer, params.source, Authority.CLUSTER if params.phase else in_use)
-                ends = own.client.ends if params.phase and own.client.ends > run.clock.wall() else None
-                certificate, key = issuer.reissue(own.client, run.clock.wall(), params.policy, ends=ends)
+            else:  # any other user keeps their identity and their expiry date
+                in_use = read_host(writer, params.source).in_pki(CaKind.CLUSTER.public)
+                issuer = _issuer(writer, params.source, CaKind.CLUSTER if params.phase else in_use)
+                expires = own.client.expires if params.phase and own.client.expires > run.clock.wall() else None
+                certificate, key = issuer.reissue(own.client, run.clock.wall(), params.policy, expires=expires)
             shared = own.key == own.certificate
             new |= {own.certificate: certificate + key} if shared else {own.key: key, own.certificate: certificate}
         run.guard()
         replace_credentials(new, params.plan)
 
     def _trust(self, reader: ClusterReader, params: UpdateKubeconfigParams, own: OwnKubeconfig) -> str:
-        """Return the authorities that the context has to trust; "" if it does."""
+        """Return the CAs that the context has to trust; "" if it already trusts them."""
         if params.phase is None:
             return ""
-        trusted = own.authority.certificates
+        trusted = own.ca.certificates
         wanted = with_trust(trusted, read_replacement(reader, params.source), params.phase)
         return "" if wanted == "".join(certificate.pem for certificate in trusted) else wanted
 
@@ -386,7 +398,7 @@ class FinishReplacementParams(CertificateParams, frozen=True, kw_only=True):
 
 
 class FinishReplacement:
-    """Remove the stage from a control plane."""
+    """Remove the staged CAs from a control plane node."""
 
     params = FinishReplacementParams
 
@@ -394,14 +406,12 @@ class FinishReplacement:
         return {"began": sorted(read_replacement(reader, step.node).began)}
 
     def decide(self, facts: Facts, step: Step[FinishReplacementParams], previous: Past) -> Decision:
-        """Done when the stage is gone."""
+        """Done when the staging directory is gone."""
         if previous and facts["began"] and Phase.DROP not in facts["began"]:
-            return OVERTAKEN
-        return (
-            Needed(f"remove {STAGE_DIRECTORY}")
-            if facts["began"] or not previous
-            else Done("no copy of a new key is left")
-        )
+            return superseded()
+        if facts["began"] or not previous:
+            return Needed(f"remove {STAGE_DIRECTORY}")
+        return Done("no copy of a new key is left")
 
     def apply(self, writer: ClusterWriter, step: Step[FinishReplacementParams], facts: Facts, run: StepContext) -> None:
         run.guard()

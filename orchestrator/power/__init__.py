@@ -1,1 +1,1 @@
-"""`cluster stop` and `cluster start`: the whole cluster off, and on again."""
+"""`cluster stop` and `cluster start`: shut down the whole cluster, and start it again."""

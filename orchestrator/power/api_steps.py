@@ -1,4 +1,4 @@
-"""Steps that go through the API: the taint, pods that are deleted, and nodes and applications that come back."""
+"""The steps that use the API: taint nodes, delete pods, and wait for nodes and applications."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.services import CONTROLLER_MANAGER
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.clock import Clock
@@ -23,40 +24,41 @@ from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.protocols import Denied
 from orchestrator.power import order
 from orchestrator.power.host_steps import CAUSE, failing_unit, read_activity
-from orchestrator.power.order import LEFT_OUT, STOPPED, Comeback, StagedApplication
+from orchestrator.power.order import LEFT_OUT, STOPPED, ApplicationState, StagedApplication
 from orchestrator.steps.health_gate import LeaseAge, node_problem
 from orchestrator.steps.nodes import find_node
 from orchestrator.steps.poll import poll_until_clear
-from orchestrator.text import names, shorten
+from orchestrator.text import elapsed, names, shorten
 
 #: The kinds of runs.
 STOP, START = "cluster-stop", "cluster-start"
 REQUEST_S = 30.0
-#: An API server that did not answer is not asked again for this long: a preview would wait for it in each step.
+#: An unreachable API server is not tried again for this long. Otherwise a preview would wait for it in each step.
 SILENT_S = 1.0
 _LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{permissions.NAMESPACE}/leases"
 _RUN_LOCK = f"{_LEASES}/{permissions.NAME}"
-_NO_API = "once the API answers"
+_NO_API = "once the API is up"
 
 
-def start_command(without: Sequence[str]) -> str:
-    """Return the command that starts the cluster without these hosts."""
-    return " ".join(["orchestrator cluster start", *(f"--without {name}" for name in without)])
+def start_command(without: Sequence[str] = ()) -> suggest.Suggestion:
+    """Suggest starting the cluster without exactly these hosts. The user's other options are kept."""
+    flags = [word for name in without for word in ("--skip-node", name)]
+    return suggest.orchestrator("cluster start", *flags).keeping_options(without=("--skip-node",))
 
 
 def _is_tainted(node: Node) -> bool:
     return any(taint.key == STOPPED.key for taint in node.taints)
 
 
-class ApiSilence:
-    """Tells at once whether the API is down. Other requests would wait a minute for it."""
+class ApiProbe:
+    """Detects quickly that the API is down. Other requests would wait a minute for it."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._last = (-math.inf, "")
 
     def why(self, reader: ClusterReader) -> str:
-        """Return why the API does not answer; "" if it does."""
+        """Return why the API is unreachable; "" if it responds."""
         at, why = self._last
         if self._clock.now() - at < SILENT_S:
             return why
@@ -101,14 +103,14 @@ class DeletePodsParams(Params, frozen=True):
     ON_NODE = False
 
     applications: tuple[StagedApplication, ...]
-    nodes: tuple[str, ...]  # the nodes that stop; pods and volumes of others are left alone
-    volumes: tuple[str, ...] = ()  # what has to be unmounted, as the status of a node names it
+    nodes: tuple[str, ...]  # the nodes that stop; pods and volumes on other nodes are left alone
+    volumes: tuple[str, ...] = ()  # the volumes to unmount, by their names in a node's status
 
 
 class DeletePods:
-    """Delete the pods of applications, and wait until they have ended and their volumes are unmounted.
+    """Delete the pods of applications, and wait until they have terminated and their volumes are unmounted.
 
-    This is no eviction: a budget keeps an application available, and these are meant to stop.
+    Pods are not evicted, because a PDB keeps an application available, and these are meant to stop.
     Source: `attachdetach/reconciler`: a volume leaves the status of its node once it is unmounted, before the detach.
     """
 
@@ -138,12 +140,12 @@ class DeletePods:
             return Needed(names(facts["pods"], 3), again=True)
         return Needed(f"still attached: {names(facts['attached'], 2)}") if facts["attached"] else Done("stopped")
 
-    def apply(self, writer: ClusterWriter, step: Step[DeletePodsParams], now: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[DeletePodsParams], facts: Facts, run: StepContext) -> None:
         def delete(pod: Pod) -> None:
             answer = writer.delete(pod, grace_s=None, timeout_s=REQUEST_S)
             if isinstance(answer, Denied):
-                keep = f"or leave its pods in place: stop again, also with --stage {pod.namespace}={order.SYSTEM}"
-                raise Refused(f"pod {pod.key} is not deleted: {answer.why}", remedy=f"{answer.remedy}\n{keep}")
+                keep = f"or stop its pods in place: repeat the command with --stage {pod.namespace}={order.SYSTEM}"
+                raise Refused(f"cannot delete pod {pod.key}: {answer.why}", remedy=f"{answer.remedy}\n{keep}")
 
         def delete_next() -> str:
             left = self._left(writer, step.params)
@@ -164,9 +166,9 @@ class ResignParams(Params, frozen=True):
 
 
 class Resign:
-    """Try to give the lease back for its leader. Otherwise the next one waits 15 s after the start.
+    """Try to release the stopped leader's lease. Otherwise the next leader waits 15 s after the start.
 
-    Source: kube-scheduler does that when it ends, kube-controller-manager does not. client-go's leader election takes a
+    Source: kube-scheduler does this when it exits, kube-controller-manager does not. client-go's leader election takes a
     lease without a holder at once.
     """
 
@@ -203,16 +205,16 @@ class AwaitNodesParams(Params, frozen=True):
 
 
 class AwaitNodes:
-    """Wait until the nodes are Ready, and the API has their pods as they are now.
+    """Wait until the nodes are Ready, and have updated the status of their pods.
 
-    At first the API has what was true before the stop: all nodes and pods are ready.
+    At first, the API still has the state from before the stop, in which all nodes and pods are ready.
     """
 
     params = AwaitNodesParams
 
-    def __init__(self, clock: Clock, silence: ApiSilence) -> None:
+    def __init__(self, clock: Clock, api_probe: ApiProbe) -> None:
         self._leases = LeaseAge(clock)
-        self._silence = silence
+        self._api_probe = api_probe
 
     def _problem(self, reader: ClusterReader, params: AwaitNodesParams, name: str) -> str:
         if find_node(reader, name) is None:
@@ -223,10 +225,10 @@ class AwaitNodes:
         pods = [pod for pod in reader.pods_on(name).pods if pod.ready and not pod.mirror]
         running = read_activity(reader, name).containers
         old = [pod.key for pod in pods if any(each.partition("://")[2] not in running for each in pod.containers)]
-        return f"{name} has not reported {names(old, 1)} anew" if old else ""
+        return f"{name} has not yet updated the status of {names(old, 1)}" if old else ""
 
     def probe(self, reader: ClusterReader, step: Step[AwaitNodesParams]) -> Facts:
-        if why := self._silence.why(reader):
+        if why := self._api_probe.why(reader):
             return {"problems": [why], "silent": True, "late": []}
         problems = run_all(step.params.nodes, partial(self._problem, reader, step.params))
         late = [name for name, problem in problems.items() if problem]
@@ -247,14 +249,13 @@ class AwaitNodes:
         if 0 < len(facts["late"]) < len(step.params.nodes):  # all applications wait for these few
             without_them = start_command([*step.params.absent, *facts["late"]])
             raise GoalNotReached(
-                f"not every node is Ready after {step.timeout_s:g} s: {problem}",
-                remedy=f"fix that, then: orchestrator resume {run.run}\n"
-                f"or start the applications on the other nodes: {without_them}",
+                f"some nodes are not Ready after {elapsed(step.timeout_s or 0)}: {problem}",
+                remedy=f"fix these nodes, then resume\nor start the applications on the other nodes: {without_them}",
             )
 
 
 class AwaitApplicationsParams(Params, frozen=True):
-    """Applications that have to be as they were."""
+    """The applications to wait for."""
 
     ACTION = "power.applications"
     ON_NODE = False
@@ -263,16 +264,16 @@ class AwaitApplicationsParams(Params, frozen=True):
     nodes: tuple[str, ...]  # the nodes that were started
 
 
-def read_comebacks(reader: ClusterReader, params: AwaitApplicationsParams) -> tuple[Comeback, ...]:
-    """Compare the applications with what they were."""
+def read_application_states(reader: ClusterReader, params: AwaitApplicationsParams) -> tuple[ApplicationState, ...]:
+    """Compare the applications with their state before the stop."""
     pods, workloads, known = reader.pods(), reader.workloads(), {node.name for node in reader.nodes()}
     applications = params.applications
     if applications is None:
-        applications = order.as_wanted(workloads, known - {*params.nodes})
-    return order.comebacks(applications, pods, workloads, known & {*params.nodes})
+        applications = order.desired_applications(workloads, known - {*params.nodes})
+    return order.application_states(applications, pods, workloads, known & {*params.nodes})
 
 
-def _first_cause(reader: ClusterReader, short: Sequence[Comeback]) -> str:
+def _first_cause(reader: ClusterReader, short: Sequence[ApplicationState]) -> str:
     """Quote why a controller creates no pods (`FailedCreate`), or else why a pod is not ready."""
     lacking = [each for each in short if each.lacks_pods]
     for each in lacking[:MOST]:
@@ -287,19 +288,19 @@ class AwaitApplications:
 
     params: type[Params] = AwaitApplicationsParams
 
-    def __init__(self, silence: ApiSilence) -> None:
-        self._silence = silence
+    def __init__(self, api_probe: ApiProbe) -> None:
+        self._api_probe = api_probe
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
-        if why := self._silence.why(reader):
+        if why := self._api_probe.why(reader):
             return {"problem": why, "silent": True}
-        short = [each for each in read_comebacks(reader, step.params) if not each.whole]
+        short = [each for each in read_application_states(reader, step.params) if not each.is_ready]
         cause = _first_cause(reader, short)
         return {"problem": "; ".join(filter(None, [names([*map(str, short)]), cause])), "silent": False}
 
     def decide(self, facts: Facts, step: Step[Any], previous: Past) -> Decision:
         if not facts["problem"]:
-            return Done("as they were")
+            return Done("all are ready")
         return Needed(_NO_API if facts["silent"] and not previous else facts["problem"])
 
     def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
@@ -311,11 +312,11 @@ class AdmitParams(AwaitApplicationsParams, frozen=True):
 
     ACTION = "power.admit"
 
-    patience_s: float  # then the next stage starts anyway
+    patience_s: float  # after this time, the next stage starts anyway
 
 
 class Admit(AwaitApplications):
-    """Let the scheduler place the pods of one stage, on all nodes alike, and wait for them.
+    """Let the scheduler place the pods of one stage on any node, and wait for them.
 
     The wait is limited, because the order may be wrong: a database may need an operator of a later stage.
     Source: core/v1, `ValidatePodUpdate`: tolerations may be added to a pod.
@@ -323,8 +324,8 @@ class Admit(AwaitApplications):
 
     params = AdmitParams
 
-    def __init__(self, silence: ApiSilence) -> None:
-        super().__init__(silence)
+    def __init__(self, api_probe: ApiProbe) -> None:
+        super().__init__(api_probe)
         self._waited: set[str] = set()
 
     def decide(self, facts: Facts, step: Step[AdmitParams], previous: Past) -> Decision:
@@ -348,7 +349,7 @@ class Admit(AwaitApplications):
         self._waited.add(step.id)
 
     def _close_other_nodes(self, writer: ClusterWriter, started: Sequence[str]) -> None:
-        """Keep the admitted pods off the stopped nodes that were not `started`. These count as Ready for a while.
+        """Keep the admitted pods off the nodes that were not `started`. Those still count as Ready for a while.
 
         Source: node lifecycle controller: after its own start, it gives each node `--node-monitor-grace-period` again.
         """
@@ -365,7 +366,7 @@ class Admit(AwaitApplications):
         *,
         in_order: bool,
     ) -> str:
-        """Add the toleration to the pods that are due. Return why one did not get it: that pod starts last."""
+        """Add the toleration to the pods that are due. If a pod does not get it, return why; it then starts last."""
 
         def tolerate(pod: Pod) -> None:
             objects, path = writer.objects(), pod_path(pod)
@@ -385,24 +386,24 @@ class Admit(AwaitApplications):
 
 
 class UntaintNodesParams(Params, frozen=True):
-    """All nodes but some."""
+    """All nodes except the skipped ones."""
 
     ACTION = "power.untaint"
     ON_NODE = False
 
-    absent: tuple[str, ...] = ()  # their taint stays, and tells that they are still stopped
+    absent: tuple[str, ...] = ()  # these keep their taint, which shows that they are still stopped
 
 
 class UntaintNodes:
-    """Let nodes take any pod again."""
+    """Remove the taint, so that any pod can be scheduled again."""
 
     params = UntaintNodesParams
 
-    def __init__(self, silence: ApiSilence) -> None:
-        self._silence = silence
+    def __init__(self, api_probe: ApiProbe) -> None:
+        self._api_probe = api_probe
 
     def probe(self, reader: ClusterReader, step: Step[UntaintNodesParams]) -> Facts:
-        if self._silence.why(reader):
+        if self._api_probe.why(reader):
             return {"tainted": None}
         return {"tainted": [n.name for n in reader.nodes() if _is_tainted(n) and n.name not in step.params.absent]}
 
@@ -413,7 +414,7 @@ class UntaintNodes:
 
     def apply(self, writer: ClusterWriter, step: Step[UntaintNodesParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        # The stop could not give its lock back. The next run would watch it for a while before it takes over.
+        # The stop could not release its lock. The next run would otherwise wait for it to expire.
         lease = (writer.objects().found(_RUN_LOCK) or {}).get("metadata", {})
         if lease.get("annotations", {}).get(RUN_ANNOTATION, "").startswith(STOP):
             writer.objects().remove(_RUN_LOCK, lease["uid"])

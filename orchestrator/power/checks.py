@@ -1,4 +1,4 @@
-"""Refuse a stop that could not finish, while nothing has changed."""
+"""Refuse a stop that could not finish, before anything is changed."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import os
 import socket
 from collections.abc import Sequence
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.services import ETCD
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
@@ -27,23 +28,25 @@ def check_not_managed(nodes: Sequence[Node]) -> None:
     managed = managed_cluster(nodes)
     if managed is None:
         return
-    remedy = "stop and start it with its own tools; `cluster` needs kubeadm, or components that are services"
+    remedy = "use its own tools; `cluster` supports kubeadm, and components that run as systemd services"
     if profile := next((node.labels[MINIKUBE] for node in nodes if MINIKUBE in node.labels), ""):
         remedy = f"minikube stop --profile {profile}\nminikube start --profile {profile}"
-    raise Refused(f"{managed.name} runs this cluster: {managed.evidence}", remedy=remedy)
+    raise Refused(f"this cluster is managed by {managed.name}: {managed.evidence}", remedy=remedy)
 
 
 def check_stoppable(reader: ClusterReader, hosts: Sequence[ClusterHost], running: RunningCluster) -> None:
-    """Refuse if the stop would end this process, or could not stop containers."""
+    """Refuse if the stop would kill this process, or could not stop containers."""
     own = socket.gethostname() if "KUBERNETES_SERVICE_HOST" in os.environ else ""
     if pod := next((pod for pod in running.pods if pod.name == own), None):
-        raise Refused(f"this runs in pod {pod.key}, which the stop would end", remedy="run it outside of the cluster")
+        raise Refused(
+            f"this command runs in pod {pod.key}, so it would stop itself", remedy="run it outside the cluster"
+        )
     stopping = {host.name for host in hosts}
     others = [n.name for n in running.nodes if n.name in stopping and not n.container_runtime.startswith("containerd")]
     clients = run_all(others, lambda name: read_activity(reader, name).client)
     if lacking := [name for name, client in clients.items() if client != "crictl"]:
         raise Refused(
-            f"crictl does not reach the container runtime of {names(lacking)}",
+            f"crictl cannot reach the container runtime on {names(lacking)}",
             remedy="install crictl there (package cri-tools), and set runtime-endpoint in /etc/crictl.yaml",
         )
 
@@ -58,9 +61,9 @@ def check_etcd_accepts_writes(reader: ClusterReader, hosts: Sequence[ClusterHost
         return
     out_of_space = all(alarm.startswith(NOSPACE) for alarm in etcd.alarms)
     raise Refused(
-        f"etcd rejects writes, which the stop and the start need: alarm {names(etcd.alarms)}",
-        remedy=f"orchestrator etcd {'disarm' if out_of_space else 'status'}\n"
-        "if the power goes first, run on each host, workers first: systemctl poweroff",
+        f"etcd has the alarm {names(etcd.alarms)} and rejects writes, so the cluster cannot be stopped or started",
+        remedy=f"{suggest.orchestrator('etcd disarm' if out_of_space else 'etcd status')}\n"
+        "if there is no time for that, run this on each host, workers first: systemctl poweroff",
     )
 
 
@@ -71,6 +74,6 @@ def check_can_power_off(reader: ClusterReader, hosts: Sequence[ClusterHost]) -> 
     if containers := find_unbootable(reader, [host.name for host in hosts]):
         raise Refused(
             f"--poweroff does not work for containers: {names(containers)}\n"
-            "their engine may restart them at once, or later with other IP addresses",
+            "the container engine may restart them immediately, or later with different IP addresses",
             remedy="run the command again without --poweroff",
         )

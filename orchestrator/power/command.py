@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
@@ -21,7 +22,6 @@ from orchestrator.etcd.backup.plan import BackupRequest
 from orchestrator.etcd.members import quorum
 from orchestrator.forecast.survey import survey_replacements
 from orchestrator.hosts.local import is_this_machine
-from orchestrator.kube.failures import RENEWAL
 from orchestrator.kube.infrastructure import find_webhook_services
 from orchestrator.kube.model import Node
 from orchestrator.output.bodies import utc
@@ -37,7 +37,7 @@ from orchestrator.system.readiness import READINESS, host_findings
 from orchestrator.text import names
 from orchestrator.upgrade.preflight.facts import Severity
 
-#: A stop warns of certificates that expire within this time.
+#: A stop warns about certificates that expire within this time.
 SOON_S = 30 * 86400.0
 
 Say = Callable[[str], None]
@@ -51,22 +51,22 @@ class StopOptions:
     delete_emptydir_data: bool = False
     backup: BackupRequest | None = None  # None for no snapshot
     poweroff: bool = False
-    node: str = ""
+    via: str = ""
     without: tuple[str, ...] = ()
     timeout_s: float | None = TIMEOUT_S
 
 
 def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> StopRequest:
-    """Read the cluster. If an earlier stop has taken the API down, its record stands for the API."""
-    found = survey(app, options.node, options.without, 0.0)
+    """Read the cluster. If an earlier stop has taken the API down, its record is used instead."""
+    found = survey(app, options.via, options.without, 0.0)
     name, running, backup = runs.plan_name(STOP, app.clock.wall()), None, None
     if options.poweroff:
         checks.check_can_power_off(app.reader, found.hosts)
-    if found.silence:
+    if found.api_error:
         if found.record is None:
-            raise found.silence
-        _check_api_is_down(app, found.hosts, found.silence)
-        say(f"{found.record.owner} stopped the cluster at {utc(found.record.at)}; what still runs is stopped now")
+            raise found.api_error
+        _check_api_is_down(app, found.hosts, found.api_error)
+        say(f"{found.record.owner} stopped the cluster at {utc(found.record.at)}; stopping whatever still runs")
         record = msgspec.structs.replace(found.record, plan=name)
     else:
         app.check_not_locked()
@@ -74,7 +74,7 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
         running = _read_cluster(app, found.nodes, options.without)
         checks.check_stoppable(app.reader, found.hosts, running)
         for note in running.forecast.notes:
-            warn(note)
+            warn(f"warning: {note}")
         applications = order.stage_applications(
             running, options.stages, delete_emptydir_data=options.delete_emptydir_data
         )
@@ -82,29 +82,27 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
         at = min(notes.clock for notes in found.notes.values())
         record = StopRecord(name, app.owner, at, app.session.authority, found.hosts, applications)
         if app.reader.autoscaled():
-            warn("the Cluster Autoscaler may add nodes for the pods that wait: scale it to 0 first")
+            warn("warning: the Cluster Autoscaler may add nodes for the pending pods; scale it to 0 first")
         for text in _boot_warnings(app, [node for node in found.nodes if node.name not in options.without]):
-            warn(text)
+            warn(f"warning: {text}")
         try:
             backup = backups.prepare(app, options.backup, say) if options.backup else None
         except OrchestratorError as err:
-            err.remedy += "\nor stop without a snapshot: --no-snapshot"
+            err.remedy += "\nor skip the backup with --no-snapshot"
             raise
     for text in _certificate_warnings(found, app.clock.wall()):
-        warn(text)
+        warn(f"warning: {text}")
     here = next((host.name for host in found.hosts if is_this_machine(host.place)), "")
     cluster_name = app.session.choice.context or app.session.server
     return StopRequest(record, found.hosts, cluster_name, running, backup, options.poweroff, here, options.timeout_s)
 
 
-def _check_api_is_down(app: Connection, hosts: Sequence[ClusterHost], silence: ApiError) -> None:
-    """Raise `silence` if only this machine does not reach the API. Applications may run then, in spite of a record."""
+def _check_api_is_down(app: Connection, hosts: Sequence[ClusterHost], api_error: ApiError) -> None:
+    """Raise the API error if only this machine cannot reach the API. Applications may still be running then."""
     for host in hosts:
         if host.has(API_SERVER) and not parse_api(app.reader.ask(host.name, queries.API, "0"))[0]:
-            silence.add_note(
-                f"the API server of {host.name} answers there: check the way from here, and the kubeconfig"
-            )
-            raise silence
+            api_error.add_note(f"the API server responds locally on {host.name}; check your network and kubeconfig")
+            raise api_error
 
 
 def _read_cluster(app: Connection, nodes: Sequence[Node], without: Sequence[str]) -> RunningCluster:
@@ -122,7 +120,7 @@ def _read_cluster(app: Connection, nodes: Sequence[Node], without: Sequence[str]
 
 
 def _boot_warnings(app: Connection, nodes: Sequence[Node]) -> Iterator[str]:
-    """Tell what would keep a node from running after a boot. That is no reason to refuse: the power goes anyway."""
+    """Yield what would keep a node from running after a reboot. The stop continues, because the outage won't wait."""
     answers = run_all([node.name for node in nodes], lambda name: app.reader.ask(name, READINESS))
     for node in nodes:
         for finding in host_findings(node, answers[node.name], reboots=True):
@@ -142,35 +140,37 @@ def _certificate_warnings(found: PowerSurvey, now: float) -> Iterator[str]:
     first = _first_certificate(found)
     if first and first[0] < now + SOON_S:
         when = f"expires on {day(first[0])}, in {ago(first[0] - now)}" if first[0] > now else "has expired"
-        yield f"{first[1]} {when}: the cluster does not start after that. Before the stop: {RENEWAL}"
+        renew = suggest.orchestrator("certificates renew")
+        yield f"{first[1]} {when}, and the cluster cannot start with it expired. To renew it first: {renew}"
 
 
 def prepare_start(
-    app: Connection, node: str, without: Sequence[str], timeout_s: float | None, wait_s: float | None, warn: Say
+    app: Connection, via: str, without: Sequence[str], timeout_s: float | None, wait_s: float | None, warn: Say
 ) -> StartRequest:
     """Wait for the hosts, and read the record of the stop. Without one, ask the hosts what they run."""
-    found = survey(app, node, without, wait_s)
+    found = survey(app, via, without, wait_s)
     record = found.record
     refuse_unfinished(app.reader, "cluster start", [host.name for host in found.hosts])
     for text in _data_warnings(record, without):
-        warn(text)
+        warn(f"warning: {text}")
     now = app.clock.wall()
     if wrong := sorted(name for name, each in _clocks(app, found).items() if abs(each - now) > CLOCK_S):
-        warn(f"the clocks of {names(wrong)} differ from this machine's by more than {CLOCK_S:g} s")
+        warn(f"warning: the clock on {names(wrong)} differs from this machine's by more than {CLOCK_S:g}s")
     first = _first_certificate(found)
-    obstacle = _lack_of_quorum(record.hosts, without) if record and found.silence else None
+    obstacle = _lack_of_quorum(record.hosts, without) if record and found.api_error else None
     if obstacle:
-        warn(obstacle.why)
+        warn(f"warning: {obstacle.why}")
     if first and first[0] < now:
-        warn(f"{first[1]} expired on {day(first[0])}: {RENEWAL}")
-        if found.silence and not obstacle:
-            obstacle = Blocked("certificates have expired", f"{RENEWAL}\nthen: {start_command(without)}")
+        renew = suggest.orchestrator("certificates renew")
+        warn(f"warning: {first[1]} expired on {day(first[0])}. To renew it: {renew}")
+        if found.api_error and not obstacle:
+            obstacle = Blocked("certificates have expired", f"renew them: {renew}\nthen: {start_command(without)}")
     name = runs.plan_name(START, now)
-    return StartRequest(name, found.hosts, record, tuple(without), not found.silence, obstacle, timeout_s)
+    return StartRequest(name, found.hosts, record, tuple(without), not found.api_error, obstacle, timeout_s)
 
 
 def _data_warnings(record: StopRecord | None, without: Sequence[str]) -> Iterator[str]:
-    """Warn of applications that Kubernetes will move away from their data, because its node stays off."""
+    """Yield a warning for each application that Kubernetes may move away from its data on a skipped node."""
     # Source: admission plugin DefaultTolerationSeconds: pods tolerate an unreachable node for 300 s.
     for application in record.applications if record else ():
         nodes = [node for node in application.data_on if node in without]
@@ -182,7 +182,7 @@ def _data_warnings(record: StopRecord | None, without: Sequence[str]) -> Iterato
 
 
 def _clocks(app: Connection, found: PowerSurvey) -> dict[str, float]:
-    """Read the clocks anew: the first host may have answered long before the last."""
+    """Read the clocks again, because the first host may have responded long before the last."""
     return run_all(tuple(found.notes), lambda name: read_notes(app.reader, name).clock)
 
 
@@ -193,10 +193,10 @@ def _lack_of_quorum(hosts: Sequence[ClusterHost], without: Sequence[str]) -> Blo
     needed, left = quorum(len(members)), len(members) - len(dead)
     if not members or left >= needed:
         return None
-    restore = " ".join(["orchestrator etcd restore last", *(f"--dead {name}" for name in dead)])
+    restore = suggest.orchestrator("etcd restore last", *(word for name in dead for word in ("--skip-node", name)))
     return Blocked(
-        f"etcd needs {needed} of its {len(members)} members, and has {left}",
-        f"power on {names(dead)}, then: orchestrator cluster start\n"
+        f"etcd needs {needed} of its {len(members)} members for a quorum, but has only {left}",
+        f"power on {names(dead)}, then: {start_command()}\n"
         f"or restore the snapshot: {restore}\nthen: {start_command(without)}",
     )
 
@@ -212,7 +212,11 @@ def check_not_superseded(app: Connection, run: str) -> None:
     step = min(written, key=lambda each: each.node)
     record = read_notes(app.reader, step.node).record
     if record is None or record.plan != step.params.plan:
+        is_stop = known.plan.kind == STOP
+        again = suggest.orchestrator("cluster stop" if is_stop else "cluster start").keeping_options()
+        later = "started" if record is None else "stopped or started"
         raise Refused(
-            f"the cluster was stopped or started again after run {run}",
-            remedy=f"orchestrator {known.plan.kind.replace('-', ' ')}",
+            f"there is nothing to resume: the cluster was {later} again after run {run}",
+            remedy=f"to check the cluster: {suggest.orchestrator('status')}\n"
+            f"only if you want to {'stop' if is_stop else 'start'} it again: {again}",
         )

@@ -1,4 +1,4 @@
-"""The record of a stop, and what hosts say about what runs on them: queries and parsers. Pure."""
+"""The record of a stop, and the queries and parsers for what runs on a host. Pure."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.facts.services import API_SERVER, ETCD, HostServices
 from orchestrator.decoding import decoder
@@ -18,14 +19,14 @@ from orchestrator.kube.model import Node
 from orchestrator.power.order import StagedApplication
 from orchestrator.shell import script
 
-#: On each host with an API server or etcd, from the stop until the start has ended.
+#: Exists on each host with an API server or etcd, from the stop until the start has finished.
 RECORD_FILE = "/var/lib/orchestrator/stopped.json"
-#: The record, the clock and the certificates of a host. Takes the record's file.
+#: The record, the clock and the certificates of a host. The argument is the path of the record.
 HOST_NOTES = define("power-notes", script(__file__, "notes.sh"), 30.0)
-#: Units, containers and mounted volumes. Takes the units as one word, then pods as `NAMESPACE/NAME`.
+#: Units, containers and mounted volumes. The arguments are the units as one word, then pods as `NAMESPACE/NAME`.
 HOST_ACTIVITY = define("power-activity", script(__file__, "activity.sh"), 120.0)
 
-#: The drop-in that keeps a unit down, as units.sh names it.
+#: The drop-in that keeps a unit stopped; see units.sh.
 _HOLD = "orchestrator-hold-cluster-stop.conf"
 
 
@@ -38,7 +39,7 @@ class ClusterHost(msgspec.Struct, frozen=True, omit_defaults=True):
     boot_id: str = ""
     node: bool = True  # the host is a Node
     static_pods: tuple[str, ...] = ()  # the components that its kubelet starts
-    units: tuple[tuple[str, str], ...] = ()  # component and unit of those that systemd starts
+    units: tuple[tuple[str, str], ...] = ()  # the component and unit of each one that systemd starts
 
     @classmethod
     def of(cls, place: Node, services: HostServices) -> ClusterHost:
@@ -50,7 +51,7 @@ class ClusterHost(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def place(self) -> Node:
-        """What a connection to the host is made from."""
+        """The node from which a connection to the host is made."""
         return replace(Node.at(self.name, self.address, self.provider), boot_id=self.boot_id)
 
     @property
@@ -60,11 +61,11 @@ class ClusterHost(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def control_plane(self) -> bool:
-        """Whether the host has an API server or a member of etcd."""
+        """Whether the host runs an API server or an etcd member."""
         return self.has(API_SERVER) or self.has(ETCD)
 
     def has(self, component: str) -> bool:
-        """Return whether the host runs a component, in either way."""
+        """Return whether the host runs a component, as a static pod or as a service."""
         return component in self.static_pods or bool(self.units_of(component))
 
     def units_of(self, *components: str) -> tuple[str, ...]:
@@ -73,12 +74,12 @@ class ClusterHost(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class StopRecord(msgspec.Struct, frozen=True, omit_defaults=True):
-    """All that `cluster start` needs, on any machine. Later versions read it: only add fields, with defaults."""
+    """Everything that `cluster start` needs, on any machine. For compatibility, only add fields with defaults."""
 
     plan: str  # the plan that wrote it last; an older run must not be resumed
     owner: str
     at: float  # when the cluster was stopped, by the slowest clock of its hosts
-    authority: str  # SHA-256 of the cluster's certificate authority; "" if unknown
+    authority: str  # SHA-256 of the cluster's CA; "" if unknown
     hosts: tuple[ClusterHost, ...]
     applications: tuple[StagedApplication, ...]
 
@@ -101,7 +102,7 @@ def parse_notes(host: str, answer: str) -> HostNotes:
     except msgspec.MsgspecError as err:
         raise FactUnreadable(
             f"{host}: the record of the stop cannot be read: {err}",
-            remedy=f"on {host}: rm {RECORD_FILE}    # each control plane has a copy, and a start also works without",
+            remedy=f"each control plane node has a copy, and a start works without one; on {host}: rm {RECORD_FILE}",
         ) from err
     ends = {
         section.words[0]: end for section in parts.get("certificate", ()) if (end := of_bundle(section.text.encode()))
@@ -114,10 +115,10 @@ class HostActivity:
     """The answer to `HOST_ACTIVITY`."""
 
     states: Mapping[str, str]  # unit -> its ActiveState
-    held: frozenset[str]  # the units that a stop keeps down
-    client: str  # `crictl` or `ctr`, whichever reaches a container runtime; "" if none does
-    containers: frozenset[str]  # the IDs of all containers that run
-    pods: Mapping[str, frozenset[str]]  # those of the pods that were asked for
+    held: frozenset[str]  # the units that a stop keeps stopped
+    client: str  # `crictl` or `ctr`, whichever reaches a container runtime; "" if neither does
+    containers: frozenset[str]  # the IDs of all running containers
+    pods: Mapping[str, frozenset[str]]  # the running containers of each requested pod
     mounts: tuple[str, ...]  # where volumes of storage systems are mounted
     last_lines: Mapping[str, str]  # unit -> the last line that it logged, if it failed or is restarting
 
@@ -126,7 +127,7 @@ def parse_activity(host: str, answer: str) -> HostActivity:
     """Parse the answer to `HOST_ACTIVITY`."""
     parts = sections(answer)
     if "end" not in parts:
-        raise FactUnreadable(f"{host}: the answer is incomplete", remedy=f"orchestrator hosts check {host}")
+        raise FactUnreadable(f"{host}: the response is incomplete", remedy=suggest.orchestrator("hosts check", host))
     return HostActivity(
         {section.words[0]: section.text.strip() for section in parts.get("unit", ())},
         frozenset(section.words[0] for section in parts.get("held", ())),

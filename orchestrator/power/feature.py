@@ -7,7 +7,7 @@ from orchestrator.kube import permissions as need
 def _actions(tools: Tools) -> Actions:
     from orchestrator.power import api_steps, host_steps
 
-    silence = api_steps.ApiSilence(tools.clock)
+    api_probe = api_steps.ApiProbe(tools.clock)
     return (
         host_steps.WriteRecord(),
         api_steps.TaintNodes(),
@@ -18,19 +18,19 @@ def _actions(tools: Tools) -> Actions:
         host_steps.Flush(),
         host_steps.Wake(),
         host_steps.AwaitServer(),
-        api_steps.AwaitNodes(tools.clock, silence),
-        api_steps.Admit(silence),
-        api_steps.UntaintNodes(silence),
-        api_steps.AwaitApplications(silence),
+        api_steps.AwaitNodes(tools.clock, api_probe),
+        api_steps.Admit(api_probe),
+        api_steps.UntaintNodes(api_probe),
+        api_steps.AwaitApplications(api_probe),
         host_steps.ForgetRecord(),
     )
 
 
 FEATURE = Feature(
     commands=(
-        Command("cluster", "Stop the whole cluster, and start it again", group=True),
-        Command("cluster stop", "Stop applications, nodes and etcd, in order", "power.cli:stop"),
-        Command("cluster start", "Start a stopped cluster, and wait for it", "power.cli:start"),
+        Command("cluster", "Shut down the whole cluster, and start it again", group=True),
+        Command("cluster stop", "Shut down the whole cluster gracefully", "power.cli:stop"),
+        Command("cluster start", "Start a stopped cluster, and wait for its applications", "power.cli:start"),
     ),
     permissions={
         "cluster": (
@@ -56,20 +56,20 @@ FEATURE = Feature(
         )
     },
     steps={
-        "power.record": "note what runs",
-        "power.taint": "keep new pods off all nodes",
-        "power.delete": "delete the pods of",
+        "power.record": "record the cluster's state",
+        "power.taint": "taint all nodes",
+        "power.delete": "delete the pods of stage",
         "power.halt": "stop",
-        "power.resign": "give the controllers' lease back",
+        "power.resign": "release the leader lease",
         "power.unmount": "unmount volumes",
-        "power.flush": "write all to the disks",
+        "power.flush": "sync disks",
         "power.wake": "start",
         "power.server": "wait for the API server",
         "power.nodes": "wait for the nodes",
-        "power.admit": "let start",
-        "power.untaint": "open the nodes to all pods",
+        "power.admit": "start the applications of stage",
+        "power.untaint": "remove the taint",
         "power.applications": "wait for all applications",
-        "power.forget": "remove the note",
+        "power.forget": "remove the record",
     },
     doing={
         "power.taint": "tainting the nodes of the",

@@ -1,4 +1,4 @@
-# $1 units; $2 seconds for a unit to end; $3 … containers, as ID=SECONDS
+# $1 units; $2 seconds for a unit to stop; $3 … containers, as ID=SECONDS
 # Units come first: a kubelet would start the containers again.
 . ./power/units.sh; . ./power/runtime.sh
 patience=$2; shift 2

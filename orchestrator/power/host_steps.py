@@ -1,4 +1,4 @@
-"""Steps on hosts: the record of the stop, units and containers that stop and start, and the power."""
+"""The steps on hosts: record the stop, stop and start units and containers, and power off."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -27,11 +28,11 @@ from orchestrator.power.facts import (
 )
 from orchestrator.shell import script
 from orchestrator.steps.poll import poll_until_clear
-from orchestrator.text import names, shorten
+from orchestrator.text import elapsed, names, shorten
 
 #: Source: core/v1, the default of `terminationGracePeriodSeconds`.
 GRACE_S = 30
-#: Until a host powers off. The run ends meanwhile, also if it has its lock there, goes through it, or runs on it.
+#: The delay before a host powers off. It lets the run finish, even if the run needs that host for its lock or for SSH.
 POWEROFF_S = 10
 FILE_S = 60.0
 #: The longest quote from Kubernetes or from a log, in characters.
@@ -51,12 +52,12 @@ def read_activity(
 
 
 def failing_unit(reader: ClusterReader, host: str, units: Sequence[str]) -> str:
-    """Name a unit that does not run, such as a kubelet that swap keeps from starting; "" if all do."""
+    """Describe a unit that is not running, such as a kubelet that fails because of swap; "" if all are running."""
     activity = read_activity(reader, host, units)
     unit = next((unit for unit, state in activity.states.items() if state != "active"), "")
     if not unit:
         return ""
-    problem = f"{unit} is {activity.states[unit]}: journalctl -u {unit}"
+    problem = f"{unit} is {activity.states[unit]} (see journalctl -u {unit})"
     last_line = activity.last_lines.get(unit)
     return f"{problem}: {shorten(last_line, CAUSE)}" if last_line else problem
 
@@ -65,8 +66,8 @@ def _run(writer: ClusterWriter, step: Step[Any], run: StepContext, argv: Sequenc
     run.guard()
     host = writer.host(step.node)
     done = host.run(argv, stdin=stdin, timeout_s=step.timeout_s or FILE_S, repeatable=True)
-    check_result(host, done, remedy=f"correct that on {step.node}, then: orchestrator resume {run.run}")
-    writer.host(step.node)  # drops what was read of the host before
+    check_result(host, done, remedy=f"fix the problem on {step.node}, then resume")
+    writer.host(step.node)  # invalidates the cached facts about the host
 
 
 def _shell(name: str, *words: str) -> list[str]:
@@ -74,7 +75,7 @@ def _shell(name: str, *words: str) -> list[str]:
 
 
 class WriteRecordParams(Params, frozen=True):
-    """What the host keeps for the start."""
+    """The record that the host keeps for the start."""
 
     ACTION = "power.record"
 
@@ -82,7 +83,7 @@ class WriteRecordParams(Params, frozen=True):
 
 
 class WriteRecord:
-    """Store the record of the stop on a control plane."""
+    """Store the record of the stop on a control plane node."""
 
     params = WriteRecordParams
     _WRITE = (
@@ -106,7 +107,7 @@ class ForgetRecordParams(Params, frozen=True):
 
 
 class ForgetRecord:
-    """Remove the record of the stop from a control plane."""
+    """Remove the record of the stop from a control plane node."""
 
     params = ForgetRecordParams
 
@@ -126,14 +127,14 @@ class HaltParams(Params, frozen=True):
     ACTION = "power.halt"
 
     units: tuple[str, ...] = ()
-    pods: tuple[tuple[str, int], ...] = ()  # `namespace/name`, and the seconds that its containers get to end
-    others: bool = False  # also all other pods, but for `spared`
+    pods: tuple[tuple[str, int], ...] = ()  # `namespace/name`, and its grace period in seconds
+    others: bool = False  # also stop all other pods, except `spared`
     spared: tuple[str, ...] = ()
     patience_s: int = GRACE_S  # for units, and for the other pods
 
 
 class Halt:
-    """Stop units and keep them down, also over a boot. Then stop the containers of pods."""
+    """Stop units so that they stay stopped across reboots. Then stop the containers of pods."""
 
     params = HaltParams
 
@@ -151,10 +152,10 @@ class Halt:
         }
 
     def decide(self, facts: Facts, step: Step[HaltParams], previous: Past) -> Decision:
-        """Done when nothing of it runs. A runtime that does not answer may still have containers."""
+        """Done when none of it runs. A runtime that does not respond may still have containers."""
         if (step.params.pods or step.params.others) and not facts["runtime"]:
             return Blocked(
-                f"{step.node}: neither crictl nor ctr reaches a container runtime",
+                f"{step.node}: neither crictl nor ctr can reach a container runtime",
                 f"on {step.node}: start the runtime, or install crictl (package cri-tools) and set /etc/crictl.yaml",
             )
         if not facts["units"] and not facts["containers"]:
@@ -174,7 +175,7 @@ class UnmountParams(Params, frozen=True):
 
 
 class Unmount:
-    """Write out and unmount the volumes of pods that were not deleted."""
+    """Sync and unmount the volumes of pods that were not deleted."""
 
     params = UnmountParams
 
@@ -197,7 +198,7 @@ class FlushParams(Params, frozen=True):
 
 
 class Flush:
-    """Write all data to the disks, so that the power may be cut. With `poweroff`, have the host power off soon."""
+    """Sync the disks, so that the power can be cut. With `poweroff`, also schedule the power-off."""
 
     params = FlushParams
     #: Source: systemd.timer(5): by default a timer may be a minute late.
@@ -210,7 +211,7 @@ class Flush:
         self._flushed: set[str] = set()
 
     def probe(self, reader: ClusterReader, step: Step[FlushParams]) -> Facts:
-        """Ask whether the host powers off. After an interruption it may be off already."""
+        """Check whether the host is about to power off. After an interruption, it may already be off."""
         try:
             return {"leaves": step.params.poweroff and read_notes(reader, step.node).powers_off, "away": ""}
         except HostUnreachable as err:
@@ -219,13 +220,11 @@ class Flush:
     def decide(self, facts: Facts, step: Step[FlushParams], previous: Past) -> Decision:
         if step.params.poweroff:
             if facts["away"] and step.id not in previous:
-                return Blocked(facts["away"], f"orchestrator hosts check {step.node}")
-            return (
-                Done("powers off")
-                if facts["leaves"] or facts["away"]
-                else Needed(f"and power off {POWEROFF_S} s later")
-            )
-        return Done("written") if step.id in self._flushed else Needed("so that the power may be cut")
+                return Blocked(facts["away"], str(suggest.orchestrator("hosts check", step.node)))
+            if facts["leaves"] or facts["away"]:
+                return Done("powering off")
+            return Needed(f"then power off after {POWEROFF_S}s")
+        return Done("synced") if step.id in self._flushed else Needed("so that the power can be cut")
 
     def apply(self, writer: ClusterWriter, step: Step[FlushParams], facts: Facts, run: StepContext) -> None:
         _run(writer, step, run, ["sh", "-c", self._POWEROFF] if step.params.poweroff else ["sync"])
@@ -241,7 +240,7 @@ class WakeParams(Params, frozen=True):
 
 
 class Wake:
-    """Start units, whether a stop keeps them down or not. Later steps wait until they work."""
+    """Start units, even if a stop has blocked them. Later steps wait until they are healthy."""
 
     params = WakeParams
 
@@ -269,7 +268,7 @@ class AwaitServerParams(Params, frozen=True):
 
 
 class AwaitServer:
-    """Wait until the API server of a control plane is ready, which it is only with a quorum of etcd."""
+    """Wait until a control plane node's API server is ready, which requires an etcd quorum."""
 
     params = AwaitServerParams
 
@@ -287,7 +286,7 @@ class AwaitServer:
         if problem:
             # A kubelet that started without an API server may ignore a changed manifest: see `steps/kubelet.sh`.
             raise GoalNotReached(
-                f"{step.node}: the API server is not ready after {step.timeout_s:g} s: {problem}",
-                remedy=f"fix the cause; if you change a manifest, also run on {step.node}: systemctl restart kubelet\n"
-                f"then: orchestrator resume {run.run}",
+                f"{step.node}: the API server is not ready after {elapsed(step.timeout_s or 0)}: {problem}",
+                remedy="fix the cause, then resume\n"
+                f"if you change a manifest, first run this on {step.node}: systemctl restart kubelet",
             )

@@ -1,5 +1,5 @@
 # $1 the file of the record
-# The kubelet's file also has its key, which stays here.
+# The kubelet's file also contains its key, which must not leave the host.
 . ./cluster/facts/frame.sh; . ./cluster/facts/layout.sh
 [ ! -f "$1" ] || ask record cat "$1"
 ask clock date +%s

@@ -1,7 +1,7 @@
-"""In which stage each application stops, whether its pods are deleted, and when it is back. Pure.
+"""Decide in which stage each application stops, whether its pods are deleted, and when it is back. Pure.
 
 A pod is deleted only if the forecast expects it back with its data: its controller creates another one, which waits
-for a node. Its kubelet then stops the pod as in a drain, and its volumes are detached. All other pods stay in the API
+for a node. The kubelet then stops the pod as in a drain, and its volumes are detached. All other pods stay in the API
 and on their nodes, and only their containers are stopped. Those need neither the scheduler nor admission to restart.
 """
 
@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.errors import BadUsage
 from orchestrator.forecast.replacements import Doubt, DoubtKind, ReplacementForecast
 from orchestrator.kube.infrastructure import csi_namespaces, is_system, is_webhook
@@ -21,11 +22,11 @@ from orchestrator.text import names
 
 #: In the order in which they stop.
 STAGES = CLIENTS, STATEFUL, DATABASES, STORAGE, SYSTEM = ("clients", "stateful", "databases", "storage", "system")
-#: On all nodes from the stop until the start has ended. Unlike a cordon, it leaves the cordons of others as they are.
+#: On all nodes from the stop until the start has finished. A taint, so that existing cordons are not affected.
 STOPPED = Taint(CLUSTER_STOPPED, "", "NoSchedule")
-#: Replaces it on the nodes that a start leaves out. The toleration that the start gives to pods does not cover it.
+#: Replaces `STOPPED` on the nodes that a start skips. The toleration that the start gives to pods does not cover it.
 LEFT_OUT = Taint(CLUSTER_STOPPED, "left-out", "NoSchedule")
-#: Why pods stay if their stage is reason enough.
+#: The reason for pods that stay only because of their stage.
 NEEDED = "needed by others"
 _LOCAL_DATA = frozenset({DoubtKind.HOST_PATH, DoubtKind.EPHEMERAL, DoubtKind.EMPTY_DIR})
 
@@ -39,9 +40,9 @@ class StagedApplication(msgspec.Struct, frozen=True, omit_defaults=True):
     stage: str
     ready_on: tuple[str, ...] = ()  # the node of each ready pod
     stays: str = ""  # why its pods are not deleted; "" if they are
-    ordered: bool = False  # its pods end from the highest ordinal down, and start from the lowest
-    doubt: str = ""  # the forecast's sentence, if that is why its pods stay
-    bound: bool = False  # each of its pods can only run on its present node
+    ordered: bool = False  # its pods stop from the highest ordinal down, and start from the lowest
+    doubt: str = ""  # the forecast's explanation, if that is why its pods stay
+    bound: bool = False  # each of its pods can only run on its current node
     data_on: tuple[str, ...] = ()  # the nodes with data that a new pod elsewhere would not have
 
     @property
@@ -58,16 +59,16 @@ class RunningCluster:
     """What the order is derived from."""
 
     nodes: Sequence[Node]
-    pods: Sequence[Pod]  # without those of hosts that are left out
+    pods: Sequence[Pod]  # without those on skipped hosts
     workloads: Sequence[Workload]
     forecast: ReplacementForecast  # of all `pods`
     webhooks: Sequence[Service] = ()  # the Services of admission webhooks
-    #: `namespace/name` of a claim -> the name of its volume in the status of a node.
+    #: `namespace/name` of a PVC -> the name of its volume in a node's status.
     volumes: Mapping[str, str] = field(default_factory=dict)
 
 
 def group_pods(pods: Iterable[Pod], workloads: Iterable[Workload]) -> dict[ApplicationKey, list[Pod]]:
-    """Return the pods of each application, but static pods. The StatefulSet of an operator is an application."""
+    """Return the pods of each application, except static pods. An operator's StatefulSet is its own application."""
 
     def listed(workload: Workload) -> bool:
         owner = workload.controller
@@ -92,7 +93,7 @@ def parse_stages(texts: Iterable[str]) -> dict[str, str]:
         if not what or stage not in STAGES:
             raise BadUsage(
                 f'invalid --stage "{text}": must be NAMESPACE=STAGE or NAMESPACE/NAME=STAGE',
-                remedy=f"stages are {', '.join(STAGES)}; for example --stage shop/mysql={DATABASES}",
+                remedy=f"the stages are {', '.join(STAGES)}; for example, --stage shop/mysql={DATABASES}",
             )
         chosen[what] = stage
     return chosen
@@ -105,9 +106,10 @@ def stage_applications(
     groups = group_pods((pod for pod in cluster.pods if not pod.finished), cluster.workloads)
     known = {name for key in groups for name in (key.namespace, f"{key.namespace}/{key.name}")}
     if unknown := sorted(chosen.keys() - known):
+        listing = suggest.orchestrator("cluster stop --dry-run").keeping_options(without=("--stage",))
         raise BadUsage(
-            f"--stage names no application that has pods: {names(unknown)}",
-            remedy="orchestrator cluster stop --dry-run    # without --stage, it lists them",
+            f"invalid --stage: no application with pods matches {names(unknown)}",
+            remedy=f"to list the applications: {listing}",
         )
     forecast = cluster.forecast.accepting(DoubtKind.EMPTY_DIR) if delete_emptydir_data else cluster.forecast
     doubts = forecast.by_pod()
@@ -138,7 +140,7 @@ def stage_applications(
 
 
 def _behind_those_that_stay(applications: Iterable[StagedApplication]) -> tuple[StagedApplication, ...]:
-    """Let the later stages of a namespace stay if an earlier one does: all deleted pods end before those that stay."""
+    """Keep a namespace's later stages in place if an earlier one stays, because deleted pods stop first."""
     first: dict[str, StagedApplication] = {}
     found = []
     for each in applications:
@@ -162,7 +164,7 @@ def _stage(key: ApplicationKey, pods: Sequence[Pod], webhooks: Sequence[Service]
 
 
 def _why_pods_stay(pods: Sequence[Pod], doubts: Mapping[str, Doubt], nodes: Mapping[str, Node]) -> tuple[str, str]:
-    """Return why an application's pods are not deleted, in a few words and in the forecast's; "" if they are."""
+    """Return why an application's pods are not deleted, as a summary and in full; "" if they are deleted."""
     doubt = min((doubts[pod.key] for pod in pods if pod.key in doubts), key=lambda each: each.kind.value, default=None)
     reasons = (_why_taint_fails(pod, nodes.get(pod.node)) for pod in pods)
     reason = next(filter(None, reasons), "")
@@ -173,7 +175,7 @@ def _why_pods_stay(pods: Sequence[Pod], doubts: Mapping[str, Doubt], nodes: Mapp
 
 
 def _why_taint_fails(pod: Pod, node: Node | None) -> str:
-    """Return why the pod's replacement would not wait for the start, or might find no node then; "" if all is well."""
+    """Return why the pod's replacement would not wait for the start, or might find no node then; otherwise ""."""
     if of_daemon_set(pod):
         return "run by a DaemonSet"
     # The toleration that a start has added is not in the template.
@@ -190,7 +192,7 @@ def _why_taint_fails(pod: Pod, node: Node | None) -> str:
 def as_first_found(
     now: Iterable[StagedApplication], earlier: Iterable[StagedApplication]
 ) -> tuple[StagedApplication, ...]:
-    """Return the applications with the ready pods that an earlier stop found, unless they have more by now."""
+    """Return the applications with the ready pods that an earlier stop found, unless they now have more."""
     found = {application.key: application for application in earlier}
     return tuple(_as_first_found(each, found.get(each.key, each)) for each in now)
 
@@ -202,7 +204,7 @@ def _as_first_found(now: StagedApplication, earlier: StagedApplication) -> Stage
 
 
 def next_to_delete(application: StagedApplication, pods: Iterable[Pod]) -> list[Pod]:
-    """Return which of the pods that are left on nodes are deleted now."""
+    """Return which of the remaining pods to delete next."""
     due = sorted(pods, key=_ordinal)[-1:] if application.ordered else pods
     return [pod for pod in due if pod.deleting_since is None]
 
@@ -223,8 +225,8 @@ def next_to_admit(pods: Iterable[Pod], *, ordered: bool) -> list[Pod]:
 
 
 @dataclass(frozen=True, slots=True)
-class Comeback:
-    """An application after the start."""
+class ApplicationState:
+    """The state of an application after the start, compared with before the stop."""
 
     application: StagedApplication
     ready: int
@@ -233,26 +235,26 @@ class Comeback:
     workload: Workload | None = None  # its controller, if that is of a kind that is listed
 
     @property
-    def whole(self) -> bool:
-        """Whether it has all the ready pods that are waited for."""
+    def is_ready(self) -> bool:
+        """Whether all expected pods are ready."""
         return self.ready >= self.expected
 
     @property
     def lacks_pods(self) -> bool:
-        """Whether some of the pods that are waited for do not even exist."""
+        """Whether some of the expected pods do not exist yet."""
         return self.ready + len(self.unready) < self.expected
 
     def __str__(self) -> str:
         return f"{self.application} {self.ready}/{self.expected}"
 
 
-def comebacks(
+def application_states(
     applications: Iterable[StagedApplication],
     pods: Iterable[Pod],
     workloads: Sequence[Workload],
     nodes: Collection[str],
-) -> tuple[Comeback, ...]:
-    """Compare applications with what they were. `nodes` are those that were started: others report nothing new."""
+) -> tuple[ApplicationState, ...]:
+    """Compare applications with their state before the stop. Only pods on the started `nodes` have a current status."""
     groups = group_pods((p for p in pods if not p.finished and (not p.node or p.node in nodes)), workloads)
     controllers = {ApplicationKey(w.namespace, w.kind, w.name): w for w in workloads if w.kind != "Job"}
     found = []
@@ -260,19 +262,19 @@ def comebacks(
         own = groups.get(application.key, [])
         can_move = not application.stays and not application.bound
         expected = sum(node in nodes or can_move for node in application.ready_on)
-        # An application may have been scaled down or deleted since, and a Job or a pod may have ended. The taint makes
-        # a DaemonSet want no pods.
+        # An application may have been scaled down or deleted since, and a Job or a pod may have finished. The taint
+        # reduces a DaemonSet's desired number of pods to 0.
         workload = controllers.get(application.key)
         most = workload.wanted if workload else None
         if application.kind != "DaemonSet" or most is None:
             expected = min(expected, len(own) if most is None else most)
         unready = tuple(pod for pod in own if not pod.ready)
-        found.append(Comeback(application, sum(map(_serves, own)), expected, unready, workload))
+        found.append(ApplicationState(application, sum(map(_serves, own)), expected, unready, workload))
     return tuple(found)
 
 
-def as_wanted(workloads: Iterable[Workload], absent: Collection[str]) -> tuple[StagedApplication, ...]:
-    """Return what a start waits for if no stop recorded anything, as after a power cut: all replicas."""
+def desired_applications(workloads: Iterable[Workload], absent: Collection[str]) -> tuple[StagedApplication, ...]:
+    """Return what a start waits for if no stop was recorded, as after a power outage: all desired replicas."""
     listed = tuple(workloads)
     uids = {workload.uid for workload in listed}
     return tuple(

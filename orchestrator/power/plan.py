@@ -1,4 +1,4 @@
-"""Plans that stop a cluster and start it again. All hosts finish a line before the next begins."""
+"""The plans that stop a cluster and start it again. All hosts finish a wave before the next one begins."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from orchestrator.power.host_steps import GRACE_S, HaltParams, WakeParams
 from orchestrator.power.order import STAGES, STORAGE, SYSTEM, RunningCluster, StagedApplication, group_pods
 from orchestrator.steps.health_gate import GateParams
 
-#: In the place of a node, for steps that concern all of them.
+#: Used instead of a node name for steps that concern all nodes.
 CLUSTER = "cluster"
 #: The defaults of `--timeout` and `--stage-timeout`.
 TIMEOUT_S, STAGE_S = 600.0, 120.0
-#: An API server waits a minute for watches, which never end. No pod or kubelet sends requests by then.
+#: An API server would wait a minute for its watches, which never close. By then, no pod or kubelet sends requests.
 API_SERVER_S = 2
 
 
@@ -33,7 +33,7 @@ class StopRequest:
     record: StopRecord
     hosts: tuple[ClusterHost, ...]  # those that stop
     cluster_name: str
-    running: RunningCluster | None  # None if the API is down: an earlier stop has done all that needs it
+    running: RunningCluster | None  # None if the API is down: an earlier stop has done everything that needs it
     backup: Plan | None = None
     poweroff: bool = False
     here: str = ""  # the host that this process runs on
@@ -49,18 +49,18 @@ class StartRequest:
     record: StopRecord | None  # None if no stop left one
     absent: tuple[str, ...] = ()
     api_answers: bool = False
-    obstacle: Blocked | None = None  # why the API cannot work. The services start anyway, since its repair needs them
+    obstacle: Blocked | None = None  # why the API cannot work. The services start anyway, because a repair needs them
     timeout_s: float | None = TIMEOUT_S
     stage_s: float = STAGE_S
     of_run: str = ""
 
 
 def stop(request: StopRequest) -> Plan:
-    """Stop applications before what they store their data in, then workers, control planes, and etcd."""
+    """Stop applications before their databases and storage, then workers, control plane nodes, and etcd."""
     record = request.record
     build = _PowerBuilder(record.plan, request.hosts, request.timeout_s, cluster_name=request.cluster_name)
     build.waves += request.backup.waves if request.backup else ()
-    build.on(build.planes, host_steps.WriteRecordParams(record=record))
+    build.on(build.control_plane_hosts, host_steps.WriteRecordParams(record=record))
 
     staying: dict[str, list[Pod]] = {stage: [] for stage in STAGES}
     if request.running:
@@ -76,9 +76,9 @@ def stop(request: StopRequest) -> Plan:
     build.on(build.nodes, host_steps.UnmountParams())
     build.halt_pods(staying[STORAGE], STORAGE)
     build.on(build.workers, lambda host: _all_pods(host, staying[SYSTEM]), SYSTEM)
-    build.on(build.planes, lambda host: _all_pods(host, staying[SYSTEM]), SYSTEM)
-    build.on(build.planes, lambda host: _components(host, API_SERVER, patience_s=API_SERVER_S), API_SERVER)
-    build.on(build.planes, lambda host: _components(host, ETCD), ETCD)
+    build.on(build.control_plane_hosts, lambda host: _all_pods(host, staying[SYSTEM]), SYSTEM)
+    build.on(build.control_plane_hosts, lambda host: _components(host, API_SERVER, patience_s=API_SERVER_S), API_SERVER)
+    build.on(build.control_plane_hosts, lambda host: _components(host, ETCD), ETCD)
 
     first = [host for host in build.workers if host.name != request.here]
     for hosts in (first, [host for host in request.hosts if host not in first]):
@@ -133,20 +133,20 @@ def _all_pods(host: ClusterHost, known: Iterable[Pod]) -> HaltParams | None:
 
 
 def start(request: StartRequest) -> Plan:
-    """Start etcd, control planes and workers, then the applications, each stage after what it needs."""
+    """Start etcd, control plane nodes and workers, then the applications in reverse stop order."""
     record = request.record
     build = _PowerBuilder(request.name, request.hosts, request.timeout_s, of_run=request.of_run)
-    servers = [host for host in build.planes if host.has(API_SERVER)]
+    servers = [host for host in build.control_plane_hosts if host.has(API_SERVER)]
     if record:
         own = msgspec.structs.replace(record, plan=request.name)
-        build.on(build.planes, host_steps.WriteRecordParams(record=own))
+        build.on(build.control_plane_hosts, host_steps.WriteRecordParams(record=own))
 
     def wake(*components: str) -> Callable[[ClusterHost], Params | None]:
         return lambda host: WakeParams(units=units) if (units := host.units_of(*components)) else None
 
     # A kubelet starts its static pods together. The API server then waits for etcd, and the others for the API server.
-    build.on(build.planes, wake(ETCD), ETCD)
-    build.on(build.planes, wake(API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY), "control plane")
+    build.on(build.control_plane_hosts, wake(ETCD), ETCD)
+    build.on(build.control_plane_hosts, wake(API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY), "control plane")
     if not request.obstacle:
         build.on(servers, lambda host: host_steps.AwaitServerParams(units=host.all_units))
     build.on(build.workers, wake(CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY), "worker")
@@ -156,7 +156,7 @@ def start(request: StartRequest) -> Plan:
     units = {host.name: host.all_units for host in build.nodes}
     build.on_cluster(api_steps.AwaitNodesParams(nodes=units, absent=request.absent))
     if record or not request.api_answers:  # without a controller manager, Services keep the addresses of old pods
-        # The gate quotes a controller manager or scheduler that crashes on these hosts.
+        # The health check quotes a controller manager or scheduler that crashes on these hosts.
         planes = tuple(host.name for host in servers)
         build.on_cluster(GateParams(checks=("leaders",), version="", lasts_s=0.0, noted="", control_planes=planes))
     for stage in reversed(STAGES):
@@ -166,14 +166,14 @@ def start(request: StartRequest) -> Plan:
     build.on_cluster(api_steps.UntaintNodesParams(absent=request.absent))
     applications = record.applications if record else None
     build.on_cluster(api_steps.AwaitApplicationsParams(applications=applications, nodes=build.node_names))
-    build.on(build.planes if record else (), host_steps.ForgetRecordParams())
-    return (
-        build.plan("release", f"release {request.of_run}") if request.of_run else build.plan(START, "start the cluster")
-    )
+    build.on(build.control_plane_hosts if record else (), host_steps.ForgetRecordParams())
+    if request.of_run:
+        return build.plan("release", f"undo {request.of_run}")
+    return build.plan(START, "start the cluster")
 
 
 def undo(run: str, plan: Plan, previous: Past) -> Plan:
-    """Start what a stop has stopped. If it did not come that far, remove what its snapshot left."""
+    """Start what a stop has stopped. If it never got that far, clean up after its snapshot."""
     written = [step for step in plan.steps_of(host_steps.WriteRecordParams) if step.id in previous]
     if not written:
         return backups.undo(run, plan, previous)
@@ -182,15 +182,15 @@ def undo(run: str, plan: Plan, previous: Past) -> Plan:
 
 
 class _PowerBuilder(PlanBuilder):
-    """Builds waves in which hosts take the same step. The run's lock is on the first control plane."""
+    """Builds waves in which all hosts run the same step. The run's lock is on the first control plane node."""
 
     def __init__(self, name: str, hosts: Sequence[ClusterHost], timeout_s: float | None, **common: str) -> None:
-        self.planes = [host for host in hosts if host.control_plane]
+        self.control_plane_hosts = [host for host in hosts if host.control_plane]
         self.workers = [host for host in hosts if not host.control_plane]
         self.nodes = [host for host in hosts if host.node]
         self.node_names = tuple(host.name for host in self.nodes)
         self._timeout_s = timeout_s
-        super().__init__(plan=name, without_api=True, lock=min(host.name for host in self.planes), **common)
+        super().__init__(plan=name, without_api=True, lock=min(host.name for host in self.control_plane_hosts), **common)
 
     def on(
         self,

@@ -1,10 +1,10 @@
-# The containers of pods, without a kubelet. `client` is the program that reaches the runtime, or nothing.
-# `running [NAMESPACE/POD]` prints the IDs of the containers that run; a pod's sandbox is none of them.
+# Manage containers without a kubelet. `client` is the binary that can reach the runtime, or empty.
+# `running [NAMESPACE/POD]` prints the IDs of running containers, without the pod sandboxes.
 # `end_container ID SECONDS` sends the stop signal of the image, and kills the container after that time.
 # Source: kubeadm's packages do not depend on cri-tools since 1.32, so a host may have containerd's ctr alone.
 # Source: kubelet, `newContainerLabels`. containerd's CRI plugin has the namespace `k8s.io`, and keeps `StopSignal` in
 # the extension `io.cri-containerd.container.metadata`, which ctr prints in base64.
-# Without a socket, as on a host of etcd alone, ctr would wait 10 s for one.
+# Without a socket, as on a dedicated etcd host, ctr would wait 10 s for one.
 k8s() { [ -S /run/containerd/containerd.sock ] && ctr --namespace k8s.io "$@"; }
 client=
 if crictl ps -q > /dev/null 2>&1; then client=crictl; elif k8s tasks ls > /dev/null 2>&1; then client=ctr; fi

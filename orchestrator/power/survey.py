@@ -6,6 +6,7 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.cluster.topology import Topology, check_named, discover
@@ -15,12 +16,13 @@ from orchestrator.errors import ApiError, ApiForbidden, BadUsage, HostUnreachabl
 from orchestrator.hosts.locate import destination_of
 from orchestrator.kube.model import Node
 from orchestrator.output.bodies import utc
+from orchestrator.power.api_steps import start_command
 from orchestrator.power.checks import check_not_managed
 from orchestrator.power.facts import ClusterHost, HostNotes, StopRecord
 from orchestrator.power.host_steps import read_notes
 from orchestrator.text import names
 
-#: Between two looks at hosts that are waited for.
+#: The time between two attempts to reach hosts that are off.
 PAUSE_S = 2.0
 #: A clock may be corrected by this much while its host is off.
 CLOCK_S = 60.0
@@ -28,45 +30,46 @@ CLOCK_S = 60.0
 
 @dataclass(frozen=True, slots=True)
 class PowerSurvey:
-    """The hosts of a cluster, all of which answer."""
+    """The hosts of a cluster. All of them are reachable."""
 
-    nodes: tuple[Node, ...]  # by the API; none if it is down
-    silence: ApiError | None  # why the API does not answer
-    hosts: tuple[ClusterHost, ...]  # without those that are left out
+    nodes: tuple[Node, ...]  # from the API; empty if it is down
+    api_error: ApiError | None  # why the API is unreachable
+    hosts: tuple[ClusterHost, ...]  # without the skipped ones
     notes: Mapping[str, HostNotes]
     record: StopRecord | None
 
 
 def survey(app: Connection, named: str, without: Sequence[str], wait_s: float | None) -> PowerSurvey:
-    """Ask all hosts but `without`, and wait up to `wait_s` for those that are off. `named` is `--node`."""
+    """Query all hosts except `without`, and wait up to `wait_s` for those that are off. `named` is `--via`."""
     cluster = _discover(app, named)
-    silence, known = cluster.api_error, cluster.hosts
+    api_error, known = cluster.api_error, cluster.hosts
     nodes = cluster.nodes if cluster.api_answers else ()
     if cluster.named:
         known = {host.name: host for host in cluster.named}
-    elif silence and not known:
-        silence.remedy += "\nif the cluster is stopped, name one of its control planes: --node [USER@]HOST"
-        raise silence
+    elif api_error and not known:
+        api_error.remedy += "\nif the cluster is stopped, pass one of its control plane nodes with --via [USER@]HOST"
+        raise api_error
     else:
         _check_without(without, [*known])
-    notes = _wait_for_hosts(app, known, without, wait_s, by_record=bool(silence))
+    notes = _wait_for_hosts(app, known, without, wait_s, by_record=bool(api_error))
     record = _newest_record(app, notes)
-    if silence and record:
+    if api_error and record:
         hosts = tuple(host for host in record.hosts if host.name not in without)
-    elif silence and named:
+    elif api_error and named:
         raise Refused(
-            f"{named} has no record of a stop, and the API does not answer: {silence}",
-            remedy="name a control plane of this cluster; after a power cut, wait until the API answers",
+            f"{named} has no record of a stop, and the API is unreachable: {api_error}",
+            remedy="pass a control plane node of this cluster with --via; after a power outage, wait for the API",
         )
     else:
         hosts = _find_hosts(cluster, without)
         notes |= {host.name: read_notes(app.reader, host.name) for host in hosts if host.name not in notes}
     if not any(host.has(API_SERVER) for host in hosts):
         raise Refused(
-            f"none of these hosts has an API server: {names([host.name for host in hosts]) or 'all are left out'}",
-            remedy="leave fewer out; list hosts that are no nodes in services.hosts: orchestrator help settings",
+            f"none of these hosts has an API server: {names([host.name for host in hosts]) or 'all are skipped'}",
+            remedy="skip fewer hosts, or list hosts that are not nodes in services.hosts; "
+            f"see `{suggest.orchestrator('help settings')}`",
         )
-    return PowerSurvey(nodes, silence, hosts, notes, _newest_record(app, notes))
+    return PowerSurvey(nodes, api_error, hosts, notes, _newest_record(app, notes))
 
 
 def _wait_for_hosts(
@@ -94,7 +97,7 @@ def _wait_for_hosts(
 
 
 def _discover(app: Connection, named: str) -> Topology:
-    """Find the hosts. The API of a stopped cluster is not waited for."""
+    """Find the hosts, without waiting for the API of a stopped cluster."""
     check_named([named] if named else [])
     _ = app.reader  # without a kubeconfig, nothing says which cluster is meant
     cluster = discover(app, [named] if named else [], retry=False)
@@ -108,7 +111,7 @@ def _discover(app: Connection, named: str) -> Topology:
 
 
 def _ask(app: Connection, hosts: Sequence[Node], notes: dict[str, HostNotes]) -> dict[str, str]:
-    """Add the notes of the hosts that have not answered yet. Return why the others do not answer."""
+    """Add the notes of the hosts that have not responded yet. Return the errors of those that are unreachable."""
 
     def ask(name: str) -> HostNotes:
         if not (answer := app.reader.ask_whether_up(name)).alive:  # a query would try for half a minute
@@ -134,24 +137,26 @@ def _newest_record(app: Connection, notes: Mapping[str, HostNotes]) -> StopRecor
     for name, record in records.items():
         if ours and record.authority not in ("", ours):
             raise Refused(
-                f"{name} belongs to another cluster: its certificate authority is not that of this context",
-                remedy="check --node, --kubeconfig and --context",
+                f"{name} belongs to a different cluster: its CA is not the CA of this context",
+                remedy="check --via, --kubeconfig and --context",
             )
     return max(records.values(), key=lambda record: record.at, default=None)
 
 
 def _check_without(without: Sequence[str], known: Sequence[str]) -> None:
-    """Refuse names of no host. A host that is no node may be known only by its address or its name in DNS."""
+    """Refuse unknown hosts. A host that is not a node may be known only by its address or DNS name."""
     if unknown := [name for name in without if name not in known and not {".", ":"} & {*name}]:
-        raise BadUsage(f"--without names no host: {names(unknown)}", remedy=f"the hosts are {names(known, 20)}")
+        raise BadUsage(
+            f"invalid --skip-node: host {names(unknown)} not found", remedy=f"the hosts are {names(known, 20)}"
+        )
 
 
 def _unfit(notes: Mapping[str, HostNotes], record: StopRecord | None) -> dict[str, str]:
-    """Return the hosts that answer, but on which nothing may start yet, with the reason."""
+    """Return the reachable hosts on which nothing may start yet, with the reason."""
     found = {name: f"{name} is about to power off" for name, each in notes.items() if each.powers_off}
     for name, each in notes.items():
         if record and each.clock < record.at - CLOCK_S:  # certificates would not be valid yet
-            found[name] = f"the clock of {name} shows {utc(each.clock)}, which is before the stop: set it"
+            found[name] = f"the clock on {name} shows {utc(each.clock)}, which is before the stop; correct it"
     return found
 
 
@@ -161,17 +166,21 @@ def _waiting_text(problems: Mapping[str, str], silent: Mapping[str, str]) -> str
 
 
 def _not_there(problems: Mapping[str, str], *, everyone: bool) -> HostUnreachable:
-    flags = " ".join(f"--without {name}" for name in sorted(problems))
-    remedy = "power the hosts on, then: orchestrator cluster start" if everyone else f"fix that, or add {flags}"
-    return HostUnreachable("\n".join(problems[name] for name in sorted(problems)), remedy=remedy)
+    message = "\n".join(problems[name] for name in sorted(problems))
+    if everyone:
+        return HostUnreachable(message, remedy=f"power on the hosts, then: {start_command()}")
+    flags = [f"--skip-node {name}" for name in sorted(problems)]
+    return HostUnreachable(message, remedy="fix that, or continue without these hosts", with_flags=flags)
 
 
 def _find_hosts(cluster: Topology, without: Sequence[str]) -> tuple[ClusterHost, ...]:
-    """Ask the hosts what they run. This also finds hosts of API servers and of etcd that are no nodes."""
+    """Ask the hosts what they run. This also finds API server and etcd hosts that are not nodes."""
     services = cluster.services()
     left_out = {*without, *(destination_of(host) for host in cluster.other_hosts if host.name in without)}
     for name, (why, remedy) in services.unreached.items():
         if name not in left_out:
-            raise HostUnreachable(why, remedy=f"{remedy}\nor leave that host as it is: --without {name}")
+            raise HostUnreachable(
+                why, remedy=f"{remedy}\nor continue without this host", with_flags=[f"--skip-node {name}"]
+            )
     hosts = (ClusterHost.of(services.places[name], host) for name, host in sorted(services.hosts.items()))
     return tuple(host for host in hosts if host.name not in without)

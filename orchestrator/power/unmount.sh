@@ -1,4 +1,4 @@
-# A volume that is still mounted when its storage system ends loses what is not written yet, and the host hangs in its
+# A volume that is still mounted when its storage system stops loses unwritten data, and the host hangs during
 # shutdown. After a start, the kubelet mounts the volumes again, as after a boot.
 # Source: rook/rook, issues 2517 and 5351; ceph/ceph-csi, issue 1650.
 . ./power/runtime.sh

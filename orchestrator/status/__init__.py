@@ -1,1 +1,1 @@
-"""Commands that look at a cluster and its hosts: `status`, `unmanaged`, `doctor`, `hosts check` and `hosts trust`."""
+"""The read-only commands `status`, `unmanaged` and `doctor`."""

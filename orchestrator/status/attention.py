@@ -1,4 +1,4 @@
-"""List what needs attention by kind, as the section ATTENTION of `status` does line by line. Pure."""
+"""Group the findings in the ATTENTION section of `status` by kind. Pure."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ NAMES = 2
 
 
 class FindingKind(StrEnum):
-    """A kind of finding. The values are labels of metrics, and never change."""
+    """A kind of finding. The values are metric labels, so they never change."""
 
     NODE_NOT_READY = "node_not_ready"
     NODE_CORDONED = "node_cordoned"
@@ -28,8 +28,16 @@ class FindingKind(StrEnum):
     POD_LEFT_BEHIND = "pod_left_behind"
 
 
+#: The kinds that are not shown as their value with spaces.
+_LABELS = {
+    FindingKind.NODE_TAKES_NO_PODS: "node unschedulable",
+    FindingKind.BUDGET_ALLOWS_NO_EVICTION: "PDB blocks evictions",
+    FindingKind.BUDGETS_OVERLAP: "PDBs overlap",
+}
+
+
 def findings(seen: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
-    """Return what needs attention: for each kind the names of the objects, or the health of etcd."""
+    """Return the names of the objects that need attention, by kind. For etcd, the name is its health."""
     unhealthy = seen.etcd.health in (EtcdHealth.DEGRADED, EtcdHealth.FAILING)
     unsupported = (Skew.NEWER, Skew.TOO_OLD)
     return {
@@ -38,7 +46,7 @@ def findings(seen: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
         FindingKind.NODE_TAKES_NO_PODS: tuple(n.node.name for n in seen.nodes if n.shut_out),
         FindingKind.KUBELET_NOT_SUPPORTED: tuple(n.node.name for n in seen.nodes if n.skew in unsupported),
         FindingKind.ETCD_NOT_HEALTHY: (seen.etcd.health.value,) if unhealthy else (),
-        FindingKind.BUDGET_ALLOWS_NO_EVICTION: tuple(s.budget.key for s in seen.shut),
+        FindingKind.BUDGET_ALLOWS_NO_EVICTION: tuple(s.budget.key for s in seen.blocking_budgets),
         FindingKind.BUDGETS_OVERLAP: tuple(f"{o.namespace}/{'+'.join(o.budgets)}" for o in seen.overlapping),
         FindingKind.PODS_MISSING: tuple(
             f"{m.application.identity.namespace}/{m.application.identity.name}" for m in seen.missing
@@ -51,11 +59,13 @@ def findings(seen: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
 def summary(seen: Overview) -> str:
     """Return what needs attention in one line, such as `node cordoned (node-2); pod not ready (shop/web-1)`."""
     return "; ".join(
-        f"{kind.replace('_', ' ')} ({names(objects, NAMES)})" for kind, objects in findings(seen).items() if objects
+        f"{_LABELS.get(kind, kind.replace('_', ' '))} ({names(objects, NAMES)})"
+        for kind, objects in findings(seen).items()
+        if objects
     )
 
 
 def hint(status: StatusReport) -> str:
-    """Return which nodes need a reboot in one line, or "". A reboot that is due is usual, so it is no finding."""
+    """Return a line with the nodes that need a reboot, or "". A pending reboot is routine, so it is not a finding."""
     nodes = [name for name, reboot in (status.reboots or {}).items() if reboot.required]
     return f"reboot required ({names(nodes, NAMES)})" if nodes else ""

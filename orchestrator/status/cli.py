@@ -11,7 +11,7 @@ from orchestrator.cli.context import application, sink
 from orchestrator.cli.declare import command
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.node_selection import NodeSelection
-from orchestrator.cli.options import PATIENCE_S, Common, Nodes, Output
+from orchestrator.cli.options import PATIENCE_S, Common, Output
 from orchestrator.cli.output import OutputFailed, say, show, write
 from orchestrator.cluster.connection import DryRun
 from orchestrator.kube.durations import duration
@@ -24,33 +24,40 @@ from orchestrator.status import output as tables
 from orchestrator.status.checks import Level, worst
 from orchestrator.status.wait import wait_until_clear
 
-All = Annotated[bool, typer.Option("--all", "-A", help="Show all rows. -o json always has them all.")]
-Check = Annotated[bool, typer.Option("--check", help="Exit with 20 if something needs attention.")]
+_MONITORING = "CI and monitoring"
+
+All = Annotated[bool, typer.Option("--all", "-A", help="Like -v, without a limit on the number of rows.")]
+Check = Annotated[
+    bool, typer.Option("--check", rich_help_panel=_MONITORING, help="Exit with code 20 if anything needs attention.")
+]
 Wait = Annotated[
     float | None,
     typer.Option(
         "--wait",
         metavar="DURATION",
-        help="Wait until nothing needs attention, at most this long. Implies --check.",
-        parser=lambda text: duration(text, "--wait"),  # here, so that a playbook is refused before its first step
+        rich_help_panel=_MONITORING,
+        help="Wait up to this long until nothing needs attention. Implies --check.",
+        parser=lambda text: duration(text, "--wait"),  # parsed here, so that a playbook fails before its first step
     ),
 ]
-Hosts = Annotated[bool, typer.Option("--hosts", help="Also ask each host about reboots and unfinished work.")]
+Hosts = Annotated[bool, typer.Option("--hosts", help="Also check each host for pending reboots and unfinished work.")]
 For = Annotated[
     list[str] | None,
-    typer.Option("--for", metavar="COMMAND", help="Check only the permissions of this command. Can be repeated."),
+    typer.Option("--for", metavar="COMMAND", help="Check permissions only for this command. Can be repeated."),
 ]
-Roles = Annotated[bool, typer.Option("--roles", help="Only print the RBAC roles that grant these permissions.")]
+Roles = Annotated[bool, typer.Option("--roles", help="Print the RBAC roles for these commands, and check nothing.")]
 
 #: Exit code of `doctor` if a check failed, and of `status --check` if something needs attention.
 FAILED = 20
 
 
 @command(
-    "orchestrator status -o json | jq .summary",
+    "orchestrator status",
+    "orchestrator status -v",
     "orchestrator status --wait 10m",
     "orchestrator status --metrics-file /var/lib/node_exporter/status.prom",
     ssh=True,
+    exits={0: "The cluster was read", 11: None, FAILED: "With --check or --wait: something needs attention"},
 )
 def status(
     everything: All = False,
@@ -61,13 +68,13 @@ def status(
     *,
     common: Common,
 ) -> None:
-    """Show the cluster, and what needs attention.
+    """Show a summary of the cluster, and what needs attention.
 
-    Nodes: ready, cordoned (by whom, why, since when), outside the version skew, empty. Applications: how many, on which
-    nodes, and why some run on control planes. Also: budgets that allow no eviction, etcd, certificates that expire, the
-    last verified backup, and unfinished work such as a CA replacement.
+    Covers nodes, versions, etcd, certificate expiry, the last backup, PDBs that block evictions, pods that are not
+    ready, and unfinished work such as a CA replacement.
 
-    Exits with 0 even if something needs attention, except with --check.
+    With -v, it also shows which applications run where, why a node is empty or unschedulable, and why pods run on
+    control plane nodes.
     """
     if metrics_file:
         check_output_file(metrics_file)
@@ -82,7 +89,8 @@ def status(
         cluster = surveys.with_hosts(app, cluster)
     if metrics_file:
         _write_metrics(metrics_file, metrics.render(cluster))
-    show(common.output, tables.cluster_status(cluster), tables.status(cluster, everything=everything))
+    text = tables.status(cluster, verbose=common.verbose, everything=everything, wide=common.wide)
+    show(common.output, tables.cluster_status(cluster), text)
     if not check and wait is None:
         return
     if hint := attention.hint(cluster):
@@ -93,34 +101,38 @@ def status(
 
 
 def _write_metrics(path: Path, text: str) -> None:
-    """Replace the metrics file in one step. Everybody can read it."""
+    """Replace the metrics file atomically, and make it world-readable."""
     try:
         replace_file(path, text.encode(), 0o644)
     except OSError as err:
         raise OutputFailed(f"{path}: {err.strerror}") from err
 
 
-@command("orchestrator unmanaged node-1 node-2")
-def unmanaged(nodes: Nodes = None, *, common: Common) -> None:
-    """List pods that no controller would bring back.
+@command("orchestrator unmanaged", "orchestrator unmanaged node-1 node-2", "orchestrator unmanaged -l zone=a -o wide")
+def unmanaged(*, selection: NodeSelection, common: Common) -> None:
+    """List pods that no controller would recreate.
 
-    Without arguments, all nodes are searched. For each pod: what a drain, a drain with --force, and the loss of the
-    node would do. Both drains are those with --ignore-daemonsets.
+    For each pod, it shows the effect of `drain --ignore-daemonsets` and of losing the node. By default, all nodes are
+    checked.
     """
+    selection.check(required=False)
     app = application(common, patience_s=PATIENCE_S, dry_run=DryRun.CLIENT)
-    names = NodeSelection(nodes=nodes).resolve(app) if nodes else ()
-    pods = surveys.unmanaged_pods(app, names)
-    show(common.output, tables.unmanaged_pods(pods), tables.unmanaged(pods))
+    is_limited = selection.by_name or selection.selector or selection.skip_nodes
+    pods = surveys.unmanaged_pods(app, selection.resolve(app) if is_limited else ())
+    show(common.output, tables.unmanaged_pods(pods), tables.unmanaged(pods, wide=common.wide))
 
 
-@command("orchestrator doctor --for drain", "orchestrator doctor --for drain --roles | kubectl apply -f -")
+@command(
+    "orchestrator doctor",
+    "orchestrator doctor --for drain",
+    "orchestrator doctor --for drain --roles | kubectl apply -f -",
+    exits={0: "No check failed; there may be warnings", 12: None, FAILED: "A check failed"},
+)
 def doctor(commands: For = None, roles: Roles = False, *, common: Common) -> None:
-    """Check what is missing for the commands to work.
+    """Check your setup and permissions.
 
-    Checks this machine, the kubeconfig and the cluster: versions, permissions, clocks, certificates, locks. Nothing is
-    changed.
-
-    Exits with 20 if a check failed, else with 0.
+    Checks this machine, the kubeconfig and the cluster: versions, RBAC permissions, clocks, certificate expiry and the
+    run lock. Nothing is changed.
     """
     if roles:
         as_text = all_as_json if common.output is Output.JSON else all_as_yaml
@@ -128,6 +140,7 @@ def doctor(commands: For = None, roles: Roles = False, *, common: Common) -> Non
         return
     app = application(common, patience_s=examination.PATIENCE_S)
     findings = examination.examine(app, examination.chosen(commands))
-    show(common.output, tables.doctor_report(findings), tables.doctor(findings))
+    text = tables.doctor(findings, verbose=common.verbose or bool(commands))
+    show(common.output, tables.doctor_report(findings), text)
     if worst(findings) is Level.FAILED:
         raise typer.Exit(FAILED)

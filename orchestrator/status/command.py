@@ -21,20 +21,19 @@ from orchestrator.status.overview import NewestBackup, Overview, StatusReport, o
 
 
 def about(app: Connection) -> ServerInfo:
-    """Return what reads facts about the API server and the credentials."""
+    """Return a reader for facts about the API server and the credentials."""
     return ServerInfo(app.session, app.clock, patience_s=app.settings.patience_s)
 
 
 def status(app: Connection) -> StatusReport:
     """Read everything that `status` shows.
 
-    A list that cannot be read is an error: an incomplete status is not shown.
+    Raise an error if any list cannot be read, because an incomplete status would be misleading.
     """
     reader, info = app.read_only, about(app)
     nodes, pods, budgets = reader.nodes(), reader.pods(), reader.budgets()
-    workloads = _with_failures(
-        reader, reader.workloads()
-    )  # after the pods, or a new controller would seem to be missing
+    # Read after the pods, or a new controller would seem to be missing.
+    workloads = _with_failures(reader, reader.workloads())
     seen = overview(
         nodes, pods, budgets, workloads,
         server_version=info.version(), etcd_answers=info.etcd_answers(), now=app.clock.wall(),
@@ -45,7 +44,7 @@ def status(app: Connection) -> StatusReport:
         context=app.session.choice.context,
         at=app.clock.wall(),
         seen=_with_warnings(reader, seen),
-        serving_end=info.serving_certificate_end(),
+        server_expires=info.serving_certificate_end(),
         credentials=info.credentials(),
         backup=last_backup(app),
         stopped_runs=_stopped_runs({node.cordon.run for node in seen.nodes if node.cordon} - {""}),
@@ -59,7 +58,7 @@ def _is_api_server(pod: Pod) -> bool:
 
 
 def _stopped_runs(cordoning: Collection[str]) -> dict[str, str]:
-    """Return those runs that have not finished, and which run continues them."""
+    """Map each of these runs that has not finished to the run that resumes it: itself, or its playbook."""
     if not cordoning:
         return {}
     open_runs = (run for run in runs.listing() if run.id in cordoning and run.open and run.state != "running")
@@ -81,7 +80,7 @@ def _with_failures(reader: KubeReader, workloads: Iterable[Workload]) -> tuple[W
 
 
 def _with_warnings(reader: KubeReader, seen: Overview) -> Overview:
-    """Add events to the first pods that are not ready, and whose conditions have no sentence."""
+    """Add events to the first few pods that are not ready, if their conditions have no message."""
     pods = (
         replace(pod, waiting_message=pod.waiting_message or newest_warning(reader, pod.namespace, pod.uid))
         if place < MOST and pod.deleting_since is None
@@ -92,7 +91,7 @@ def _with_warnings(reader: KubeReader, seen: Overview) -> Overview:
 
 
 def with_hosts(app: Connection, report: StatusReport) -> StatusReport:
-    """Add which hosts need a reboot, and their unfinished states. A host that cannot be asked shows its error."""
+    """Add pending reboots and the unfinished states of hosts. An unreachable host is reported with its error."""
 
     def ask(node: Node) -> RebootNeed:
         app.machines.add_nodes([node])  # its address is known
@@ -106,14 +105,14 @@ def with_hosts(app: Connection, report: StatusReport) -> StatusReport:
 
 
 def last_backup(app: Connection) -> NewestBackup:
-    """Return the newest snapshot of this cluster in the user's own directory. Other destinations are not read."""
+    """Return this cluster's newest snapshot in the user's state directory. Other destinations are not read."""
     if not runs.snapshots().is_dir():
         return NewestBackup()
     from orchestrator.etcd.backup.repository import Repository  # noqa: PLC0415
-    from orchestrator.etcd.offline import records_of_this_cluster  # noqa: PLC0415  not for those who make no backups here
+    from orchestrator.etcd.offline import records_of_this_cluster  # noqa: PLC0415  slow, and only needed with backups
 
     found, failed = Repository(app, [str(runs.snapshots())]).catalogues()
-    now = app.clock.wall()  # one that is dated in the future was so by a wrong clock
+    now = app.clock.wall()  # a snapshot that is dated in the future was taken with a wrong clock
     whole = [h.record for each in found for h in each.snapshots if not h.wrong and h.record.at <= now]
     newest = max(records_of_this_cluster(app, whole), key=lambda record: record.at, default=None)
     return (

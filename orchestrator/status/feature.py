@@ -8,9 +8,9 @@ _PODS = (*need.rules("", "pods", "list"), *need.rules("policy", "poddisruptionbu
 
 FEATURE = Feature(
     commands=(
-        Command("status", "Show the cluster, and what needs attention", "status.cli:status"),
-        Command("unmanaged", "List pods that no controller would bring back", "status.cli:unmanaged"),
-        Command("doctor", "Check what is missing for the commands to work", "status.cli:doctor"),
+        Command("status", "Show a summary of the cluster, and what needs attention", "status.cli:status"),
+        Command("unmanaged", "List pods that no controller would recreate", "status.cli:unmanaged"),
+        Command("doctor", "Check your setup and permissions", "status.cli:doctor"),
     ),
     permissions={
         "status": (*need.FINDING, *_PODS, *need.EVENTS),

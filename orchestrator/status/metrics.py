@@ -10,12 +10,12 @@ PREFIX = "orchestrator_status_"
 
 
 def render(status: StatusReport) -> str:
-    """Return the text of the metrics file. Values that are not known are left out.
+    """Return the text of the metrics file. Unknown values are omitted.
 
-    Credentials that are renewed automatically have no end that matters.
+    So is the expiry of credentials that are renewed automatically.
     """
     cluster = {"context": status.context or "in-cluster"}
-    credentials_end = None if status.credentials.renews else status.credentials.end
+    credentials_expire = None if status.credentials.renews else status.credentials.end
     metrics = (
         ("timestamp_seconds", "When the cluster was read.", [(cluster, status.at)]),
         (
@@ -30,27 +30,27 @@ def render(status: StatusReport) -> str:
         ),
         (
             "node_reboot_required",
-            "1 if the host of the node needs a reboot.",
+            "1 if the node needs a reboot.",
             [(cluster | {"node": name}, reboot.required) for name, reboot in (status.reboots or {}).items()],
         ),
         (
             "api_server_certificate_expiration_timestamp_seconds",
             "When the API server's certificate expires.",
-            [(cluster, status.serving_end)],
+            [(cluster, status.server_expires)],
         ),
         (
             "credentials_expiration_timestamp_seconds",
             "When the credentials of this command expire.",
-            [(cluster, credentials_end)],
+            [(cluster, credentials_expire)],
         ),
         (
             "last_backup_timestamp_seconds",
-            "When the newest complete snapshot in this user's own directory was taken.",
+            "When the newest complete snapshot in this user's state directory was taken.",
             [(cluster, status.backup.at)],
         ),
         (
             "trial_start_timestamp_seconds",
-            "When the trial of an upgrade began that is still on.",
+            "When the current upgrade trial started.",
             [(cluster, status.trial.since if status.trial else None)],
         ),
     )

@@ -6,19 +6,20 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TypeVar
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.reboot import RebootNeed
 from orchestrator.cluster.unfinished.facts import Unfinished
 from orchestrator.drain.moves.pods import way_back
 from orchestrator.drain.placement import OUT_OF_SERVICE, NodeCordon
-from orchestrator.drain.unmanaged import Consequence, Unmanaged, UnmanagedResult
+from orchestrator.drain.unmanaged import PodOutcome, Unmanaged, UnmanagedResult
 from orchestrator.kube.model import CLUSTER_STOPPED, Pod
 from orchestrator.kube.server_info import Credentials
 from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import Application
 from orchestrator.output.bodies import build, iso
-from orchestrator.output.text import ago, bullets, columns, count, day, limited, wrapped
+from orchestrator.output.text import ago, bullets, columns, count, limited, wrapped
 from orchestrator.status import checks, schema
-from orchestrator.status.checks import CheckResult
+from orchestrator.status.checks import CheckResult, Level
 from orchestrator.status.overview import (
     EtcdHealth,
     EtcdOverview,
@@ -27,184 +28,207 @@ from orchestrator.status.overview import (
     NodeState,
     Overview,
     StatusReport,
+    Why,
 )
 from orchestrator.text import names, shorten
 from orchestrator.upgrade.trial import output as trials
 
 T = TypeVar("T")
 
-#: The number of rows in a section before the rest is only counted.
-ROWS = 40
+#: The number of rows in a section before the rest is only counted: by default, and with `-v`.
+BRIEF_ROWS, ROWS = 6, 40
 _LABEL = 14
-#: The longest message of Kubernetes in a line. The document has all of it.
+#: The longest Kubernetes message in a line. JSON output has the whole message.
 SENTENCE = 120
 
 
 # ---- status ---------------------------------------------------------------------------------------------------
 
 
-def status(result: StatusReport, *, everything: bool) -> str:
-    """Format the result of `status`; `everything` shows all rows."""
+def status(result: StatusReport, *, verbose: bool = False, everything: bool = False, wide: bool = False) -> str:
+    """Format the result of `status`. `verbose` adds sections, and `everything` also shows all of their rows."""
     seen, at = result.seen, result.at
-    rows = None if everything else ROWS
+    rows = None if everything else ROWS if verbose else BRIEF_ROWS
+    attention = bullets(_attention(seen, result.stopped_runs, at, rows))
+    sections = {
+        "UNFINISHED": _unfinished(result.unfinished),
+        "ATTENTION": attention,
+        "REBOOTS": bullets(limited(_reboots(result.reboots), rows)),
+        "NODES": _nodes_table(seen.nodes, at, rows, wide=wide),
+    }
+    footer = f"To see which applications run where, and more: {suggest.orchestrator('status -v')}"
+    if verbose or everything:
+        sections |= _details(seen, rows, wide=wide)
+        footer = f"For etcd's version, endpoints and certificates: {suggest.orchestrator('etcd status')}"
+    lines = _summary_lines(result)
+    if not attention and not result.unfinished:
+        lines += ["", "Nothing needs attention."]
+    for title, section in sections.items():
+        if section:
+            lines += ["", title, *section]
+    return "\n".join([*lines, "", footer])
+
+
+def _summary_lines(result: StatusReport) -> list[str]:
+    seen, at = result.seen, result.at
     head = (
         ("cluster", f"{result.server} (context {result.context or 'in-cluster'})"),
-        ("API server", seen.server_version or "version unknown"),
+        ("version", f"API server {seen.server_version or 'unknown'}, kubelet {_kubelet_versions(seen)}"),
         *([("trial", trials.describe(result.trial, at))] if result.trial else []),
         ("nodes", _nodes_line(seen)),
-        ("kubelets", _versions_line(seen)),
         ("applications", _applications_line(seen)),
         ("etcd", _etcd_line(seen.etcd)),
-        ("certificates", f"API server's {_end(result.serving_end, at)}; {_credentials(result.credentials, at)}"),
+        ("certificates", f"API server: {_expiry(result.server_expires, at)}; {_credentials(result.credentials, at)}"),
         ("last backup", _backup_line(result.backup, at)),
     )
-    lines = [line for label, text in head for line in wrapped(f"{label:<{_LABEL}}{text}", _LABEL)]
-    sections = (
-        ("UNFINISHED", _unfinished(result.unfinished)),
-        ("ATTENTION", bullets(_attention(seen, result.stopped_runs, at, rows))),
-        ("REBOOTS", bullets(limited(_reboots(result.reboots), rows))),
-        ("NODES", _nodes_table(seen.nodes, at, rows)),
-        ("EMPTY NODES", bullets(limited([f"{n.node.name}: {n.empty}" for n in seen.nodes if n.empty], rows))),
-        ("WHY PODS ARE ON CONTROL PLANES", bullets(limited(list(_placements(seen.nodes)), rows))),
-        ("APPLICATIONS", _applications_table(seen.applications, rows)),
-    )
-    return "\n".join(lines + [line for title, section in sections if section for line in ("", title, *section)])
+    return [line for label, text in head for line in wrapped(f"{label:<{_LABEL}}{text}", _LABEL)]
+
+
+def _details(seen: Overview, rows: int | None, *, wide: bool) -> dict[str, list[str]]:
+    """Return the sections that only `-v` shows."""
+    unschedulable = [f"{n.node.name}: {'; '.join(n.obstacles)}" for n in seen.nodes if n.obstacles]
+    empty = [f"{n.node.name}: {n.empty}" for n in seen.nodes if n.empty]
+    return {
+        "UNSCHEDULABLE NODES": bullets(limited(unschedulable, rows)),
+        "EMPTY NODES": bullets(limited(empty, rows)),
+        "PODS ON CONTROL PLANE NODES": bullets(limited(list(_placements(seen.nodes)), rows)),
+        "APPLICATIONS": _applications_table(seen.applications, rows, wide=wide),
+    }
 
 
 def _unfinished(states: Iterable[Unfinished]) -> list[str]:
-    """List each state with the commands that end it. Commands are not wrapped, so that they can be pasted."""
+    """List each state with the commands that resolve it. Commands are not wrapped, so that they can be pasted."""
     return [line for each in states for line in (*bullets([str(each)]), *(f"    {way}" for way in each.remedies))]
 
 
 def _backup_line(last: NewestBackup, at: float) -> str:
     if last.unread:
-        return f"not known: {last.unread}"
+        return f"unknown: {last.unread}"
     return f"{ago(at - last.at)} ago, {last.name}" if last.at is not None else "none on this machine"
 
 
 def _nodes_line(seen: Overview) -> str:
-    s = summary(seen)
-    parts = [f"{s.ready} ready"]
-    if s.nodes > s.ready:
-        parts.append(f"{s.nodes - s.ready} not ready")
-    if s.cordoned:
-        parts.append(f"{s.cordoned} cordoned")
-    parts.append(f"{s.take_workloads} can take workloads")
-    return f"{s.nodes}: {', '.join(parts)}"
+    counts = summary(seen)
+    parts = [f"{counts.ready} Ready"]
+    if counts.nodes > counts.ready:
+        parts.append(f"{counts.nodes - counts.ready} NotReady")
+    if counts.cordoned:
+        parts.append(f"{counts.cordoned} cordoned")
+    parts.append(f"{counts.take_workloads} schedulable")
+    return f"{counts.nodes} total: {', '.join(parts)}"
 
 
 _SKEW = {
     Skew.WITHIN: "",
     Skew.NEWER: " (newer than the API server)",
     Skew.TOO_OLD: " (too old for the API server)",
-    Skew.UNKNOWN: " (whether it fits the API server is not known)",
+    Skew.UNKNOWN: " (version skew unknown)",
 }
 
 
-def _versions_line(seen: Overview) -> str:
+def _kubelet_versions(seen: Overview) -> str:
     counted = sorted(Counter((n.node.kubelet_version or "unknown", n.skew) for n in seen.nodes).items())
     return ", ".join(f"{version} on {count(n, 'node')}{_SKEW[skew]}" for (version, skew), n in counted) or "none"
 
 
 def _applications_line(seen: Overview) -> str:
-    s = summary(seen)
-    hosts = {node for a in seen.applications for node, _ in a.nodes}
-    kinds = Counter(a.identity.kind for a in seen.applications)
-    alone = kinds.pop("Pod", 0)
-    counted = [count(n, kind) for kind, n in sorted(kinds.items())]
-    counted += [f"{count(alone, 'pod')} without a controller"] if alone else []
-    text = f"{s.applications} on {count(len(hosts), 'node')}"
-    if counted:
-        text += f" ({', '.join(counted)}), {s.system_applications} of them in kube-system"
-    return text + (f"; also {count(s.static_pods, 'static pod')}" if s.static_pods else "")
+    counts = summary(seen)
+    hosts = {node for application in seen.applications for node, _ in application.nodes}
+    text = f"{counts.applications} on {count(len(hosts), 'node')}"
+    if counts.system_applications:
+        text += f" ({counts.system_applications} in kube-system)"
+    if counts.static_pods:
+        text += f", plus {count(counts.static_pods, 'static pod')}"
+    return text
 
 
 _ETCD = {
     EtcdHealth.HEALTHY: "healthy",
     EtcdHealth.DEGRADED: "degraded",
     EtcdHealth.FAILING: "failing",
-    EtcdHealth.ANSWERS: "answers the API server; the health of its members is not known from here",
-    EtcdHealth.UNKNOWN: "health not known from here",
-}
-_CHECK = {
-    True: "the API server's own check passes",
-    False: "the API server's own check fails",
-    None: "the API server's own check cannot be read",
+    EtcdHealth.ANSWERS: "responding",
+    EtcdHealth.UNKNOWN: "health unknown",
 }
 
 
 def _etcd_line(etcd: EtcdOverview) -> str:
-    ready = sum(m.ready for m in etcd.members)
-    kind = "member pod" if all(m.pod for m in etcd.members) else "member"
-    pods = f"{ready} of {count(len(etcd.members), kind)} ready" if etcd.members else "no static etcd pods"
-    without = [f"no member on {names(etcd.without)}"] if etcd.without else []
-    return f"{_ETCD[etcd.health]} ({', '.join([pods, *without, _CHECK[etcd.answers]])})"
+    if etcd.members:
+        details = [f"{sum(member.ready for member in etcd.members)} of {count(len(etcd.members), 'member')} ready"]
+    else:
+        details = ["its members are not visible in the API"]
+    if etcd.without:
+        details.append(f"no member on {names(etcd.without)}")
+    if not etcd.answers:
+        details.append(f"the API server's etcd check {'cannot be read' if etcd.answers is None else 'fails'}")
+    return f"{_ETCD[etcd.health]} ({', '.join(details)})"
 
 
-def _end(end: float | None, at: float) -> str:
-    if end is None:
-        return "end is not known from here"
-    return f"ends {day(end)} (in {ago(end - at)})" if end > at else f"ended {day(end)} ({ago(at - end)} ago)"
+def _expiry(expires: float | None, at: float) -> str:
+    if expires is None:
+        return "expiry unknown"
+    return f"expires in {ago(expires - at)}" if expires > at else f"EXPIRED {ago(at - expires)} ago"
 
 
 def _credentials(credentials: Credentials, at: float) -> str:
     if credentials.kind == "none":
-        return "no credentials of yours"
-    if credentials.renews:
-        return f"your {credentials.kind} is renewed by its plugin"
-    of = "'s" if credentials.end is None else ""
-    return f"your {credentials.kind}{of} {_end(credentials.end, at)}"
+        return "you have no credentials"
+    subject = "yours" if credentials.kind == "client certificate" else f"your {credentials.kind}"
+    return f"{subject}: {'renewed automatically' if credentials.renews else _expiry(credentials.end, at)}"
 
 
 def _attention(seen: Overview, stopped_runs: Mapping[str, str], at: float, rows: int | None) -> list[str]:
-    shut = [
-        f"budget {s.budget.key} ({s.budget.rule}) allows no eviction: {s.why}"
+    blocking = [
+        f"PDB {s.budget.key} ({s.budget.rule}) blocks evictions: {s.why}"
         + (f"; not ready: {names(s.unready)}" if s.unready else "")
-        for s in sorted(seen.shut, key=lambda s: not s.never)
+        for s in sorted(seen.blocking_budgets, key=lambda s: not s.never)
     ]
     overlapping = [
-        f"budgets {' and '.join(o.budgets)} of {o.namespace} cover the same {count(len(o.pods), 'pod')}: the API can"
-        f" evict no such pod ({names(o.pods)})"
+        f"PDBs {' and '.join(o.budgets)} in {o.namespace} overlap, so {count(len(o.pods), 'pod')} cannot be evicted"
+        f" ({names(o.pods)})"
         for o in seen.overlapping
     ]
+    left_behind = [
+        f"pod {p.key} on {p.node} was detached from its ReplicaSet by the unfinished run {p.move.run}."
+        f" To reattach it: {way_back(p)}"
+        for p in seen.left_behind
+        if p.move
+    ]
     kinds = (
-        list(_node_troubles(seen.nodes, stopped_runs, at)),
+        list(_node_problems(seen.nodes, stopped_runs, at)),
         [f"etcd is {seen.etcd.health.value}"] if seen.etcd.health in (EtcdHealth.DEGRADED, EtcdHealth.FAILING) else [],
-        shut,
+        blocking,
         overlapping,
         [_missing_line(each) for each in seen.missing],
         [_unready_line(p, at) for p in seen.unready],
-        [
-            f"pod {p.key} on {p.node} left its ReplicaSet in run {p.move.run}, which did not end; back: {way_back(p)}"
-            for p in seen.left_behind
-            if p.move
-        ],
+        left_behind,
     )
     return [line for kind in kinds for line in limited(kind, rows)]
 
 
-def _node_troubles(nodes: Iterable[NodeState], stopped_runs: Mapping[str, str], at: float) -> Iterator[str]:
+def _node_problems(nodes: Iterable[NodeState], stopped_runs: Mapping[str, str], at: float) -> Iterator[str]:
     for state in nodes:
         name = state.node.name
         if not state.node.ready:
-            yield f"node {name} is not ready{_since(state.node.ready_since, at)} ({state.node.ready_reason})"
+            yield f"node {name} is NotReady{_since(state.node.ready_since, at)} ({state.node.ready_reason})"
         if state.cordon:
-            run = stopped_runs.get(state.cordon.run)
-            unfinished = f"; its run has not finished: orchestrator resume {run}, or release it" if run else ""
-            yield f"node {name} is {state.cordon}{_since(state.cordon.since, at)}{unfinished}"
+            text = f"node {name} is {state.cordon}{_since(state.cordon.since, at)}"
+            if run := stopped_runs.get(state.cordon.run):
+                resume, undo = suggest.orchestrator("resume", run), suggest.orchestrator("undo", run)
+                text += f"; its run has not finished: `{resume}` or `{undo}`"
+            yield text
         if any(taint.key == CLUSTER_STOPPED for taint in state.node.taints):
-            yield f"node {name} was stopped with the cluster: orchestrator cluster start"
+            yield f"node {name} was stopped with the cluster. To start it: {suggest.orchestrator('cluster start')}"
         elif state.shut_out:
-            back = f"; it has returned: orchestrator node found {name}" if OUT_OF_SERVICE in state.shut_out else ""
-            yield f"node {name} is ready, but takes no pods: taint {state.shut_out}{back}"
-        if state.skew is Skew.NEWER:
-            yield f"node {name}: kubelet {state.node.kubelet_version} is newer than the API server: not supported"
-        if state.skew is Skew.TOO_OLD:
-            yield f"node {name}: kubelet {state.node.kubelet_version} is too old for the API server: not supported"
+            text = f"node {name} is Ready, but unschedulable: taint {state.shut_out}"
+            if OUT_OF_SERVICE in state.shut_out:
+                text += f". To return it to service: {suggest.orchestrator('node found', name)}"
+            yield text
+        if state.skew in (Skew.NEWER, Skew.TOO_OLD):
+            yield f"node {name} has an unsupported kubelet: {state.node.kubelet_version}{_SKEW[state.skew]}"
 
 
 def _reboots(reboots: Mapping[str, RebootNeed] | None) -> list[str]:
-    """List the nodes that need a reboot, then those where it is not known."""
+    """List the nodes that need a reboot, then those for which that is unknown."""
     if reboots is None:
         return []
     due = [
@@ -212,7 +236,7 @@ def _reboots(reboots: Mapping[str, RebootNeed] | None) -> list[str]:
         for name, reboot in reboots.items()
         if reboot.required
     ]
-    unknown = [f"node {name}: not known: {reboot.unknown}" for name, reboot in reboots.items() if reboot.unknown]
+    unknown = [f"node {name}: unknown: {reboot.unknown}" for name, reboot in reboots.items() if reboot.unknown]
     return due + unknown or ["no node needs a reboot"]
 
 
@@ -234,10 +258,11 @@ def _missing_line(missing: MissingPods) -> str:
     return f"{name.kind} {name.namespace}/{name.name} has {wanted - count} of {wanted} pods{why}"
 
 
-def _nodes_table(nodes: Sequence[NodeState], at: float, rows: int | None) -> list[str]:
+def _nodes_table(nodes: Sequence[NodeState], at: float, rows: int | None, *, wide: bool) -> list[str]:
     shown, rest = _notable_first(nodes, lambda n: not n.node.ready or n.cordon or n.skew is not Skew.WITHIN, rows)
-    header = ("NAME", "ROLES", "STATE", "FOR", "KUBELET", "PODS", "APPS", "TAKES WORKLOADS")
-    return columns(header, (_node_row(n, at) for n in shown)) + rest
+    header = ("NAME", "ROLES", "STATUS", "SINCE", "KUBELET", "PODS", "APPS", "SCHEDULABLE")
+    optional = ("APPS", "SINCE", "PODS", "ROLES", "KUBELET")
+    return columns(header, (_node_row(n, at) for n in shown), optional=optional, wide=wide) + rest
 
 
 def _node_row(state: NodeState, at: float) -> tuple[str, ...]:
@@ -245,28 +270,47 @@ def _node_row(state: NodeState, at: float) -> tuple[str, ...]:
     return (
         node.name,
         ",".join(node.roles) or "-",
-        "ready" if node.ready else "NOT READY",
+        "Ready" if node.ready else "NotReady",
         "?" if node.ready_since is None else ago(at - node.ready_since),
         node.kubelet_version or "?",
         str(state.pods),
         str(state.applications),
-        "yes" if state.takes_workloads else f"no: {'; '.join(state.obstacles)}",
+        _schedulable(state),
     )
+
+
+def _schedulable(state: NodeState) -> str:
+    if state.takes_workloads:
+        return "yes"
+    if state.cordon:
+        return "no (cordoned)"
+    return "no (tainted)" if state.node.ready else "no (NotReady)"
+
+
+_PLACEMENTS = {
+    Why.STATIC: "static, run by the kubelet",
+    Why.DAEMON_SET: "DaemonSet that tolerates the taint",
+    Why.TOLERATES: "toleration for the taint",
+    Why.NO_TAINT: "the node is not tainted",
+    Why.DESPITE: "no toleration; older than the taint, or bound without the scheduler",
+}
 
 
 def _placements(nodes: Iterable[NodeState]) -> Iterator[str]:
     for state in nodes:
         for placed in state.placements:
-            yield f"{state.node.name}: {placed.why.value}: {count(len(placed.pods), 'pod')} ({names(placed.pods)})"
+            pods = count(len(placed.pods), "pod")
+            yield f"{state.node.name}: {pods} ({_PLACEMENTS[placed.why]}): {names(placed.pods)}"
 
 
-def _applications_table(applications: Sequence[Application], rows: int | None) -> list[str]:
+def _applications_table(applications: Sequence[Application], rows: int | None, *, wide: bool) -> list[str]:
     shown, rest = _notable_first(applications, lambda a: a.ready < max(a.pods, a.wanted or 0), rows)
     table = (
-        (a.identity.namespace, a.identity.kind, a.identity.name, _ready(a), names([n for n, _ in a.nodes]) or "-")
+        (a.identity.namespace, a.identity.name, a.identity.kind, _ready(a), names([n for n, _ in a.nodes]) or "-")
         for a in shown
     )
-    return columns(("NAMESPACE", "KIND", "NAME", "READY", "ON NODES"), table) + rest if shown else []
+    header = ("NAMESPACE", "NAME", "KIND", "READY", "ON NODES")
+    return columns(header, table, optional=("KIND",), wide=wide) + rest if shown else []
 
 
 def _ready(application: Application) -> str:
@@ -287,62 +331,90 @@ def _notable_first(
 # ---- unmanaged ------------------------------------------------------------------------------------------------
 
 
-_FORECAST = "Jobs and local data can still be lost: see `orchestrator forecast NODE`"
-
-
-def unmanaged(result: UnmanagedResult) -> str:
+def unmanaged(result: UnmanagedResult, *, wide: bool = False) -> str:
     """Format the result of `unmanaged`. Static pods are only counted."""
     where = f" on {names(result.nodes)}" if result.nodes else ""
     pods = [u for u in result.pods if u.kind != "static"]
     static = len(result.pods) - len(pods)
-    looked_at = result.looked_at - static
-    but = " but static ones" if static else ""
-    text = _without_controller(pods, looked_at, where) if looked_at else f"there are no pods{where}{but}"
-    return text + (f"\n\nstatic pods, which come back with their node: {static}" if static else "")
+    checked = count(result.looked_at - static, "pod")
+    if pods:
+        lines = [f"Unmanaged pods{where}: {len(pods)} of {checked}", "", *_unmanaged_table(pods, wide=wide), ""]
+    else:
+        lines = [f"No unmanaged pods{where} ({checked} checked)."]
+    if static:
+        lines.append(f"Not listed: {count(static, 'static pod')}, which the kubelet manages.")
+    nodes = sorted({u.pod.node for u in pods} - {""})
+    if nodes:
+        cordon = suggest.orchestrator("cordon", nodes[0] if len(nodes) == 1 else "NODE")
+        lines.append(f"To keep them running, and keep new pods off the node: {cordon}")
+    elif result.looked_at > static:
+        forecast = suggest.orchestrator("forecast", *(result.nodes or ["NODE"]))
+        lines.append(f"A drain can still interrupt Jobs or delete local data. To check: {forecast}")
+    return "\n".join(lines).rstrip()
 
 
-def _without_controller(pods: Sequence[Unmanaged], looked_at: int, where: str) -> str:
-    """List the `pods` without a controller. `looked_at` is the number of checked pods, without static ones."""
-    if not pods:
-        subject = "the only pod" if looked_at == 1 else f"each of the {looked_at} pods"
-        return f"{subject}{where} has a controller, or has ended\n{_FORECAST}"
-    them = "it" if len(pods) == 1 else "them"
-    title = f"{len(pods)} of {count(looked_at, 'pod')}{where}: no controller brings {them} back"
-    header = ("NODE", "POD", "WHY", "DRAIN", "--FORCE", "NODE LOST", "A DRAIN NEEDS")
-    rows = (
-        (u.pod.node or "-", u.pod.key, _why(u), _fate(u.drain), _fate(u.forced), _fate(u.lost), " ".join(u.drain.flags))
-        for u in pods
-    )
-    return "\n".join([title, "", *columns(header, rows)])
+def _unmanaged_table(pods: Sequence[Unmanaged], *, wide: bool) -> list[str]:
+    header = ("POD", "NODE", "PROBLEM", "IF NODE FAILS", "IF DRAINED")
+    rows = ((u.pod.key, u.pod.node or "-", _problem(u), _if_node_fails(u), _if_drained(u)) for u in pods)
+    return columns(header, rows, optional=("IF NODE FAILS",), wide=wide)
 
 
-def _why(what: Unmanaged) -> str:
+def _problem(what: Unmanaged) -> str:
     owner = what.pod.controller
     if what.kind == "custom" and owner:
-        return f"{owner.kind} {owner.name}"
+        return f"owned by {owner.kind} {owner.name}"
     if what.pod.move and not owner:
-        return "left its ReplicaSet"
-    return "controller gone" if owner else "no controller"
+        return "detached by a drain"
+    return "controller deleted" if owner else "no controller"
 
 
-def _fate(what: Consequence) -> str:
-    return what.fate.replace("-", " ") + (", data too" if what.data_lost else "")
+def _if_drained(what: Unmanaged) -> str:
+    data = " with its emptyDir data" if what.pod.empty_dir else ""
+    if what.drain.fate is PodOutcome.REFUSED:
+        if not what.drain.flags:
+            return "blocks the drain"
+        verb = "evicts" if what.kind == "custom" else "deletes"
+        return f"blocks the drain; {' '.join(what.drain.flags)} {verb} it{data}"
+    if what.drain.fate is PodOutcome.OWNER_DECIDES:
+        return f"evicted{data}; its owner may recreate it"
+    return "stays" if what.drain.fate is PodOutcome.STAYS else f"deleted{data}"
+
+
+def _if_node_fails(what: Unmanaged) -> str:
+    text = "up to its owner" if what.lost.fate is PodOutcome.OWNER_DECIDES else "lost"
+    return f"{text}, with its data" if what.lost.data_lost else text
 
 
 # ---- doctor ---------------------------------------------------------------------------------------------------
 
+_LEVEL = 9
 
-def doctor(findings: Sequence[CheckResult]) -> str:
-    """Format the result of `doctor`."""
-    width = max((len(f.check) for f in findings), default=0)
-    indent = 9 + width + 2
+
+def doctor(findings: Sequence[CheckResult], *, verbose: bool = False) -> str:
+    """Format the result of `doctor`. Without `verbose`, the commands that have all their permissions share a row."""
+    rows = list(findings) if verbose else _with_one_row_for_granted(findings)
+    width = max((len(_check_name(row)) for row in rows), default=0)
     lines = []
-    for f in findings:
-        lines += wrapped(f"{f.level.value:<9}{f.check:<{width}}  {f.evidence}", indent)
-        lines += wrapped(f"{' ' * indent}hint: {f.remedy}", indent) if f.remedy else []
-    counted = Counter(f.level.value for f in findings)
-    numbers = ", ".join(f"{n} {level}" for level, n in counted.items())
-    return "\n".join([*lines, "", f"{numbers}; of hosts: orchestrator hosts check"])
+    for row in rows:
+        lines += wrapped(f"{row.level.value:<{_LEVEL}}{_check_name(row):<{width}}  {row.evidence}", _LEVEL + width + 2)
+        for hint in row.remedy.splitlines():
+            lines += wrapped(f"{' ' * _LEVEL}hint: {hint}", _LEVEL + 2)
+    levels = Counter(finding.level for finding in findings)
+    total = f"{levels[Level.OK]} passed, {count(levels[Level.WARNING], 'warning')}, {levels[Level.FAILED]} failed."
+    return "\n".join([*lines, "", total, f"To check access to the nodes: {suggest.orchestrator('hosts check')}"])
+
+
+def _with_one_row_for_granted(findings: Sequence[CheckResult]) -> list[CheckResult]:
+    granted = [f for f in findings if f.check.startswith(checks.PERMISSIONS_PREFIX) and f.level is Level.OK]
+    if len(granted) < 2:
+        return list(findings)
+    merged = CheckResult("permissions", Level.OK, f"granted for {len(granted)} commands")
+    return [merged if finding is granted[0] else finding for finding in findings if finding not in granted[1:]]
+
+
+def _check_name(finding: CheckResult) -> str:
+    _, prefix, command = finding.check.partition(checks.PERMISSIONS_PREFIX)
+    return prefix + checks.current_name(command) if prefix else finding.check
 
 
 # ---- documents ------------------------------------------------------------------------------------------------
@@ -358,7 +430,7 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
         summary=summary(seen),
         nodes=[_node(n, (status.reboots or {}).get(n.node.name)) for n in seen.nodes],
         applications=[build(schema.ApplicationShape, a, a.identity, nodes=dict(a.nodes)) for a in seen.applications],
-        budgets=[build(schema.BudgetShape, s, s.budget, unready_pods=s.unready) for s in seen.shut],
+        budgets=[build(schema.BudgetShape, s, s.budget, unready_pods=s.unready) for s in seen.blocking_budgets],
         overlapping_budgets=seen.overlapping,
         unready_pods=[_unready(p) for p in seen.unready],
         missing_pods=[
@@ -369,7 +441,7 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
             schema.EtcdShape, seen.etcd, api_server_check=seen.etcd.answers, control_planes_without=seen.etcd.without
         ),
         certificates=schema.CertificatesShape(
-            iso(status.serving_end), schema.CredentialsShape(credentials.kind, iso(credentials.end), credentials.renews)
+            iso(status.server_expires), schema.CredentialsShape(credentials.kind, iso(credentials.end), credentials.renews)
         ),
         backup=schema.BackupShape(iso(status.backup.at), status.backup.name),
         trial=trials.document(status.trial),

@@ -19,12 +19,12 @@ from orchestrator.kube.server_info import Credentials
 from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import Application, Owners, applications
 
-#: Moves of pods take minutes. Who left its ReplicaSet longer ago was left behind.
+#: Moving a pod takes minutes. A pod that was detached from its ReplicaSet longer ago was left behind.
 MOVE_S = 900.0
 
 
 class Why(StrEnum):
-    """Why a pod runs on a control plane."""
+    """Why a pod runs on a control plane node. The values appear in JSON, so they never change."""
 
     STATIC = "static: run by the kubelet itself"
     DAEMON_SET = "of a DaemonSet, tolerates the taint"
@@ -35,7 +35,7 @@ class Why(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Placement:
-    """Pods that run on a control plane for the same reason."""
+    """Pods that run on a control plane node for the same reason."""
 
     why: Why
     pods: tuple[str, ...]
@@ -50,30 +50,30 @@ class NodeState:
     cordon: NodeCordon | None  # None if the node is schedulable
     obstacles: tuple[str, ...]  # what keeps new pods off the node; empty if it can take workloads
     pods: int  # the number of pods that have not finished
-    applications: int  # the number of applications with a pod here, with DaemonSets
-    empty: str  # why only pods of DaemonSets and static pods run here; "" if others do
-    placements: tuple[Placement, ...]  # why its pods run here; only for control planes
-    shut_out: str = ""  # the taint by which Kubernetes keeps pods off, though the node is Ready; "" if there is none
+    applications: int  # the number of applications with a pod here, including DaemonSets
+    empty: str  # why only DaemonSet pods and static pods run here; "" if others do
+    placements: tuple[Placement, ...]  # why its pods run here; only for control plane nodes
+    shut_out: str = ""  # the taint with which Kubernetes keeps pods off this Ready node, or ""
 
     @property
     def takes_workloads(self) -> bool:
-        """Whether the node can take pods without tolerations."""
+        """Whether pods without tolerations can be scheduled on the node."""
         return not self.obstacles
 
 
 @dataclass(frozen=True, slots=True)
-class ShutBudget:
-    """A budget that allows no eviction now."""
+class BlockingBudget:
+    """A PDB that currently allows no eviction."""
 
     budget: Budget
-    why: str  # the reason, with the numbers of the budget
-    never: bool  # the budget can never allow an eviction as it is
+    why: str  # the reason, with the PDB's numbers
+    never: bool  # as configured, the PDB can never allow an eviction
     unready: tuple[str, ...]  # the keys of its unready pods
 
 
 @dataclass(frozen=True, slots=True)
 class MissingPods:
-    """An application with fewer pods than it wants."""
+    """An application with fewer pods than desired."""
 
     application: Application
     count: int  # how many pods are missing
@@ -82,18 +82,18 @@ class MissingPods:
 
 @dataclass(frozen=True, slots=True)
 class Overlap:
-    """Budgets that cover the same pods. The API server refuses to evict these pods."""
+    """PDBs that cover the same pods. The API server refuses to evict these pods."""
 
     namespace: str
-    budgets: tuple[str, ...]  # the names of the budgets, sorted
+    budgets: tuple[str, ...]  # the names of the PDBs, sorted
     pods: tuple[str, ...]  # the keys of the pods, sorted
 
 
 @dataclass(frozen=True, slots=True)
 class EtcdMember:
-    """A member of etcd. `ready` is the last report of its kubelet, or of k3s or RKE2."""
+    """An etcd member. `ready` is what its kubelet, k3s or RKE2 last reported."""
 
-    pod: str  # its static pod; "" for a member of k3s, which has none
+    pod: str  # its static pod; "" on k3s, which embeds etcd
     node: str
     ready: bool
 
@@ -110,34 +110,34 @@ class EtcdHealth(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class EtcdOverview:
-    """The state of etcd by the API. The members themselves are not asked."""
+    """The state of etcd according to the API. The members themselves are not queried."""
 
     health: EtcdHealth
     answers: bool | None  # the result of the API server's etcd check; None if unknown
     members: tuple[EtcdMember, ...]
-    without: tuple[str, ...]  # control planes without an etcd pod, if others have one
+    without: tuple[str, ...]  # control plane nodes without an etcd pod, if others have one
 
 
 @dataclass(frozen=True, slots=True)
 class Overview:
-    """The objects of the cluster, with what `status` shows of them."""
+    """What `status` shows about the objects in the cluster."""
 
     server_version: str  # the version of the API server that answered
     nodes: tuple[NodeState, ...]  # by name
     applications: tuple[Application, ...]  # the applications by namespace, kind and name
     static_pods: int  # the number of static pods
     finished_pods: int  # the number of finished pods
-    shut: tuple[ShutBudget, ...]  # budgets that allow no eviction now
-    overlapping: tuple[Overlap, ...]  # budgets that cover the same pods
+    blocking_budgets: tuple[BlockingBudget, ...]  # PDBs that currently allow no eviction
+    overlapping: tuple[Overlap, ...]  # PDBs that cover the same pods
     unready: tuple[Pod, ...]  # running or pending pods that are not ready
     etcd: EtcdOverview
-    missing: tuple[MissingPods, ...] = ()  # applications with fewer pods than they want
-    left_behind: tuple[Pod, ...] = ()  # pods that a drain took from their ReplicaSets, and did not end
+    missing: tuple[MissingPods, ...] = ()  # applications with fewer pods than desired
+    left_behind: tuple[Pod, ...] = ()  # pods that a drain detached from their ReplicaSets and did not evict
 
 
 @dataclass(frozen=True, slots=True)
 class NewestBackup:
-    """The newest complete snapshot of the cluster in this user's own directory."""
+    """The cluster's newest complete snapshot in this user's state directory."""
 
     name: str = ""  # the name of the snapshot; "" without one
     at: float | None = None  # when the snapshot was taken, in seconds since the epoch; None without one
@@ -152,15 +152,15 @@ class StatusReport:
     context: str  # the context of the kubeconfig; "" inside a pod
     at: float  # when the cluster was read, in seconds since the epoch
     seen: Overview
-    serving_end: float | None  # when the API server's certificate expires; None if unknown
+    server_expires: float | None  # when the API server's certificate expires; None if unknown
     credentials: Credentials  # the user's credentials
     backup: NewestBackup = NewestBackup()
-    #: Node -> whether its host needs a reboot; None if the hosts were not asked.
+    #: Node -> whether it needs a reboot; None without `--hosts`.
     reboots: Mapping[str, RebootNeed] | None = None
     #: Runs of this user that left a node cordoned -> the run to resume: itself, or its playbook.
     stopped_runs: Mapping[str, str] = field(default_factory=dict)
     trial: Trial | None = None  # the upgrade that is on trial
-    unfinished: tuple[Unfinished, ...] = ()  # the states that have to be ended, in that order
+    unfinished: tuple[Unfinished, ...] = ()  # in the order in which they have to be resolved
 
 
 def overview(
@@ -173,7 +173,7 @@ def overview(
     etcd_answers: bool | None,
     now: float = math.inf,
 ) -> Overview:
-    """Compute the overview. What has just begun is no problem yet. `workloads` were read after the pods."""
+    """Compute the overview. Conditions that have only just begun are ignored. Read `workloads` after the pods."""
     everything = tuple(pods)
     owned = tuple(workloads)
     owners = Owners(owned)
@@ -185,14 +185,14 @@ def overview(
     found = applications(live, owned, owners)
     missing = {application.identity: count for application in found if (count := application.missing(now))}
     lacking = [pod for pod in live if owners.identity(pod) in missing]
-    shut, overlapping = _budgets(tuple(budgets), live, lacking)
+    blocking_budgets, overlapping = _budgets(tuple(budgets), live, lacking)
     return Overview(
         server_version=server_version,
         nodes=tuple(_node(n, by_node.get(n.name, []), owners, server_version, now) for n in ordered),
         applications=found,
         static_pods=sum(p.mirror for p in live),
         finished_pods=len(everything) - len(live),
-        shut=shut,
+        blocking_budgets=blocking_budgets,
         overlapping=overlapping,
         unready=tuple(sorted((p for p in live if not p.ready), key=lambda p: p.key)),
         etcd=_etcd(live, ordered, answers=etcd_answers),
@@ -228,12 +228,12 @@ def _of_daemon_set(pod: Pod) -> bool:
 def _empty(pods: Sequence[Pod], obstacles: Sequence[str]) -> str:
     if not all(p.mirror or _of_daemon_set(p) for p in pods):
         return ""
-    why = "; ".join(obstacles) or "nothing else has been scheduled on it"
-    return f"only static pods and pods of DaemonSets: {why}" if pods else f"no pods at all: {why}"
+    why = "; ".join(obstacles) or "nothing has been scheduled here; running pods are not rebalanced"
+    return f"only static and DaemonSet pods: {why}" if pods else f"no pods: {why}"
 
 
 def _placements(node: Node, pods: Iterable[Pod]) -> tuple[Placement, ...]:
-    """Explain why each pod runs on this control plane.
+    """Explain why each pod runs on this control plane node.
 
     Only taints that kubeadm or an administrator set matter. The taints of a cordon or an unready node are newer than
     the pods.
@@ -257,8 +257,8 @@ def _why_here(pod: Pod, taints: Sequence[Taint]) -> Why:
 
 def _budgets(
     budgets: Sequence[Budget], pods: Iterable[Pod], lacking: Sequence[Pod]
-) -> tuple[tuple[ShutBudget, ...], tuple[Overlap, ...]]:
-    """Find budgets that allow no eviction, and pods with several budgets. `lacking` are pods that lack others."""
+) -> tuple[tuple[BlockingBudget, ...], tuple[Overlap, ...]]:
+    """Find PDBs that allow no eviction, and pods with several PDBs. `lacking` are pods with missing siblings."""
     index = _by_label(budgets)
     unready: dict[str, list[str]] = defaultdict(list)
     together: dict[tuple[str, tuple[str, ...]], list[str]] = defaultdict(list)
@@ -270,16 +270,16 @@ def _budgets(
             for budget in covering:
                 unready[budget.key].append(pod.key)
     short = {budget.key for pod in lacking for budget in _covering(pod, index)}
-    shut = (_shut(b, tuple(sorted(unready[b.key])), short=b.key in short) for b in sorted(budgets, key=lambda b: b.key))
+    blocking_budgets = (_blocking(b, tuple(sorted(unready[b.key])), short=b.key in short) for b in sorted(budgets, key=lambda b: b.key))
     overlapping = (Overlap(ns, names, tuple(sorted(keys))) for (ns, names), keys in sorted(together.items()))
-    return tuple(s for s in shut if s), tuple(overlapping)
+    return tuple(s for s in blocking_budgets if s), tuple(overlapping)
 
 
 _Label = tuple[str, str, str]
 
 
 def _by_label(budgets: Iterable[Budget]) -> Mapping[_Label, list[Budget]]:
-    """Index budgets by namespace and one of their labels, so that few are compared with each pod."""
+    """Index PDBs by namespace and one of their labels, so that each pod is compared with only a few."""
     index: dict[_Label, list[Budget]] = defaultdict(list)
     for budget in budgets:
         if budget.selector is not None:
@@ -293,20 +293,20 @@ def _covering(pod: Pod, index: Mapping[_Label, list[Budget]]) -> list[Budget]:
     return [b for key, value in labels for b in index.get((pod.namespace, key, value), ()) if b.covers(pod)]
 
 
-def _shut(budget: Budget, unready: tuple[str, ...], *, short: bool) -> ShutBudget | None:
-    """Explain why the budget allows no eviction; None if it allows one, or has no pods. `short`: it lacks pods."""
+def _blocking(budget: Budget, unready: tuple[str, ...], *, short: bool) -> BlockingBudget | None:
+    """Explain why the PDB allows no eviction; None if it allows one, or has no pods. `short`: pods are missing."""
     closed_budget = closed(budget)
     if closed_budget is None:
         return None
     if short and (corrected := with_missing_pods(closed_budget.why)) != closed_budget.why:
         closed_budget = ClosedBudget(corrected)
     lenient = budget.always_allow_unhealthy and unready
-    why = f"{closed_budget.why}; it lets go of pods that are not ready" if lenient else closed_budget.why
-    return ShutBudget(budget, why, never=closed_budget.never, unready=unready)
+    why = f"{closed_budget.why}; unready pods can still be evicted" if lenient else closed_budget.why
+    return BlockingBudget(budget, why, never=closed_budget.never, unready=unready)
 
 
 def _etcd(pods: Iterable[Pod], nodes: Sequence[Node], *, answers: bool | None) -> EtcdOverview:
-    """Judge etcd by its static pods and the API server's check."""
+    """Assess etcd from its static pods and the API server's check."""
     # Source: kubeadm labels etcd's static pods `component: etcd`. Their readiness probe asks the member.
     members = tuple(
         EtcdMember(p.key, p.node, p.ready)
@@ -323,14 +323,14 @@ def _etcd(pods: Iterable[Pod], nodes: Sequence[Node], *, answers: bool | None) -
 
 
 def _embedded(node: Node, pod: EtcdMember | None) -> EtcdMember:
-    """Judge the member of a server of k3s or RKE2. Older releases have no condition for it."""
+    """Assess the etcd member of a k3s or RKE2 server. Older releases have no node condition for it."""
     voter = node.conditions.get(rancher.VOTER)
     ready = (voter.status == "True" if voter else node.ready) and not node.lost and (pod is None or pod.ready)
     return EtcdMember(pod.pod if pod else "", node.name, ready)
 
 
 def _etcd_health(members: Sequence[EtcdMember], without: Sequence[str], *, answers: bool | None) -> EtcdHealth:
-    """Judge the health. Without the API server's check, ready pods alone do not mean healthy."""
+    """Assess etcd's health. Without the API server's check, ready pods alone do not mean healthy."""
     if answers is False:
         return EtcdHealth.FAILING
     if without or not all(m.ready for m in members):

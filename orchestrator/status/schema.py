@@ -11,7 +11,7 @@ class ServerShape(Shape):
 
     url: str  # The address.
     context: str  # The context of the kubeconfig. Empty inside a pod.
-    version: str  # Such as `v1.36.3`. Empty if the server does not tell.
+    version: str  # Such as `v1.36.3`. Empty if the server does not report it.
 
 
 class Summary(Shape):
@@ -37,17 +37,17 @@ class TaintShape(Shape):
 
 
 class CordonShape(Shape):
-    """Who keeps new pods off a node."""
+    """Who cordoned a node."""
 
     owner: str | None  # Who cordoned the node. Null if no owner is recorded, because another tool did it.
     reason: str  # The recorded reason. May be empty.
     run: str | None  # The run that cordoned the node.
-    manager: str | None  # The program that last set the field, according to `managedFields`. This is a hint, no proof.
+    manager: str | None  # The client that last set the field, according to `managedFields`. This is only a hint.
     since: str | None  # When the node was cordoned.
 
 
 class PlacementShape(Shape):
-    """Pods that are on a control plane for the same reason."""
+    """Pods that run on a control plane node for the same reason."""
 
     why: str  # The reason.
     pods: list[str]  # The pods.
@@ -56,9 +56,9 @@ class PlacementShape(Shape):
 class RebootShape(Shape):
     """Whether the host of a node needs a reboot."""
 
-    required: bool | None  # Whether updates wait for a reboot. Null if this is not known.
-    packages: list[str]  # The updated packages, if the host names them.
-    unknown: str  # Why it is not known whether a reboot is needed, else empty.
+    required: bool | None  # Whether installed updates need a reboot. Null if this is unknown.
+    packages: list[str]  # The updated packages, if the host reports them.
+    unknown: str  # Why `required` is null; otherwise empty.
 
 
 class NodeShape(Shape):
@@ -82,16 +82,16 @@ class NodeShape(Shape):
     obstacles: list[str]  # Why new pods cannot run on this node, such as a taint. Empty if they can.
     pods: int  # The number of its pods that have not finished.
     applications: int  # The number of applications with a pod on the node. DaemonSets count, static pods do not.
-    empty: str | None  # Why the node has only static pods and pods of DaemonSets. Null if it has others.
-    placements: list[PlacementShape]  # On a control plane: why its pods are there.
+    empty: str | None  # Why the node has only static and DaemonSet pods. Null if it has others.
+    placements: list[PlacementShape]  # On a control plane node: why its pods run there.
     reboot: RebootShape | None  # Whether the host needs a reboot. Null without `--hosts`.
 
 
 class ApplicationShape(Shape):
     """An application.
 
-    A Deployment is one application, with all its ReplicaSets. A pod without a controller is one, too. Static pods and
-    pods that have finished belong to none.
+    A Deployment with all its ReplicaSets is one application, and so is a pod without a controller. Static pods and
+    finished pods do not belong to any application.
     """
 
     namespace: str  # The namespace.
@@ -99,30 +99,30 @@ class ApplicationShape(Shape):
     name: str  # The name.
     pods: int  # The number of its pods that have not finished.
     ready: int  # The number of its pods that are ready.
-    wanted: int | None  # The number of replicas that it should have. Null if its kind has no such number.
+    wanted: int | None  # The desired number of replicas. Null if its kind has no such number.
     nodes: dict[str, int]  # Node to number of pods there. Pods without a node are not counted.
 
 
 class BudgetShape(Shape):
-    """A disruption budget that allows no eviction now."""
+    """A PodDisruptionBudget (PDB) that currently allows no eviction."""
 
     namespace: str  # The namespace.
     name: str  # The name.
     rule: str  # Such as `minAvailable: 1` or `maxUnavailable: 10%`.
     needed: int  # The number of pods that have to be healthy.
     healthy: int  # The number of pods that are healthy.
-    expected: int  # The number of pods that the budget counts.
-    never: bool  # Whether the budget allows no eviction even if all its pods are healthy.
+    expected: int  # The number of pods that the PDB counts.
+    never: bool  # Whether the PDB allows no eviction even if all its pods are healthy.
     why: str  # Why it allows no eviction.
     unready_pods: list[str]  # Its pods that are not ready.
 
 
 class OverlapShape(Shape):
-    """Pods that several budgets cover. The API evicts no such pod."""
+    """Pods that several PDBs cover. The API server refuses to evict them."""
 
-    namespace: str  # The namespace of the budgets and the pods.
-    budgets: list[str]  # The names of the budgets.
-    pods: list[str]  # The pods that all these budgets cover.
+    namespace: str  # The namespace of the PDBs and the pods.
+    budgets: list[str]  # The names of the PDBs.
+    pods: list[str]  # The pods that all these PDBs cover.
 
 
 class UnreadyShape(Shape):
@@ -131,39 +131,39 @@ class UnreadyShape(Shape):
     pod: str  # The pod.
     node: str | None  # The node. Null if the pod has none yet.
     phase: str  # `Pending`, `Running` or `Unknown`.
-    since: str | None  # Since when the pod is not ready. If it never was: when it was created.
-    why: str  # The reason of the kubelet or the scheduler, or `terminating`. May be empty.
+    since: str | None  # When the pod became unready, or when it was created if it was never ready.
+    why: str  # The reason from the kubelet or the scheduler, or `terminating`. May be empty.
     message: str  # The whole message of the condition or, for the first pods, of the newest event. May be empty.
 
 
 class MissingShape(Shape):
-    """An application with fewer pods than it wants."""
+    """An application with fewer pods than desired."""
 
     namespace: str  # The namespace of the application.
     kind: str  # `Deployment`, `StatefulSet`, `DaemonSet`, `ReplicaSet` or `ReplicationController`.
     name: str  # The name of the application.
-    wanted: int  # The number of pods that it should have.
+    wanted: int  # The desired number of pods.
     missing: int  # The number of pods that do not exist.
-    why: str  # Why they cannot be created, in the words of the API server. May be empty.
+    why: str  # The API server's reason why they cannot be created. May be empty.
 
 
 class MemberShape(Shape):
-    """A member of etcd."""
+    """An etcd member."""
 
-    pod: str  # Its static pod. Empty for a member of k3s, which has none.
+    pod: str  # Its static pod. Empty on k3s, which embeds etcd.
     node: str  # Its node.
-    ready: bool  # Whether it is ready, as its kubelet last reported, or k3s or RKE2.
+    ready: bool  # Whether it is ready, as last reported by its kubelet, k3s or RKE2.
 
 
 class EtcdShape(Shape):
-    """Etcd, as the API server and the static pods of the members show it. The members are not asked."""
+    """The state of etcd according to the API server and the static pods. The members are not queried."""
 
     #: `healthy`; `degraded`: a member is not ready or missing; `failing`: the API server's check fails; `answers`: the
-    #: check passes, but no static pods of members can be seen; `unknown`: the check cannot be read.
+    #: check passes, but no etcd static pods are visible; `unknown`: the check cannot be read.
     health: str
     api_server_check: bool | None  # The API server's own check of its etcd. Null if it cannot be read.
     members: list[MemberShape]  # The members that the API shows.
-    control_planes_without: list[str]  # Control planes without the pod of a member, if others have one.
+    control_planes_without: list[str]  # Control plane nodes without an etcd pod, if others have one.
 
 
 class CredentialsShape(Shape):
@@ -177,7 +177,7 @@ class CredentialsShape(Shape):
 class CertificatesShape(Shape):
     """When certificates expire."""
 
-    #: When the certificate of the API server expires. Behind a load balancer: of the server that answered.
+    #: When the API server's certificate expires. Behind a load balancer, this is the server that responded.
     api_server_ends: str | None
     credentials: CredentialsShape  # The credentials of the kubeconfig.
 
@@ -185,8 +185,8 @@ class CertificatesShape(Shape):
 class BackupShape(Shape):
     """The last verified backup."""
 
-    #: When the newest complete snapshot of this cluster in this user's directory on this machine was taken. Null
-    #: without one. `etcd list --from` shows other destinations.
+    #: When this cluster's newest complete snapshot in your state directory was taken. Null if there is none.
+    #: `etcd list --from` shows other destinations.
     last_verified: str | None
     name: str  # The name of this snapshot. Empty without one.
 
@@ -195,9 +195,9 @@ class UnfinishedShape(Shape):
     """An [unfinished state](states.md) of the cluster."""
 
     state: str  # `stopped`, `restoring`, `stray-manifest`, `replacing-ca`, `partly-stopped` or `trial`.
-    text: str  # The same in words.
+    text: str  # A description.
     nodes: list[str]  # Where it was seen. Empty if that is not known.
-    remedies: list[str]  # Each of these commands ends the state, or finds out whether that is still needed.
+    remedies: list[str]  # Commands that resolve the state, or check whether it still applies.
 
 
 class ClusterStatus(Document):
@@ -208,14 +208,14 @@ class ClusterStatus(Document):
     summary: Summary  # The number of nodes, applications and pods.
     nodes: list[NodeShape]  # All nodes, by name.
     applications: list[ApplicationShape]  # All applications, by namespace, kind and name.
-    budgets: list[BudgetShape]  # The disruption budgets that allow no eviction now. Others are not listed.
-    overlapping_budgets: list[OverlapShape]  # Budgets that cover the same pods.
+    budgets: list[BudgetShape]  # The PDBs that currently allow no eviction. Others are not listed.
+    overlapping_budgets: list[OverlapShape]  # PDBs that cover the same pods.
     unready_pods: list[UnreadyShape]  # Pods that have not finished and are not ready.
-    missing_pods: list[MissingShape]  # Applications with fewer pods than they want.
-    etcd: EtcdShape  # Etcd, as the API shows it.
+    missing_pods: list[MissingShape]  # Applications with fewer pods than desired.
+    etcd: EtcdShape  # The state of etcd according to the API.
     certificates: CertificatesShape  # When certificates expire.
     backup: BackupShape  # The last verified backup.
-    #: The unfinished states, in the order in which they have to be ended. Some are only seen with `--hosts`.
+    #: The unfinished states, in the order in which they have to be resolved. Some are only found with `--hosts`.
     unfinished: list[UnfinishedShape]
     trial: TrialShape | None = None  # The trial of `upgrade apply --trial`. Null without one.
 
@@ -223,24 +223,24 @@ class ClusterStatus(Document):
 class ConsequenceShape(Shape):
     """What a drain or the loss of a node means for a pod."""
 
-    #: `refused`: the drain is refused; `deleted`: the pod is deleted for good; `stays`; `owner-decides`: its custom
-    #: controller decides; `lost`: the pod is lost for good; `with-node`: the pod comes back if the node does.
+    #: `refused`: it blocks the drain; `deleted`: it is deleted permanently; `stays`; `owner-decides`: its custom
+    #: controller decides; `lost`: it is lost permanently; `with-node`: it comes back if the node does.
     fate: str
-    text: str  # The same in words, with reasons.
+    text: str  # A description, with reasons.
     data_lost: bool  # Whether the contents of its emptyDir volumes are lost.
-    flags: list[str]  # The flags of `drain` that together allow what is refused. Empty if no flag does.
+    flags: list[str]  # The `drain` flags that are needed to remove the pod. Empty if no flag helps.
 
 
 class UnmanagedShape(Shape):
-    """A pod that no controller would bring back."""
+    """A pod that no controller would recreate."""
 
     namespace: str  # The namespace.
     name: str  # The name.
     node: str | None  # The node. Null if the pod has none yet.
-    #: `naked`: no controller; `orphan`: the controller does not exist any more; `custom`: a custom controller, which
+    #: `naked`: no controller; `orphan`: the controller no longer exists; `custom`: a custom controller, which
     #: decides whether the pod comes back; `static`: the kubelet runs the pod from a file.
     kind: str
-    why: str  # The same in words.
+    why: str  # A description.
     drain: ConsequenceShape  # What `drain --ignore-daemonsets` would do to the pod.
     drain_force: ConsequenceShape  # What `drain --ignore-daemonsets --force` would do to the pod.
     node_lost: ConsequenceShape  # What the loss of the node would mean for the pod.
@@ -249,16 +249,16 @@ class UnmanagedShape(Shape):
 class UnmanagedPods(Document):
     """The result of `unmanaged`."""
 
-    nodes: list[str]  # The nodes in the arguments. Empty for all nodes.
-    looked_at: int  # The number of pods on these nodes, also of finished ones.
-    pods: list[UnmanagedShape]  # The pods that no controller would bring back, by node, without finished ones.
+    nodes: list[str]  # The selected nodes. Empty for all nodes.
+    looked_at: int  # The number of pods on these nodes, including finished ones.
+    pods: list[UnmanagedShape]  # The unfinished pods that no controller would recreate, by node.
 
 
 class FindingShape(Shape):
     """The result of one check."""
 
     check: str  # What was checked, such as `clock` or `permissions: drain`.
-    level: str  # `ok`; `warning`: it works, but look at it; `failed`: commands do not work until this is solved.
+    level: str  # `ok`; `warning`: it works, but needs a look; `failed`: commands fail until this is fixed.
     evidence: str  # What was found.
     remedy: str  # What to do. Empty if there is nothing to do.
 

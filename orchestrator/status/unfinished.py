@@ -1,4 +1,4 @@
-"""The unfinished states of a cluster for `status`: what can be seen without SSH, and what the hosts add."""
+"""Find a cluster's unfinished states for `status`, with or without SSH."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.inventory import is_of_cluster
@@ -17,9 +18,8 @@ from orchestrator.errors import BadUsage, FactUnreadable
 from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.server_info import ServerInfo
 
-#: The kinds of runs that stop components, and the step by which each does.
+#: The kinds of runs that stop components -> the step that stops them.
 _STOPPING = {"restore": "restore.stop", "replace-member": "member.stop"}
-_ASK_HOSTS = "orchestrator status --hosts    # shows whether they are still stopped"
 
 
 def without_hosts(
@@ -35,23 +35,24 @@ def without_hosts(
 
 
 def with_hosts(app: Connection, known: Sequence[Unfinished], answering: Sequence[str]) -> tuple[Unfinished, ...]:
-    """Add what these hosts show. They know better than a journal whether a restore still keeps something down."""
+    """Add the states on these hosts. They know better than a journal whether a restore still keeps anything stopped."""
     kept = [each for each in known if each.state is not UnfinishedState.RESTORING or not answering]
     return facts.merge([*kept, *read_states(app.read_only, answering)])
 
 
 def _interrupted_restores(app: Connection) -> Iterator[Unfinished]:
-    """Yield the runs that stopped components, and have not finished since the last restore that did.
+    """Yield the unfinished runs that stopped components after the last successful restore.
 
-    Somebody may have repaired the hosts by hand, and `resume` would then restore an old snapshot. So only the hosts
-    justify that remedy.
+    Someone may have repaired the hosts by hand, and `resume` would then restore an old snapshot. So `resume` is only
+    suggested once the hosts confirm the state.
     """
     known = [run for kind in _STOPPING for run in _runs_of_cluster(app, kind)]
     restored = max((run.started for run in known if run.plan.kind == "restore" and run.last == "ended"), default=0.0)
     for run in known:
         began = any(step.action == _STOPPING[run.plan.kind] and step.id in run.previous for step in run.plan.steps())
         if began and not run.ended and run.started > restored and not journal.locked(runs.directory(run.run)):
-            yield replace(facts.restoring(run.run), remedies=(_ASK_HOSTS,))
+            check = f"{suggest.orchestrator('status --hosts')}    # shows whether they are still stopped"
+            yield replace(facts.restoring(run.run), remedies=(check,))
 
 
 def _runs_of_cluster(app: Connection, kind: str) -> Iterator[journal.Contents]:

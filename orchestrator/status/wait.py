@@ -10,15 +10,15 @@ from orchestrator.errors import OrchestratorError
 from orchestrator.status import attention
 from orchestrator.status.overview import StatusReport
 
-#: Between two readings.
+#: The time between two checks.
 PAUSE_S = 5.0
 
 
 def wait_until_clear(read: Callable[[], StatusReport], clock: Clock, sink: Sink, timeout_s: float) -> StatusReport:
     """Call `read` until nothing needs attention, or `timeout_s` has passed. Return the last reading.
 
-    An API server that does not answer is waited for, too. Each change of what is waited for is an event. An error that
-    lasts is raised at once, and any other when time is up.
+    An unreachable API server is waited for as well. An event is emitted whenever the reason for waiting changes.
+    Permanent errors are raised immediately, and temporary ones after the timeout.
     """
     end = clock.now() + timeout_s
     before = ""
