@@ -210,7 +210,9 @@ def _selected_nodes(found: hosts.Survey, selection: NodeSelection) -> tuple[str,
     if not selection.selector:
         return known_nodes(selection.nodes or (), list(found.nodes))
     if not found.listed:
-        raise Refused("--selector needs the node labels, but the API is down", remedy="pass node names or --all instead")
+        raise Refused(
+            "--selector needs the node labels, but the API is down", remedy="pass node names or --all instead"
+        )
     selector = parse_selector("--selector", selection.selector)
     # A host without any label is not a node, and must not match a selector such as `zone!=a`.
     if selected := tuple(name for name, node in found.nodes.items() if node.labels and selector.holds(node.labels)):

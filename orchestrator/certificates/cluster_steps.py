@@ -119,9 +119,7 @@ class PublishCas:
         by_controller = facts["old"] == ["kube-root-ca.crt"]
         return Needed(", ".join(facts["old"]), again=not by_controller) if facts["old"] else Done(everything)
 
-    def apply(
-        self, writer: ClusterWriter, step: Step[PublishCasParams], facts: Facts, run: StepContext
-    ) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[PublishCasParams], facts: Facts, run: StepContext) -> None:
         run.guard()
         if not facts["broken"]:
             run_script(writer, step.node, "publish.sh")

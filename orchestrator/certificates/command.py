@@ -6,9 +6,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from orchestrator import suggest
-from orchestrator.certificates import hints
+from orchestrator.certificates import hints, preflight
 from orchestrator.certificates import plan as planner
-from orchestrator.certificates import preflight
 from orchestrator.certificates.configuration import CertificateSettings, missing_names, parse_settings
 from orchestrator.certificates.facts import (
     ADMIN_CONF,

@@ -30,7 +30,9 @@ def new_contents(  # noqa: C901  a case for each edit
         pattern = rf"""({before}["']?)[^\s"',}}]+""".encode()
         files[path], found = re.subn(pattern, lambda match: match[1] + value, files.get(path) or read(path))
         if found != 1:
-            raise Refused(f"{host.node}: cannot edit {path}", remedy="restore kubeadm's format of the file, then resume")
+            raise Refused(
+                f"{host.node}: cannot edit {path}", remedy="restore kubeadm's format of the file, then resume"
+            )
 
     def embed(path: str, name: str, content: bytes) -> None:
         edit(path, rf"""{name}-data["']?: *""", base64.b64encode(content))

@@ -171,8 +171,8 @@ class CertificateFile:
 class StagedReplacement:
     """The CA replacement that is in progress on a control plane node."""
 
-    public: Mapping[str, str]  # `AUTHORITY.old`, `AUTHORITY.new` and `cluster.cross` -> PEM
-    keys: Mapping[str, str]  # `AUTHORITY.key` -> SHA-256 of the new private key's file
+    public: Mapping[str, str]  # `KIND.old`, `KIND.new` and `cluster.cross` -> PEM
+    keys: Mapping[str, str]  # `KIND.key` -> SHA-256 of the new private key's file
     began: Mapping[str, str]  # phase -> when it began, in RFC 3339
 
     @property
@@ -372,7 +372,7 @@ def renewal_of(file: CertificateFile, signers: Iterable[CertificateFile]) -> Fil
 
 
 def with_trust(chain: Iterable[PemCertificate], replacement: StagedReplacement, phase: Phase) -> str:
-    """Return a list of trusted CAs as it has to be in a phase. Authorities that are not replaced stay."""
+    """Return a list of trusted CAs as it has to be in a phase. CAs that are not replaced stay."""
     listed = list(chain)
     for ca in replacement.cas:
         both = parse_certificates("".join(replacement.trusted(ca, Phase.TRUST)))

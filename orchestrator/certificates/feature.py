@@ -14,7 +14,7 @@ def _actions(_: Tools) -> Actions:
         steps.UpdateKubeconfig(),
         steps.FinishReplacement(),
         cluster_steps.AwaitHeartbeats(),
-        cluster_steps.PublishAuthorities(),
+        cluster_steps.PublishCas(),
         cluster_steps.RenewTokens(),
         cluster_steps.RestartPods(),
     )

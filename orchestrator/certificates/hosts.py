@@ -81,7 +81,9 @@ def survey(app: Connection, named: Sequence[str], skip: Collection[str], say: Ca
             with contextlib.suppress(ApiError):
                 found.read(app, cluster.services(all_nodes=False).places.values(), skip)
     if unknown := sorted(set(skip) - found.skipped):
-        raise BadUsage(f'invalid --skip-node "{unknown[0]}": not found', remedy=f"the nodes are {names(list(found.nodes), 20)}")
+        raise BadUsage(
+            f'invalid --skip-node "{unknown[0]}": not found', remedy=f"the nodes are {names(list(found.nodes), 20)}"
+        )
     return found
 
 

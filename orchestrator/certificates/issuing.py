@@ -48,15 +48,20 @@ class Issuer:
     ) -> tuple[bytes, bytes]:
         """Return a certificate with the names and usages of `old` and with these `names`, and its new key.
 
-        Unless `expires` or the policy say otherwise, it is valid for a year, or as long as `old` was if that is longer. It
-        never outlives the issuer.
+        Unless `expires` or the policy overrides it, it is valid for a year, or as long as `old` was if that is longer.
+        It never outlives the issuer.
         """
         key = new_key(old.parsed.public_key(), policy.algorithm)
         validity_s = policy.validity_s or max(YEAR_S, (old.expires - old.valid_from) // DAY_S * DAY_S)
         return self.certify(old.parsed, key.public_key(), now, expires or now + validity_s, names), private_pem(key)
 
     def certify(
-        self, like: x509.Certificate, key: CertificatePublicKeyTypes, now: float, expires: float, names: Sequence[str] = ()
+        self,
+        like: x509.Certificate,
+        key: CertificatePublicKeyTypes,
+        now: float,
+        expires: float,
+        names: Sequence[str] = (),
     ) -> bytes:
         """Return a certificate for a key, with the subject and the extensions of `like`, and with more names."""
         own = self.certificate.parsed

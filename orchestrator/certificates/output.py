@@ -86,7 +86,9 @@ def _summary(rows: Sequence[ListedCertificate], now: float) -> str:
         lines.append(f"Expired: {expired} of {total}, the first on {expiry}")
     if future := [row.certificate.valid_from for row in rows if now < row.certificate.valid_from]:
         lines.append(f"Not valid yet: {len(future)} of {total}, the last until {bodies.utc(max(future))}")
-    return "\n".join(lines) or f"Next to expire: {_name(first)}, on {expiry} (in {ago(first.certificate.expires - now)})"
+    return (
+        "\n".join(lines) or f"Next to expire: {_name(first)}, on {expiry} (in {ago(first.certificate.expires - now)})"
+    )
 
 
 def _time_left(certificate: PemCertificate, now: float) -> str:

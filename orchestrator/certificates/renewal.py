@@ -6,9 +6,8 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from orchestrator import suggest
-from orchestrator.certificates import hints
+from orchestrator.certificates import hints, preflight
 from orchestrator.certificates import plan as planner
-from orchestrator.certificates import preflight
 from orchestrator.certificates.command import (
     Options,
     PlanNotes,

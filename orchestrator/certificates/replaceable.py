@@ -26,9 +26,7 @@ def default_cas(source: HostCertificates) -> tuple[CaKind, ...]:
     return tuple(ca for ca in CaKind if ca is not CaKind.ETCD or "etcd" in source.flags)
 
 
-def refuse_unreplaceable(
-    hosts: Collection[HostCertificates], source: HostCertificates, cas: Sequence[CaKind]
-) -> None:
+def refuse_unreplaceable(hosts: Collection[HostCertificates], source: HostCertificates, cas: Sequence[CaKind]) -> None:
     """Raise Refused if one of the CAs cannot be replaced."""
     for ca in cas:
         if why := next(_obstacles(hosts, source, ca), ""):

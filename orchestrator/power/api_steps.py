@@ -168,8 +168,8 @@ class ResignParams(Params, frozen=True):
 class Resign:
     """Try to release the stopped leader's lease. Otherwise the next leader waits 15 s after the start.
 
-    Source: kube-scheduler does this when it exits, kube-controller-manager does not. client-go's leader election takes a
-    lease without a holder at once.
+    Source: kube-scheduler does this when it exits, kube-controller-manager does not. client-go's leader election
+    takes a lease without a holder at once.
     """
 
     params = ResignParams

@@ -146,7 +146,9 @@ def start(request: StartRequest) -> Plan:
 
     # A kubelet starts its static pods together. The API server then waits for etcd, and the others for the API server.
     build.on(build.control_plane_hosts, wake(ETCD), ETCD)
-    build.on(build.control_plane_hosts, wake(API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY), "control plane")
+    build.on(
+        build.control_plane_hosts, wake(API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY), "control plane"
+    )
     if not request.obstacle:
         build.on(servers, lambda host: host_steps.AwaitServerParams(units=host.all_units))
     build.on(build.workers, wake(CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY), "worker")
@@ -190,7 +192,9 @@ class _PowerBuilder(PlanBuilder):
         self.nodes = [host for host in hosts if host.node]
         self.node_names = tuple(host.name for host in self.nodes)
         self._timeout_s = timeout_s
-        super().__init__(plan=name, without_api=True, lock=min(host.name for host in self.control_plane_hosts), **common)
+        super().__init__(
+            plan=name, without_api=True, lock=min(host.name for host in self.control_plane_hosts), **common
+        )
 
     def on(
         self,

@@ -82,7 +82,8 @@ def status(
     if wait is None:
         cluster = surveys.status(app)
     else:
-        _ = app.session  # without a kubeconfig, there is nothing to wait for
+        # This fails without a kubeconfig. A server that is down is expected back, so each attempt gets its full time.
+        app.session.answered = True
         progress = sink(common.log_format, live=False)
         cluster = wait_until_clear(lambda: surveys.status(app), app.clock, progress, wait)
     if hosts:

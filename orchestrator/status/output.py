@@ -441,7 +441,8 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
             schema.EtcdShape, seen.etcd, api_server_check=seen.etcd.answers, control_planes_without=seen.etcd.without
         ),
         certificates=schema.CertificatesShape(
-            iso(status.server_expires), schema.CredentialsShape(credentials.kind, iso(credentials.end), credentials.renews)
+            iso(status.server_expires),
+            schema.CredentialsShape(credentials.kind, iso(credentials.end), credentials.renews),
         ),
         backup=schema.BackupShape(iso(status.backup.at), status.backup.name),
         trial=trials.document(status.trial),

@@ -270,7 +270,9 @@ def _budgets(
             for budget in covering:
                 unready[budget.key].append(pod.key)
     short = {budget.key for pod in lacking for budget in _covering(pod, index)}
-    blocking_budgets = (_blocking(b, tuple(sorted(unready[b.key])), short=b.key in short) for b in sorted(budgets, key=lambda b: b.key))
+    blocking_budgets = (
+        _blocking(b, tuple(sorted(unready[b.key])), short=b.key in short) for b in sorted(budgets, key=lambda b: b.key)
+    )
     overlapping = (Overlap(ns, names, tuple(sorted(keys))) for (ns, names), keys in sorted(together.items()))
     return tuple(s for s in blocking_budgets if s), tuple(overlapping)
 

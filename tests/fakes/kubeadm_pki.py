@@ -1,6 +1,6 @@
-"""The certificates of a cluster of kubeadm, on hosts in memory, and an application that works on them.
+"""The certificates of a kubeadm cluster, on hosts in memory, and an application that works on them.
 
-`tests/scenario/certificates/test_certificate_scripts.py` holds `PkiHost` to the scripts that it stands for.
+`tests/scenario/certificates/test_certificate_scripts.py` checks `PkiHost` against the real scripts.
 """
 
 import base64
@@ -10,6 +10,7 @@ import json
 import re
 import time
 from contextlib import nullcontext
+from dataclasses import replace
 from datetime import UTC, datetime
 
 from cryptography import x509
@@ -59,16 +60,16 @@ _FLAGS = {
 
 
 class Pair:
-    """A key with its certificate. Without an issuer, it is an authority. `days` are from today."""
+    """A key with its certificate. Without an issuer, it is a CA. `days` are from today."""
 
-    def __init__(self, name, issuer=None, *, days=(-165, 200), server=False, authority=None, key=None, address=""):
+    def __init__(self, name, issuer=None, *, days=(-165, 200), server=False, ca=None, key=None, address=""):
         self.private = key or ec.generate_private_key(ec.SECP256R1())
         self.subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
         signer = issuer or self
-        begins, ends = (datetime.fromtimestamp(time.time() + day * DAY_S, UTC) for day in days)
-        builder = x509.CertificateBuilder(signer.subject, self.subject, self.private.public_key(), 1, begins, ends)
-        is_authority = issuer is None if authority is None else authority
-        builder = builder.add_extension(x509.BasicConstraints(is_authority, None), critical=True)
+        valid_from, expires = (datetime.fromtimestamp(time.time() + day * DAY_S, UTC) for day in days)
+        builder = x509.CertificateBuilder(signer.subject, self.subject, self.private.public_key(), 1, valid_from, expires)
+        is_ca = issuer is None if ca is None else ca
+        builder = builder.add_extension(x509.BasicConstraints(is_ca, None), critical=True)
         if server:
             names = [x509.DNSName("api.example"), x509.IPAddress(ipaddress.ip_address(address or "198.18.0.9"))]
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
@@ -84,13 +85,13 @@ def encoded(content):
     return base64.b64encode(content).decode()
 
 
-def kubeconfig_text(authority, user=None):
+def kubeconfig_text(ca, user=None):
     login = f"client-certificate: {CLIENT}\n    client-key: {CLIENT}"
     if user:
         login = f"client-certificate-data: {encoded(user.pem)}\n    client-key-data: {encoded(user.key)}"
     return (
         "# prod\ncurrent-context: prod\ncontexts:\n- name: prod\n  context: {cluster: prod, user: me}\n"
-        f"clusters:\n- name: prod\n  cluster:\n    certificate-authority-data: {encoded(authority)}\n"
+        f"clusters:\n- name: prod\n  cluster:\n    certificate-authority-data: {encoded(ca)}\n"
         f"    server: https://127.0.0.1:1\nusers:\n- name: me\n  user:\n    {login}\n"
     ).encode()
 
@@ -231,30 +232,35 @@ def self_signed(node, days):
     return Pair(f"{node}@1", Pair(f"{node}-ca@1"), days=days, server=True).files(f"{KUBELET}/kubelet")
 
 
+def labels_of(node):
+    labels = {"kubernetes.io/hostname": node}
+    return labels if node == "node-1" else labels | {"node-role.kubernetes.io/control-plane": ""}
+
+
 class PkiCluster:
-    """Control planes `cp-N` and the worker `node-1`, with a Deployment and a Secret that have tokens.
+    """Control plane nodes `cp-N` and the worker `node-1`, with a Deployment and a Secret that have tokens.
 
     The certificates are in `pki`. The manifests name them through `link`, if there is one.
     """
 
-    def __init__(self, planes=2, *, days=(-165, 200), authority_days=(-3000, 650), pki=PKI, link=""):
+    def __init__(self, planes=2, *, days=(-165, 200), ca_days=(-3000, 650), pki=PKI, link=""):
         self.pki, self.pki_paths = pki, [pki, link] if link else [pki]
         self.clock = FakeClock(time.time())
         self.leases = FakeLeases(self.clock)
-        self.authority, etcd, proxy = (Pair(name, days=authority_days) for name in ("kubernetes", "etcd", "proxy"))
-        self.admin, accounts = Pair("kubernetes-admin", self.authority, days=days), Pair("sa")
-        shared = self.authority.files(f"{pki}/ca") | etcd.files(f"{pki}/etcd/ca") | proxy.files(f"{pki}/front-proxy-ca")
+        self.ca, etcd, proxy = (Pair(name, days=ca_days) for name in ("kubernetes", "etcd", "proxy"))
+        self.admin, accounts = Pair("kubernetes-admin", self.ca, days=days), Pair("sa")
+        shared = self.ca.files(f"{pki}/ca") | etcd.files(f"{pki}/etcd/ca") | proxy.files(f"{pki}/front-proxy-ca")
         public = accounts.private.public_key().public_bytes(_PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
         shared |= {f"{pki}/sa.key": accounts.key, f"{pki}/sa.pub": public}
         self.hosts = {}
         for number, name in enumerate([*(f"cp-{n + 1}" for n in range(planes)), "node-1"], start=1):
-            kubelet = Pair(f"system:node:{name}", self.authority, days=days)
-            files = {f"{pki}/ca.crt": self.authority.pem, CLIENT: kubelet.pem + kubelet.key, **self_signed(name, days)}
-            files["/etc/kubernetes/kubelet.conf"] = kubeconfig_text(self.authority.pem)
+            kubelet = Pair(f"system:node:{name}", self.ca, days=days)
+            files = {f"{pki}/ca.crt": self.ca.pem, CLIENT: kubelet.pem + kubelet.key, **self_signed(name, days)}
+            files["/etc/kubernetes/kubelet.conf"] = kubeconfig_text(self.ca.pem)
             if name != "node-1":
-                files |= shared | {"/etc/kubernetes/admin.conf": kubeconfig_text(self.authority.pem, self.admin)}
+                files |= shared | {"/etc/kubernetes/admin.conf": kubeconfig_text(self.ca.pem, self.admin)}
                 address = f"198.18.0.{number}"
-                server = Pair("kube-apiserver", self.authority, days=days, server=True, address=address)
+                server = Pair("kube-apiserver", self.ca, days=days, server=True, address=address)
                 files |= server.files(f"{pki}/apiserver")
                 files |= Pair(name, etcd, days=days, server=True).files(f"{pki}/etcd/server")
                 files |= Pair("front-proxy-client", proxy, days=days).files(f"{pki}/front-proxy-client")
@@ -263,7 +269,7 @@ class PkiCluster:
                     lines += [f"    - --advertise-address={address}\n"] * (pod == "kube-apiserver")
                     files[f"{MANIFESTS}/{pod}.yaml"] = "".join(lines).encode()
             self.hosts[name] = PkiHost(self, name, files)
-        self.published, self.token_key, self.stuck = self.authority.pem, "", False
+        self.published, self.token_key, self.stuck = self.ca.pem, "", False
         self.workloads, self.rollouts = {}, []
         self.add_workload("shop/Deployment/web")
         self.configuration = ""  # kubeadm's ClusterConfiguration
@@ -296,12 +302,12 @@ class PkiCluster:
         self.after_change = kill
 
     def broken_links(self):
-        """Who would be refused by whom now: by what runs, and by what a restart of any host would read."""
+        """Which certificates would be rejected now, by running components or after a restart of any host."""
         states = [(host.name, files) for host in self.hosts.values() for files in (host.files, host.loaded)]
         shown = {"ca": (CLIENT, f"{self.pki}/apiserver.crt"), "etcd/ca": (f"{self.pki}/etcd/server.crt",)}
         broken = set()
-        for authority, paths in shown.items():
-            trusts = {(name, files.get(f"{self.pki}/{authority}.crt")) for name, files in states}
+        for ca, paths in shown.items():
+            trusts = {(name, files.get(f"{self.pki}/{ca}.crt")) for name, files in states}
             leaves = {(name, path, files.get(path)) for name, files in states for path in paths}
             for name, path, leaf in (each for each in leaves if each[2]):
                 certificate = parse_certificates(leaf.decode())[0]
@@ -337,10 +343,9 @@ class PkiCluster:
         return "".join(section(name, json.dumps(answer)) for name, answer in answers.items())
 
     def nodes(self):
-        role = {"node-role.kubernetes.io/control-plane": ""}
         return [
             {
-                "metadata": {"name": name, "labels": role if name != "node-1" else {}},
+                "metadata": {"name": name, "labels": labels_of(name)},
                 "status": {"conditions": [{"type": "Ready", "status": "True"}]},
             }
             for name in self.hosts
@@ -390,7 +395,7 @@ class PkiCluster:
         }[query]
 
 
-class PkiHands:
+class PkiWriter:
     """The `ClusterWriter` of a `PkiCluster`, as far as certificates need one."""
 
     def __init__(self, cluster, app):
@@ -401,7 +406,7 @@ class PkiHands:
             raise ApiUnauthorized("certificate has expired", remedy="renew it")
         nodes = [node_at(name, name, control_plane=name != "node-1") for name in self._cluster.hosts]
         save_nodes(self._app.session, nodes)
-        return tuple(nodes)
+        return tuple(replace(node, labels=labels_of(node.name)) for node in nodes)
 
     def workloads(self):
         owner, failure = model.OwnerRef("Deployment", "web", "apps/v1"), "exceeded quota" if self._cluster.stuck else ""
@@ -463,7 +468,7 @@ class PkiApp(App):
     def __init__(self, cluster, *args, **kwargs):
         super().__init__(*args, **kwargs)
         self.clock, self._leases = cluster.clock, cluster.leases
-        self.read_only = self.writer = PkiHands(cluster, self)
+        self.read_only = self.writer = PkiWriter(cluster, self)
         self.machines = self
 
     def add_nodes(self, nodes):

@@ -1,4 +1,4 @@
-"""A cluster in memory whose hosts stop and start, for command lines. What the real scripts do, the lab shows."""
+"""A cluster in memory whose hosts stop and start, for command lines. The lab tests the real scripts."""
 
 import contextlib
 import json
@@ -44,7 +44,7 @@ class PowerHost:
 
 
 class PowerCluster(FakeCluster):
-    """Has a scheduler that respects the taint of a stop. `diary` tells what ended and started, in order."""
+    """Has a scheduler that respects the taint of a stop. `diary` lists what stopped and started, in order."""
 
     def __init__(self, clock, planes=1, workers=2):
         super().__init__(clock)
@@ -122,8 +122,8 @@ def _section(heading, *lines):
     return f"@@{heading}\n" + "".join(f" {line}\n" for text in lines for line in text.splitlines())
 
 
-class PowerHands(FakeHands):
-    """The API and the hosts. It also stands for the objects of any kind, and for a host's commands."""
+class PowerWriter(FakeHands):
+    """The API and the hosts. It also fakes the generic object client, and the commands on hosts."""
 
     def __init__(self, cluster, life, session):
         super().__init__(cluster, life)
@@ -255,14 +255,14 @@ class PowerHands(FakeHands):
 
 
 class PowerApp(App):
-    """Carries runs out on a `PowerCluster`."""
+    """Runs commands on a `PowerCluster`."""
 
     def __init__(self, cluster, life, *args, **kwargs):
         super().__init__(*args, **kwargs)
         self.clock, self._cluster = cluster.clock, cluster
         choice = SimpleNamespace(context="prod", files=())
         self.session = SimpleNamespace(server="https://cp-1:6443", authority="ca-of-prod", choice=choice)
-        self.read_only = self.writer = PowerHands(cluster, life or Life(), self.session)
+        self.read_only = self.writer = PowerWriter(cluster, life or Life(), self.session)
         self.machines = SimpleNamespace(add_nodes=lambda _: None, places=dict)
         self.settings = replace(self.settings, owner="ann@laptop")
 

@@ -1,4 +1,4 @@
-"""`hosts check` shows a node that is this very machine as that."""
+"""`hosts check` recognizes a node that is this machine."""
 
 import pytest
 
@@ -11,7 +11,7 @@ from tests.fakes.sink import Recorder
 
 
 @pytest.mark.root
-def test_a_node_that_is_this_machine_is_shown_as_that():
+def test_a_local_node_is_shown_as_this_machine():
     with reach.pool(App(ConnectionSettings(), Recorder()), Secrets(), 0.0) as hosts:
         (found,) = reach.check(hosts, [LocalLocation("cp-1")], at_once=1)
 

@@ -1,4 +1,4 @@
-"""Certificates on real nodes: clients that ask all the time, certificates that have ended, and what hosts hold."""
+"""Certificates on real nodes: clients that poll continuously, expired certificates, and what the hosts contain."""
 
 import base64
 import json
@@ -48,12 +48,12 @@ def with_own_kubeconfig(command):
 
 
 def share_kubeconfig(site):
-    """The lab's own kubectl gets what the operator has now."""
+    """Give the lab's kubectl the user's current kubeconfig."""
     shutil.copy(site.command.kubeconfig, site.real.cluster.kubeconfig)
 
 
 def run(site, *words):
-    """Run a command to its end, and return what it printed."""
+    """Run a command to completion, and return its output."""
     try:
         return ended(site.command, site.command.start(*words))
     finally:
@@ -62,12 +62,12 @@ def run(site, *words):
 
 
 def by_file(command):
-    """Node and path -> what `certificates` tells of it."""
+    """Node and path -> its entry in the output of `certificates`."""
     return {(each["node"], each["path"]): each for each in command.json("certificates", "--ssh")["certificates"]}
 
 
-def end_all_certificates(site):
-    """All that kubeadm issued, the kubelets' and the operator's have ended."""
+def expire_all_certificates(site):
+    """Expire every certificate that kubeadm issued, and those of the kubelets and the user."""
     short = site.access.ssh(site.plane, _SHORT)
     for node in site.planes:
         site.access.ssh(node, f"cat > /root/short.yaml <<'END'\n{short}\nEND\n")
@@ -83,7 +83,7 @@ def end_all_certificates(site):
 
 
 def power_cycle(site):
-    """Nothing lives on with what it has read before."""
+    """Reboot all hosts, so that no process keeps a certificate in memory."""
     for node in (*site.planes, *site.workers):
         lab("power", node, "cycle")
     for node in (*site.planes, *site.workers):
@@ -92,7 +92,7 @@ def power_cycle(site):
 
 
 def runs_a_new_pod(site):
-    """Controller manager, scheduler, a worker's kubelet and the way from the API server to it all work."""
+    """Whether the controller manager, the scheduler, a worker's kubelet and the API server's route to it work."""
     name = f"job-{time.time_ns()}"
     site.real.kubectl("create", "job", name, f"--image={images.TEST_IMAGE}", "--", "/bin/busybox", "echo", "works")
     site.real.kubectl("wait", "--for=condition=Complete", f"job/{name}", "--timeout=120s")
@@ -100,7 +100,7 @@ def runs_a_new_pod(site):
 
 
 def status_for(kubeconfig, *, token=""):
-    """What the API answers to these credentials, whatever the server's certificate is."""
+    """The HTTP status for these credentials. The server's certificate is not verified."""
     api = Api(kubeconfig)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if token else api.tls
     tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
@@ -187,7 +187,7 @@ def pod_answers(site, node):
 
 @contextmanager
 def asked(site, what):
-    """Client -> its answers meanwhile, which are there at the end. The pods have to run."""
+    """Client -> its responses during the block, filled in at the end. The pods have to be running."""
     found, began = {}, time.time()
     with Person(site) as person:
         yield found

@@ -1,7 +1,7 @@
 """A shop for `cluster stop` and `cluster start`: a database on a volume, a queue before it, and a customer who counts.
 
 The database confirms a write when it is on the disk. The queue confirms from memory, and hands all to the database when
-it is told to end. Each pod notes in a file of its node when it starts and when it has ended.
+it is terminated. Each pod logs its start and its end to a file on its node.
 """
 
 import http.client

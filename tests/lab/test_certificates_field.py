@@ -96,9 +96,9 @@ def dated_tomorrow(site):
     """Return the cluster's CA as a host with a fast clock would have created it."""
     old = certificate(site, site.plane, f"{PKI}/ca.crt")
     key = serialization.load_pem_private_key(site.access.ssh(site.plane, f"cat {PKI}/ca.key").encode(), None)
-    begins = datetime.now(UTC) + timedelta(days=1)
+    valid_from = datetime.now(UTC) + timedelta(days=1)
     builder = x509.CertificateBuilder(
-        old.issuer, old.subject, key.public_key(), 1, begins, old.not_valid_after_utc, list(old.extensions)
+        old.issuer, old.subject, key.public_key(), 1, valid_from, old.not_valid_after_utc, list(old.extensions)
     )
     return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
 
@@ -174,13 +174,13 @@ class TestOneCluster:
             site.access.ssh(node, f"cat > {PKI}/ca.crt <<'END'\n{future}END\n")
         certifying.power_cycle(site)
 
-        check = site.command("certificates", "--check", "1d", "--ssh", code=20).stderr
+        check = site.command("certificates", "--expires-within", "1d", "--ssh", code=20).stderr
         refusal = site.command(*RENEW, code=20).stderr
         run(site, *REPLACE)
 
         assert "certificates replace-ca" in check
         assert "certificates replace-ca" in refusal
-        site.command("certificates", "--check", "1d", "--ssh")
+        site.command("certificates", "--expires-within", "1d", "--ssh")
         assert runs_a_new_pod(site)
 
 

@@ -1,6 +1,6 @@
-"""`cluster stop` and `cluster start` on real nodes, and beside them `poweroff` on all hosts at once.
+"""`cluster stop` and `cluster start` on real nodes, compared with `poweroff` on all hosts at once.
 
-`pytest -s` prints the figures of docs/how-to/cluster.md.
+`pytest -s` prints the figures for docs/reference/measurements.md.
 """
 
 import json
@@ -68,7 +68,7 @@ def hosts_of(site):
 
 
 def stay_off(site):
-    """Docker starts a node again that has ended, which makes its reboot. These are to power off."""
+    """Docker restarts a node that has exited, which is how it reboots. These nodes must stay off."""
     cluster.daemon().run("update", "--restart=no", *(host.name for host in hosts_of(site)))
 
 
@@ -104,7 +104,7 @@ def writes(site, shop, outage):
     }
 
 
-def test_five_hosts_go_off_and_a_colleague_starts_them_beside_poweroff_on_all_at_once(tmp_path):
+def test_five_hosts_stop_and_start_from_another_machine_compared_with_plain_poweroff(tmp_path):
     with own_cluster("power-five", tmp_path, shape=Shape(3, 2)) as site, namespaces(site.real, "shop") as places:
         shop, office, _ = places
         open_shop(*places, *site.workers)
@@ -122,7 +122,7 @@ def test_five_hosts_go_off_and_a_colleague_starts_them_beside_poweroff_on_all_at
             until_off(site)
             first = site.access.control_planes()[2]
             power_on(site, [first])
-            process = colleague.start(*START, "--node", first.name, "-o", "json")
+            process = colleague.start(*START, "--via", first.name, "-o", "json")
             until("it to ask for the hosts", lambda: "power on" in colleague.stderr or process.poll() is not None)
             power_on(site, reversed(hosts))
             began = time.monotonic()
@@ -198,8 +198,8 @@ def test_stops_are_killed_a_webhook_is_down_and_a_host_returns_late(tmp_path):
         before = as_it_is(site.real)
 
         killed_in(site, STOP, "power.delete")
-        assert "was stopped with the cluster: orchestrator cluster start" in site.command("status").stdout
-        assert "as before: 10 of 10" in site.command("release", "last", "--yes", timeout_s=300).stdout
+        assert "orchestrator cluster start" in site.command("status").stdout
+        assert "10 of 10" in site.command("undo", "last", "--yes", timeout_s=300).stdout
         assert before == as_it_is(site.real)
 
         shop.create(unreachable_webhook(shop.name))
@@ -210,8 +210,8 @@ def test_stops_are_killed_a_webhook_is_down_and_a_host_returns_late(tmp_path):
         assert "volume-subpaths" not in site.access.ssh(worker.name, "cat /proc/1/mounts")
 
         cluster.power(worker, site.real.cluster, "off")
-        assert f"--without {worker.name}" in site.command(*START, "--timeout", "1s", code=11).stderr
-        killed_in(site, (*START, "--without", worker.name), "power.admit")
+        assert f"--skip-node {worker.name}" in site.command(*START, "--timeout", "1s", code=11).stderr
+        killed_in(site, (*START, "--skip-node", worker.name), "power.admit")
         power_on(site, [worker])
         started = site.command(*START, "--stage-timeout", "5s", timeout_s=600)
         progress.say(started.stderr + started.stdout)
@@ -224,7 +224,7 @@ def test_stops_are_killed_a_webhook_is_down_and_a_host_returns_late(tmp_path):
         assert site.command.json(*START)["run"] is None
 
 
-def test_services_stop_and_start_with_a_control_plane_that_is_no_node_and_etcd_on_a_host_of_its_own(tmp_path):
+def test_services_stop_and_start_on_hosts_that_are_not_nodes(tmp_path):
     form = {"scratch": "hard-way", "own_etcd_hosts": 1, "packages": "none"}
     with (
         own_cluster("power-units", tmp_path, shape=Shape(1, 1), **form) as site,
@@ -239,7 +239,7 @@ def test_services_stop_and_start_with_a_control_plane_that_is_no_node_and_etcd_o
         until_off(site)
         power_on(site, hosts_of(site))
         running = [site.access.ssh(host.name, "pgrep -l '^(kube|etcd)' || true") for host in hosts_of(site)]
-        started = colleague(*START, "--node", site.plane, "-o", "json", timeout_s=600)
+        started = colleague(*START, "--via", site.plane, "-o", "json", timeout_s=600)
         progress.say(started.stderr)
 
         assert running == ["", "", ""]

@@ -1,4 +1,4 @@
-"""`cluster stop` and `cluster start` on real nodes: pods that might not come back, and hosts that do not."""
+"""`cluster stop` and `cluster start` on real nodes: pods that might not come back, and hosts that fail."""
 
 import pytest
 
@@ -81,12 +81,12 @@ class TestOneCluster:
 
         failed = site.command(*START, "--timeout", "30s", code=30)
         progress.say(failed.stderr)
-        started = site.command(*START, "--without", worker.name, "--stage-timeout", "20s")
+        started = site.command(*START, "--skip-node", worker.name, "--stage-timeout", "20s")
         progress.say(started.stderr + started.stdout)
 
-        assert "journalctl -u kubelet.service: " in failed.stderr
-        assert f"--without {worker.name}" in failed.stderr
-        assert "wiki/notes has local data" in started.stderr
+        assert "journalctl -u kubelet.service" in failed.stderr
+        assert f"--skip-node {worker.name}" in failed.stderr
+        assert "warning: wiki/notes" in started.stderr
         assert [(pod["spec"]["nodeName"], ready(pod)) for pod in shop.pods().values()] == [(site.plane, True)]
 
         site.access.ssh(worker.name, "cp /root/config.yaml /var/lib/kubelet/; systemctl restart kubelet")

@@ -1,4 +1,4 @@
-"""What the tests of `renew` and `replace-ca` look at in a `PkiCluster`."""
+"""Helpers and assertions for the tests of `renew` and `replace-ca` on a `PkiCluster`."""
 
 import shlex
 
@@ -9,7 +9,7 @@ RENEW, REPLACE = ("certificates", "renew", "--yes"), ("certificates", "replace-c
 
 
 def days_left(cluster, node, path):
-    return round((cluster.hosts[node].certificates(path)[0].ends - cluster.clock.wall()) / DAY_S)
+    return round((cluster.hosts[node].certificates(path)[0].expires - cluster.clock.wall()) / DAY_S)
 
 
 def restarts(cluster):
@@ -40,5 +40,5 @@ def files_of(cluster):
 
 
 def last_command(text):
-    """The words of the last command of this tool in a text, without the program."""
+    """The words of the last `orchestrator` command in a text, without the program name."""
     return shlex.split(text.rpartition("orchestrator ")[2].splitlines()[0])

@@ -14,7 +14,7 @@ pytest.register_assert_rewrite("tests.scenario.certificates.checks")
 
 @pytest.fixture
 def operate(tmp_path, monkeypatch, capsys):
-    """Returns the command line of somebody who has a copy of a cluster's admin.conf."""
+    """Returns the command line of a user who has a copy of the cluster's admin.conf."""
     path = tmp_path / "config"
     for name, value in {"KUBECONFIG": path, "XDG_STATE_HOME": tmp_path / "state", "HOME": tmp_path}.items():
         monkeypatch.setenv(name, str(value))

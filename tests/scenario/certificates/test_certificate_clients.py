@@ -1,4 +1,4 @@
-"""What `replace-ca` does to pods and other clients, and what it tells about them."""
+"""What `replace-ca` does to pods and other clients, and what it reports about them."""
 
 import pytest
 
@@ -52,9 +52,9 @@ def test_delete_emptydir_data_allows_only_that_loss(operate):
 
 
 def test_workloads_are_also_spared_after_the_ca_has_expired(operate):
-    cluster = with_workloads_in_doubt(days=(-400, -35), authority_days=(-3685, -35))
+    cluster = with_workloads_in_doubt(days=(-400, -35), ca_days=(-3685, -35))
 
-    result = operate(cluster)(*REPLACE, "--node", "cp-1").out
+    result = operate(cluster)(*REPLACE, "--via", "cp-1").out
 
     assert cluster.rollouts == [NETWORK, WEB]
     assert CACHE in result
@@ -96,7 +96,7 @@ def test_the_old_ca_is_not_taken_from_a_system_workload_unless_that_is_accepted(
 
     refusal = run(*REPLACE, code=20).err
     changes = list(cluster.changes)
-    result = run(*REPLACE, "--accept", "stale-pods").out
+    result = run(*REPLACE, "--accept", "StalePods").out
 
     assert (changes, cluster.rollouts) == ([], [plugin, WEB])
     assert listed in refusal
@@ -106,8 +106,8 @@ def test_the_old_ca_is_not_taken_from_a_system_workload_unless_that_is_accepted(
 
 @pytest.mark.parametrize("by_hand", [False, True])
 def test_after_the_ca_has_expired_the_hosts_are_repaired_and_no_rollout_begins_without_the_network(operate, by_hand):
-    cluster = with_network_in_doubt(days=(-400, -35), authority_days=(-3685, -35))
-    run, before, words = operate(cluster), files_of(cluster), (*REPLACE, "--node", "cp-1")
+    cluster = with_network_in_doubt(days=(-400, -35), ca_days=(-3685, -35))
+    run, before, words = operate(cluster), files_of(cluster), (*REPLACE, "--via", "cp-1")
 
     refusal = run(*words, code=20).err
     stopped_at = (cluster.hosts["cp-1"].serves(), list(cluster.rollouts))
@@ -158,7 +158,7 @@ def test_the_plan_names_copies_of_old_certificates_and_the_kubeconfigs_of_ci(ope
     cluster = PkiCluster(1)
     cluster.copies = {
         "monitoring/Secret/etcd-client": cluster.hosts["cp-1"].files[f"{PKI}/etcd/server.crt"],
-        "ci/ConfigMap/cluster-ca": cluster.authority.pem,
+        "ci/ConfigMap/cluster-ca": cluster.ca.pem,
         "shop/Secret/tls": Pair("shop.example", Pair("company")).pem,
     }
     run = operate(cluster)
@@ -173,7 +173,7 @@ def test_the_plan_names_copies_of_old_certificates_and_the_kubeconfigs_of_ci(ope
 
 def test_a_kubelet_with_server_tls_bootstrap_gets_a_serving_certificate_from_the_new_ca(operate):
     cluster, path = PkiCluster(1), f"{KUBELET}/kubelet-server-current.pem"
-    serving = Pair("system:node:node-1", cluster.authority, server=True)
+    serving = Pair("system:node:node-1", cluster.ca, server=True)
     cluster.hosts["node-1"].files[path] = serving.pem + serving.key
 
     operate(cluster)(*REPLACE)

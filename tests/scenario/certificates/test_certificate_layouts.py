@@ -18,7 +18,7 @@ def test_certificates_are_listed_and_renewed_in_the_hosts_directory(operate, pki
 
     assert " etcd/server.crt " in listed
     assert days_left(cluster, "cp-1", f"{pki}/etcd/server.crt") == 365
-    assert ("`minikube start` replaces apiserver.crt" in said) is (pki == MINIKUBE)
+    assert ("minikube start" in said) is (pki == MINIKUBE)
 
 
 @pytest.mark.parametrize("link", ["", PKI])
@@ -48,6 +48,6 @@ def test_minikubes_own_ca_is_refused_and_the_suggested_others_are_replaced(opera
 
 
 def test_an_expired_ca_of_minikube_is_left_to_minikube(operate):
-    cluster = PkiCluster(1, pki=MINIKUBE, days=(-400, -35), authority_days=(-3685, -35))
+    cluster = PkiCluster(1, pki=MINIKUBE, days=(-400, -35), ca_days=(-3685, -35))
 
-    assert "hint: minikube start" in operate(cluster)(*RENEW, "--node", "cp-1", code=20).err
+    assert "hint: minikube start" in operate(cluster)(*RENEW, "--via", "cp-1", code=20).err

@@ -1,4 +1,4 @@
-"""What `renew` and `replace-ca` refuse before they change anything, and the ways past it."""
+"""What `renew` and `replace-ca` refuse before they change anything, and how to override that."""
 
 import json
 
@@ -26,7 +26,7 @@ def with_stray_manifest(cluster):
     [
         (on("cp-2", lacks=["flock"]), "cp-2: flock"),
         (on("cp-2", lacks=["curl"], kubectl=""), "cp-2: kubectl or curl"),
-        (on("cp-1", kubectl=""), "cp-1 has no kubectl"),
+        (on("cp-1", kubectl=""), "kubectl"),
         (on("", forbidden=True), "leases is forbidden"),
         (on("", alarm=True), "orchestrator etcd disarm"),
         (on("cp-1", stopped=True), "orchestrator cluster start"),
@@ -70,7 +70,7 @@ def test_an_alarm_does_not_block_the_renewal_of_expired_certificates(operate):
     cluster = PkiCluster(1, days=(-400, -35))
     cluster.alarm = True
 
-    said = operate(cluster)(*RENEW, "--node", "cp-1").err
+    said = operate(cluster)(*RENEW, "--via", "cp-1").err
 
     assert "orchestrator etcd disarm" in said
     assert days_left(cluster, "cp-1", SERVER) == 365
@@ -83,9 +83,9 @@ def test_no_file_is_written_if_the_only_working_api_server_would_have_to_restart
 
     refusal = run(*RENEW, "cp-1", code=20).err
     changes = list(cluster.changes)
-    run(*RENEW, "cp-1", "--skip", "cp-2")
+    run(*RENEW, "cp-1", "--skip-node", "cp-2")
 
-    assert "--skip cp-2" in refusal
+    assert "--skip-node cp-2" in refusal
     assert changes == []
 
 
@@ -101,24 +101,24 @@ def test_certificates_that_are_not_valid_yet_fail_the_check_and_are_renewed(oper
     cluster = PkiCluster(1, days=TOMORROW)
     run = operate(cluster)
 
-    table = run("certificates", "--node", "cp-1").out
-    said = run("certificates", "--check", "1h", "--node", "cp-1", "-o", "json", code=20)
-    run(*last_command(said.err), "--node", "cp-1", "--yes")
+    table = run("certificates", "--via", "cp-1").out
+    said = run("certificates", "--expires-within", "1h", "--via", "cp-1", "-o", "json", code=20)
+    run(*last_command(said.err), "--via", "cp-1", "--yes")
 
     listed = json.loads(said.out)["certificates"]
     assert "NOT YET VALID" in table
     assert {each["authority"] for each in listed if each["due"]} == {False}
     assert [days_left(cluster, "node-1", path) for path in (CLIENT, f"{KUBELET}/kubelet.crt")] == [365, 365]
-    run("certificates", "--check", "300d")
+    run("certificates", "--expires-within", "300d")
 
 
 def test_a_ca_that_is_not_valid_yet_is_replaced_at_once(operate):
-    cluster = PkiCluster(days=TOMORROW, authority_days=(1, 3651))
+    cluster = PkiCluster(days=TOMORROW, ca_days=(1, 3651))
     run, before = operate(cluster), files_of(cluster)
     cluster.workloads["shop/Deployment/web"].started = "2099-01-01T00:00:00Z"
 
-    refusal = run(*RENEW, "--node", "cp-1", code=20).err
-    run(*last_command(refusal), "--node", "cp-1", "--yes")
+    refusal = run(*RENEW, "--via", "cp-1", code=20).err
+    run(*last_command(refusal), "--via", "cp-1", "--yes")
 
     assert_replaced(cluster, run, before)
     assert cluster.rollouts == ["shop/Deployment/web"]

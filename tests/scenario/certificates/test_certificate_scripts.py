@@ -1,4 +1,4 @@
-"""The scripts that read and replace certificates, on a host that is a directory; and that `PkiHost` is like them."""
+"""The scripts that read and replace certificates, run on a directory. `PkiHost` has to match them."""
 
 import stat
 from dataclasses import replace
@@ -30,7 +30,7 @@ def with_unit(host, program, flags=""):
 
 
 def described(host):
-    """The answer, with the host's own paths."""
+    """The script's output, with the host's own paths."""
     text = queries.CERTIFICATES.script.replace("/root/.kube", "/etc/kubernetes/kube")
     answer = host.run(text.replace("/var/lib/rancher", "/etc/kubernetes/rancher")).stdout.decode()
     return answer.replace(str(host.root.parent / "root"), "").replace(str(host.root), "")
@@ -41,7 +41,7 @@ def with_input(host, name, lines, *words):
     host.run(f"exec < {feed}\n{script(queries.__file__, name)}", *words)
 
 
-def test_the_script_tells_what_the_fake_tells_and_prints_no_key(host):
+def test_the_script_matches_the_fake_and_prints_no_key(host):
     fake = PkiCluster(1).hosts["cp-1"]
     for path, content in fake.files.items():
         host.write(path, content.decode().replace("=/etc", f"={host.root}/etc"))
@@ -65,7 +65,7 @@ def test_the_files_of_a_service_are_found_through_its_settings_also_with_windows
     assert (file.path, file.first.name, file.users) == ("/etc/ssl/member.pem", "etcd-1", ("etcd",))
 
 
-def test_a_file_that_is_named_like_a_certificate_is_damaged_unless_it_has_a_public_key(host):
+def test_a_file_that_is_listed_like_a_certificate_is_damaged_unless_it_has_a_public_key(host):
     host.write(f"{PKI}/service-accounts.crt", "-----BEGIN PUBLIC KEY-----\n")
     host.write(f"{PKI}/apiserver.crt")
 
@@ -114,7 +114,7 @@ def test_a_stage_is_created_once_and_removed(host):
     assert [path.name for path in host.path("/etc/kubernetes").rglob("*")] == ["pki"]
 
 
-def test_a_host_with_certificates_behind_a_link_tells_both_paths(host, monkeypatch):
+def test_a_linked_certificate_directory_is_reported_with_both_paths(host, monkeypatch):
     fake = PkiCluster(1, pki="/etc/kubernetes/ssl", link=PKI).hosts["cp-1"]
     for path, content in fake.files.items():
         host.write(path, content.decode().replace("=/etc", f"={host.root}/etc"))

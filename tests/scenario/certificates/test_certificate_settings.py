@@ -46,7 +46,7 @@ def test_a_configuration_that_cannot_be_read_is_reported_and_does_not_block_a_re
     cluster = PkiCluster(1, days=days)
     cluster.configuration = text
 
-    said = operate(cluster)(*RENEW, "--node", "cp-1").err
+    said = operate(cluster)(*RENEW, "--via", "cp-1").err
 
     assert "kubeadm-config" in said
     assert days_left(cluster, "cp-1", SERVER) == 365

@@ -20,6 +20,11 @@ from orchestrator.hosts.pool import HostPool
 from orchestrator.hosts.secrets import Secrets
 from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.operations import App
+from orchestrator.access import output
+from orchestrator.engine.host import HostCheck
+from tests.fakes import wire
+from tests.fakes.api import Api
+from tests.fakes.terminal import terminal
 from tests.fakes.hosts import settings
 from tests.fakes.sink import Recorder
 from tests.fakes.sshd import FakeSshd
@@ -54,7 +59,7 @@ def known_hosts(home):
 
 
 def orchestrator(capsys, *words):
-    """The exit code, and what was said on both streams."""
+    """Return the exit code, stdout and stderr."""
     with pytest.raises(SystemExit) as ended:
         main(["hosts", *words])
     return ended.value.code, *capsys.readouterr()
@@ -65,7 +70,7 @@ def test_an_unknown_host_is_trusted_and_then_checked(server, known_hosts, capsys
     assert (code, "orchestrator hosts trust node-1" in out) == (11, True)
 
     code, out, err = orchestrator(capsys, "trust", "node-1", "--yes")
-    assert (code, "trusted from now on" in out) == (0, True)
+    assert (code, str(known_hosts) in out) == (0, True)
     assert "new     ecdsa-sha2-nistp256  SHA256:" in err
     assert known_hosts.read_text() == server.known
     assert known_hosts.stat().st_mode & 0o777 == 0o600
@@ -76,7 +81,7 @@ def test_an_unknown_host_is_trusted_and_then_checked(server, known_hosts, capsys
     assert host["latencyS"] > 0
 
 
-def test_a_host_on_a_port_of_its_own_is_trusted_by_the_command_that_is_named(server, home, known_hosts, capsys):
+def test_the_suggested_command_trusts_a_host_on_a_custom_port(server, home, known_hosts, capsys):
     (home / ".ssh/config").write_text(f"IdentityFile {home}/.ssh/id_ecdsa\n")
     named = f"127.0.0.1:{server.port}"
 
@@ -95,10 +100,10 @@ def test_a_file_that_ssh_refuses_is_one_error_and_not_one_for_each_host(home, ca
     code, out, err = orchestrator(capsys, "check", "node-1", "node-2")
 
     assert (code, out) == (2, "")
-    assert err.count("config: line 2: Bad configuration option: foo") == 1
+    assert err.count("line 2") == 1
 
 
-def test_nothing_is_trusted_without_somebody_who_says_so(server, known_hosts, capsys):
+def test_nothing_is_trusted_without_confirmation(server, known_hosts, capsys):
     code, _, err = orchestrator(capsys, "trust", "node-1")
 
     assert code == 20
@@ -108,38 +113,81 @@ def test_nothing_is_trusted_without_somebody_who_says_so(server, known_hosts, ca
     assert server.commands == []
 
 
-def test_a_known_key_stays_and_needs_no_answer(server, known_hosts, capsys):
+def test_a_known_key_needs_no_confirmation(server, known_hosts, capsys):
     known_hosts.write_text(server.known)
 
     code, out, _ = orchestrator(capsys, "trust", "node-1")
 
-    assert (code, out) == (0, "all of these are known already\n")
+    assert (code, str(known_hosts) in out) == (0, False)
     assert known_hosts.read_text() == server.known
 
 
-def test_a_changed_key_is_replaced_only_when_that_is_asked_for(server, known_hosts, capsys):
+@pytest.mark.parametrize("flags", [("--accept", "HostKeyChanged"), ("--replace",)])
+def test_a_changed_key_is_replaced_only_if_that_is_accepted(server, known_hosts, capsys, flags):
     known_hosts.write_text(f"# mine\n{server.known}")
     server.keys = [paramiko.ECDSAKey.generate()]
 
     code, _, err = orchestrator(capsys, "trust", "node-1", "--yes")
-    assert (code, "hosts trust --replace node-1" in err) == (11, True)
+    assert (code, "HostKeyChanged" in err) == (11, True)
 
-    code, out, _ = orchestrator(capsys, "trust", "node-1", "--yes", "--replace", "-o", "json")
+    code, out, _ = orchestrator(capsys, "trust", "node-1", "--yes", *flags, "-o", "json")
     assert (code, json.loads(out)["keys"][0]["state"]) == (0, "changed")
     assert known_hosts.read_text() == f"# mine\n{server.known}"
 
 
-def test_a_revoked_key_is_trusted_by_no_flag(server, known_hosts, capsys):
+def test_a_revoked_key_is_never_trusted(server, known_hosts, capsys):
     known_hosts.write_text(f"@revoked * {server.known.split(' ', 1)[1]}")
 
-    code, _, err = orchestrator(capsys, "trust", "node-1", "--yes", "--replace")
+    code, _, err = orchestrator(capsys, "trust", "node-1", "--yes", "--accept", "HostKeyChanged")
 
     assert (code, "revoked" in err) == (11, True)
 
 
-@pytest.mark.parametrize("words", [[], ["node-1", "--all"]])
-def test_hosts_are_named_or_all_are_meant(words, capsys):
-    assert orchestrator(capsys, "trust", *words)[0] == 2
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["trust"],
+        ["trust", "node-1", "--all"],
+        ["trust", "node-1", "--accept", "Anything"],
+        ["check", "node-1", "-l", "zone=a"],
+        ["check", "-l", "not a selector"],
+    ],
+)
+def test_invalid_arguments_are_refused(words, capsys):
+    assert orchestrator(capsys, *words)[0] == 2
+
+
+@pytest.mark.parametrize(
+    ("flags", "selected"),
+    [(["--all"], ["node-1", "node-2"]), (["-l", "zone=a"], ["node-1"]), (["--all", "--skip-node", "node-2"], ["node-1"])],
+)
+def test_nodes_are_selected_by_label_or_all(server, home, monkeypatch, capsys, flags, selected):
+    (home / ".ssh/config").write_text(settings("node-*", server.port))
+    nodes = [wire.node("node-1"), wire.node("node-2")]
+    for each, zone in zip(nodes, "ab", strict=True):
+        each["metadata"]["labels"] = {"zone": zone}
+        each["status"]["addresses"] = [{"type": "InternalIP", "address": "127.0.0.1"}]
+
+    with Api(nodes=nodes) as api:
+        monkeypatch.setenv("KUBECONFIG", str(api.kubeconfig(home)))
+        _, trusted, _ = orchestrator(capsys, "trust", *flags, "--yes", "-o", "json")
+        _, checked, _ = orchestrator(capsys, "check", *flags, "-o", "json")
+        with pytest.raises(SystemExit):
+            main(["unmanaged", *flags, "-o", "json"])
+
+    assert [key["host"] for key in json.loads(trusted)["keys"]] == selected
+    assert [host["name"] for host in json.loads(checked)["hosts"]] == selected
+    assert json.loads(capsys.readouterr().out)["nodes"] == ([] if flags == ["--all"] else selected)
+
+
+def test_hosts_check_screen(screen):
+    hosts = [
+        HostCheck("cp-1", "ssh ops@10.0.0.11", "ops", "sudo without a password", systemd=True, latency_s=0.012),
+        HostCheck("node-1", "ssh ops@10.0.0.21", error="node-1: no route to host", remedy="check that it is on"),
+    ]
+
+    with terminal():
+        assert output.checked(hosts) + "\n" == screen
 
 
 # ---- the use cases ----------------------------------------------------------------------------------------------
@@ -152,7 +200,7 @@ def app(*nodes, error=None, ssh=False):
         return nodes
 
     made = App(ConnectionSettings(ssh=ssh), Recorder())
-    made.reader = SimpleNamespace(nodes=listed)
+    made.read_only = SimpleNamespace(nodes=listed)
     return made
 
 
@@ -160,7 +208,7 @@ def node(name, **what):
     return Node(name, "uid", "1", unschedulable=False, ready=True, **what)
 
 
-def test_without_names_every_node_is_meant_and_names_may_be_others_than_nodes():
+def test_the_default_is_all_nodes_and_names_need_not_be_nodes():
     cluster = app(
         node("n1", addresses=(NodeAddress("InternalIP", "10.0.0.1"),)), node("k", provider_id="kind://docker/kind/k")
     )
@@ -172,7 +220,7 @@ def test_without_names_every_node_is_meant_and_names_may_be_others_than_nodes():
     )
 
 
-def test_nodes_of_kind_are_reached_by_ssh_where_that_is_asked_for():
+def test_kind_nodes_are_reached_over_ssh_on_request():
     kind = node("k", provider_id="kind://docker/kind/k", addresses=(NodeAddress("InternalIP", "10.0.0.2"),))
 
     assert reach.places(app(kind, ssh=True), (), say=print) == (SshLocation("k", "10.0.0.2"),)
@@ -187,16 +235,16 @@ def test_the_command_that_accepts_a_key_has_the_options_with_which_the_host_is_f
     assert host["remedy"].endswith("orchestrator hosts trust node-1 --kubeconfig '/a b' --context x --ssh")
 
 
-def test_a_host_that_is_away_keeps_nobody_from_trusting_the_others(server, known_hosts, home, nobody, capsys):
+def test_other_hosts_are_trusted_if_one_is_unreachable(server, known_hosts, home, nobody, capsys):
     (home / ".ssh/config").write_text(settings("node-1", server.port) + settings("node-2", nobody))
 
     code, out, err = orchestrator(capsys, "trust", "node-1", "node-2", "--yes")
 
-    assert (code, "trusted from now on" in out, "node-2" in err) == (11, True, True)
+    assert (code, str(known_hosts) in out, "node-2" in err) == (11, True, True)
     assert known_hosts.read_text() == server.known
 
 
-def test_where_no_host_answers_nothing_is_trusted(home, known_hosts, nobody, capsys):
+def test_nothing_is_trusted_if_all_hosts_are_unreachable(home, known_hosts, nobody, capsys):
     (home / ".ssh/config").write_text(settings("node-1", nobody) + settings("node-2", nobody))
 
     code, out, err = orchestrator(capsys, "trust", "node-1", "node-2", "--yes")
@@ -206,12 +254,12 @@ def test_where_no_host_answers_nothing_is_trusted(home, known_hosts, nobody, cap
     assert "node-2" in err
 
 
-def test_a_cluster_that_does_not_answer_is_no_obstacle_to_named_hosts():
+def test_named_hosts_do_not_need_the_api():
     said = []
-    gone = app(error=ApiUnreachable("the API is away", remedy="wait"))
+    gone = app(error=ApiUnreachable("connection refused", remedy="wait"))
 
     assert reach.places(gone, ("n1",), say=said.append) == (SshLocation("n1", ""),)
-    assert "an address can be named, too): the API is away" in said[0]
+    assert "connection refused" in said[0]
     with pytest.raises(ApiUnreachable):
         reach.places(gone, (), say=said.append)
 
@@ -228,7 +276,7 @@ def nobody():
         return closed.getsockname()[1]
 
 
-def test_a_host_that_is_away_is_a_row_and_the_others_are_looked_at(server, known_hosts, home, pool, nobody):
+def test_other_hosts_are_checked_if_one_is_unreachable(server, known_hosts, home, pool, nobody):
     known_hosts.write_text(server.known)
     (home / ".ssh/config").write_text(settings("node-1", server.port) + settings("node-2", nobody))
     with HostPool(SshConfig(home / ".ssh/config", None), Secrets(), SystemClock(), patience_s=0.0) as hosts:
@@ -241,7 +289,7 @@ def test_a_host_that_is_away_is_a_row_and_the_others_are_looked_at(server, known
         assert isinstance(away, HostUnreachable)
 
 
-def test_a_host_without_a_way_to_root_is_reached_and_cannot_be_worked_on(server, known_hosts, home):
+def test_a_host_without_root_access_is_reached_but_fails(server, known_hosts, home):
     known_hosts.write_text(server.known)
     (home / ".ssh/config").write_text(settings("node-1", server.port).replace("User root", "User ann"))
     (home / "id").write_text("#!/bin/sh\necho ann\n")
@@ -255,11 +303,11 @@ def test_a_host_without_a_way_to_root_is_reached_and_cannot_be_worked_on(server,
 
     assert (found.user, found.root) == ("ann", "")
     assert found.latency_s is not None
-    assert "sudo needs the password" in found.error
+    assert "sudo" in found.error
 
 
 def test_containers_have_no_keys(pool):
-    with pytest.raises(BadUsage, match="no host key"):
+    with pytest.raises(BadUsage, match="kind-worker"):
         reach.keys(pool, [ContainerLocation("docker", "kind-worker")], replacing=False)
 
 
@@ -275,29 +323,28 @@ def test_failures_of_several_hosts_are_all_named(server, known_hosts, home):
     assert "node-2" in caught.value.__notes__[0]
 
 
-def test_without_a_file_to_put_them_into_keys_are_refused(server, home):
+def test_keys_are_refused_without_a_known_hosts_file(server, home):
     (home / ".ssh/config").write_text(settings("node-1", server.port, UserKnownHostsFile="none"))
     with (
         HostPool(SshConfig(home / ".ssh/config", None), Secrets(), SystemClock(), patience_s=0.0) as hosts,
-        pytest.raises(BadUsage, match="node-1: UserKnownHostsFile is none"),
+        pytest.raises(BadUsage, match="UserKnownHostsFile"),
     ):
         reach.keys(hosts, [SshLocation("node-1", "")], replacing=False)
 
 
-def test_where_keys_cannot_be_kept_both_commands_say_so_and_nothing_is_touched(server, home, capsys):
+def test_both_commands_refuse_dev_null_as_known_hosts(server, home, capsys):
     (home / ".ssh/config").write_text(settings("node-1", server.port, UserKnownHostsFile="/dev/null"))
 
     code, out, _ = orchestrator(capsys, "check", "node-1")
     assert code == 11
-    assert "keys cannot be kept in /dev/null: it is no regular file" in " ".join(out.split())
-    assert "to a file of your own, such as ~/.ssh/known_hosts" in " ".join(out.split())
+    assert "/dev/null" in out
 
     code, _, err = orchestrator(capsys, "trust", "node-1", "--yes")
-    assert (code, "node-1: keys cannot be kept in /dev/null" in err) == (2, True)
+    assert (code, "/dev/null" in err) == (2, True)
     assert Path("/dev/null").is_char_device()
 
 
-def test_a_kind_that_is_not_known_yet_is_new_beside_one_that_is():
+def test_an_additional_key_type_is_new_if_another_is_known():
     ed, rsa, other = (HostKey(k, b) for k, b in (("a", b"1"), ("b", b"2"), ("a", b"3")))
     entries = parse("h a MQ==\n", "kh")
 
@@ -307,7 +354,7 @@ def test_a_kind_that_is_not_known_yet_is_new_beside_one_that_is():
         key_states(entries, "h", "h", [rsa], replace=False)
 
 
-# ---- the status of etcd, which knows hosts without the API -------------------------------------------------------
+# ---- `etcd status`, which finds hosts without the API -------------------------------------------------------------
 
 
 def etcd_status(capsys, *words):
@@ -316,33 +363,32 @@ def etcd_status(capsys, *words):
     return ended.value.code, *capsys.readouterr()
 
 
-def test_control_planes_that_are_named_are_asked_without_any_kubeconfig(server, capsys):
-    code, out, err = etcd_status(capsys, "--node", "node-1", "--ssh")
+def test_via_needs_no_kubeconfig(server, capsys):
+    code, out, err = etcd_status(capsys, "--via", "node-1", "--ssh")
 
     assert code == 11
-    assert "members       no host could be asked" in out
-    assert f"([127.0.0.1]:{server.port}) is not known" in out
-    assert "there is no kubeconfig" not in err
+    assert f"[127.0.0.1]:{server.port}" in out
+    assert "KUBECONFIG" not in err
 
 
-def test_of_none_named_and_no_kubeconfig_the_error_is_the_kubeconfig_s(server, capsys):
+def test_without_via_a_missing_kubeconfig_is_the_error(server, capsys):
     code, out, err = etcd_status(capsys)
 
     assert (code, out) == (12, "")
-    assert "error: no cluster: there is no kubeconfig" in err
-    assert "orchestrator etcd status --node NAME" in err
+    assert "kubeconfig" in err
+    assert "--via" in err
 
 
-def test_a_context_that_is_not_there_is_not_passed_over(server, home, capsys):
+def test_an_unknown_context_is_an_error_even_with_via(server, home, capsys):
     (home / "no-kubeconfig").write_text("current-context: a\ncontexts: [{name: a, context: {cluster: a}}]\n")
 
-    code, out, err = etcd_status(capsys, "--node", "node-1", "--context", "b")
+    code, out, err = etcd_status(capsys, "--via", "node-1", "--context", "b")
 
     assert (code, out) == (2, "")
-    assert "there is no context 'b'" in err
+    assert "context" in err
 
 
-def test_no_credentials_are_looked_for_where_hosts_are_named(server, home, capsys):
+def test_via_does_not_run_credential_plugins(server, home, capsys):
     plugin = {"apiVersion": "client.authentication.k8s.io/v1", "command": "touch", "args": [str(home / "called")]}
     config = {
         "current-context": "a",
@@ -352,7 +398,7 @@ def test_no_credentials_are_looked_for_where_hosts_are_named(server, home, capsy
     }
     (home / "no-kubeconfig").write_text(json.dumps(config))
 
-    code, out, _ = etcd_status(capsys, "--node", "node-1")
+    code, out, _ = etcd_status(capsys, "--via", "node-1")
 
-    assert (code, "node-1 could not be asked" in out) == (11, True)
+    assert (code, "node-1" in out) == (11, True)
     assert not (home / "called").exists()

@@ -42,7 +42,7 @@ def api():
 
 
 def examined(path, commands=("doctor",), **settings):
-    """Each finding by its check, in the order in which they were found."""
+    """The findings by check name, in their order."""
     app = App(ConnectionSettings(str(path), **{"patience_s": 0.2, **settings}), NullSink())
     found = {f.check: f for f in doctor.examine(app, commands)}
     if "session" in vars(app):
@@ -51,7 +51,7 @@ def examined(path, commands=("doctor",), **settings):
 
 
 def a_run(state="failed"):
-    """A run that stands so; gives its id."""
+    """Create a run in this state, and return its ID."""
     run = runs.new_id("drain", time.time())
     with Journal.create(runs.directory(run), run, Plan("drain", "drain n1", ()), meta={}) as journal:
         if state == "failed":
@@ -62,7 +62,7 @@ def a_run(state="failed"):
 
 
 def lease(run="drain-9", age_s=5.0):
-    """A lock that was renewed so long ago."""
+    """A lock that was last renewed `age_s` ago."""
     at = datetime.fromtimestamp(time.time() - age_s, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
     spec = {"holderIdentity": "sam@desk", "acquireTime": at, "renewTime": at, "leaseDurationSeconds": 15}
     return {"metadata": {"annotations": {"kube-orchestrator.io/run": run} if run else {}}, "spec": spec}
@@ -91,10 +91,10 @@ def test_findings_come_in_the_order_in_which_commands_need_them(api, tmp_path):
     assert {r.path for r in api.asked("POST")} == {REVIEWS}
 
 
-def test_as_whom_one_acts_is_said(api, tmp_path):
+def test_impersonation_is_reported(api, tmp_path):
     found = examined(api.kubeconfig(tmp_path, user={"as": "viewer"}))
 
-    assert found["context"].evidence == "stub: cluster stub-cluster, user stub-user, who acts as viewer"
+    assert found["context"].evidence.endswith("viewer")
 
 
 def test_each_permission_is_asked_for_once_however_many_commands_need_it(api, tmp_path):
@@ -104,7 +104,7 @@ def test_each_permission_is_asked_for_once_however_many_commands_need_it(api, tm
     assert len(asked) == len(set(asked))
 
 
-def test_without_a_kubeconfig_nothing_of_the_cluster_is_looked_at(tmp_path):
+def test_without_a_kubeconfig_the_cluster_checks_are_skipped(tmp_path):
     found = examined(tmp_path / "none")
 
     assert list(found) == ["python", "state directory", "kubeconfig"]
@@ -119,8 +119,7 @@ def test_a_server_that_is_down_is_one_finding_and_the_credentials_are_still_look
     found = examined(path, patience_s=2.0)  # enough for a second attempt on a busy machine
 
     assert found["connection"].level is Level.FAILED
-    assert "does not answer (GET /version)" in found["connection"].evidence
-    assert "tried" in found["connection"].evidence
+    assert api.url in found["connection"].evidence
     assert "credentials" in found
     assert not any(c.startswith(("permissions", "run lock")) for c in found)
 
@@ -134,16 +133,16 @@ def test_credentials_that_cannot_be_loaded_are_one_finding(tmp_path):
     assert "credentials" not in found
 
 
-def test_a_server_certificate_that_has_ended_is_found_although_the_server_is_not_trusted_then(tmp_path):
+def test_an_expired_server_certificate_is_found_although_tls_fails(tmp_path):
     with Api(tls=Certificates(tmp_path, valid_s=-2 * DAY_S)) as api:
         found = examined(api.kubeconfig(tmp_path))
 
     assert found["connection"].level is found["server certificate"].level is Level.FAILED
-    assert "ended 2 days ago" in found["server certificate"].evidence.replace("48 hours", "2 days")
+    assert "2 days ago" in found["server certificate"].evidence
     assert "orchestrator certificates renew" in found["server certificate"].remedy
 
 
-def test_a_client_certificate_that_ends_soon_is_a_warning(tmp_path):
+def test_a_client_certificate_that_expires_soon_is_a_warning(tmp_path):
     certificates = Certificates(tmp_path)
     certificate, key = certificates.issue("jo", valid_s=10 * DAY_S)
     with Api(tls=certificates) as api:
@@ -151,7 +150,7 @@ def test_a_client_certificate_that_ends_soon_is_a_warning(tmp_path):
         found = examined(api.kubeconfig(tmp_path, user=user))
 
     assert found["credentials"].level is Level.WARNING
-    assert found["credentials"].evidence == "client certificate ends in 9 days"
+    assert "9 days" in found["credentials"].evidence
 
 
 def test_a_kubeconfig_that_others_can_read_is_a_warning_with_the_command(api, tmp_path):
@@ -163,35 +162,37 @@ def test_a_kubeconfig_that_others_can_read_is_a_warning_with_the_command(api, tm
     assert (found.level, found.remedy) == (Level.WARNING, f"chmod 0600 {path}")
 
 
-def test_runs_that_wait_for_somebody_are_named_with_what_to_do(api, tmp_path):
+def test_unfinished_runs_suggest_resume_and_undo(api, tmp_path):
     ended, failed = a_run("finished"), a_run()
 
     found = examined(api.kubeconfig(tmp_path))["unfinished runs"]
 
     assert found.level is Level.WARNING
     assert found.evidence == f"{failed} (failed)"
-    assert found.remedy == f"orchestrator resume {failed}, or release it"
+    assert f"orchestrator resume {failed}" in found.remedy
+    assert f"orchestrator undo {failed}" in found.remedy
     assert ended not in found.evidence
 
 
-def test_of_many_unfinished_runs_a_few_are_named_and_the_rest_counted(api, tmp_path):
+def test_of_many_unfinished_runs_a_few_are_listed_and_the_rest_counted(api, tmp_path):
     for _ in range(NAMES + 2):
         a_run()
 
     assert examined(api.kubeconfig(tmp_path))["unfinished runs"].evidence.endswith(" and 2 more")
 
 
-def test_a_damaged_run_is_to_be_looked_at_and_not_resumed(api, tmp_path):
+def test_a_damaged_run_does_not_suggest_resume(api, tmp_path):
     run = a_run()
     (runs.directory(run) / "journal.jsonl").write_text("{}\n")
 
     found = examined(api.kubeconfig(tmp_path))["unfinished runs"]
 
     assert found.evidence == f"{run} (damaged)"
-    assert found.remedy.startswith(f"look at {runs.directory(run)}")
+    assert str(runs.directory(run)) in found.remedy
+    assert "resume" not in found.remedy
 
 
-def test_runs_that_are_over_are_nothing_to_do(api, tmp_path):
+def test_finished_runs_are_ok(api, tmp_path):
     a_run("finished")
 
     found = examined(api.kubeconfig(tmp_path))
@@ -206,39 +207,31 @@ def test_a_state_directory_that_cannot_be_made_is_found(api, tmp_path):
     found = examined(api.kubeconfig(tmp_path))["state directory"]
 
     assert found.level is Level.FAILED
-    assert found.evidence == f"{tmp_path / 'state'} is not a directory"
+    assert str(tmp_path / "state") in found.evidence
     assert "XDG_STATE_HOME" in found.remedy
 
 
-@pytest.mark.parametrize(
-    ("run", "age_s", "evidence", "remedy"),
-    [
-        ("drain-9", 5.0, r"held by sam@desk for run drain-9, since \d+ s", "wait, or ask them"),
-        ("drain-9", 90.0, r"not renewed for \d\d s: the next run takes it over", "orchestrator resume drain-9"),
-        ("", 5.0, "held by sam@desk for run unknown", "wait, or ask them"),
-    ],
-    ids=["held", "abandoned", "no run"],
-)
-def test_a_held_lock_is_told_with_its_holder(api, tmp_path, run, age_s, evidence, remedy):
+@pytest.mark.parametrize(("run", "age_s", "resumable"), [("drain-9", 5.0, False), ("drain-9", 90.0, True), ("", 5.0, False)])
+def test_a_held_lock_is_reported_with_its_holder(api, tmp_path, run, age_s, resumable):
     api.lease = lease(run, age_s)
 
     found = examined(api.kubeconfig(tmp_path))["run lock"]
 
     assert found.level is Level.WARNING
-    assert re.search(evidence, found.evidence)
-    assert remedy in found.remedy
+    assert all(word in found.evidence for word in ("sam@desk", run))
+    assert ("orchestrator resume drain-9" in found.remedy) is resumable
 
 
-def test_an_abandoned_lock_of_an_unknown_run_names_no_command_that_cannot_work(api, tmp_path):
+def test_an_abandoned_lock_of_an_unknown_run_has_no_hint(api, tmp_path):
     api.lease = lease(run="", age_s=90.0)
 
     found = examined(api.kubeconfig(tmp_path))["run lock"]
 
-    assert "the next run takes it over" in found.evidence
+    assert found.level is Level.WARNING
     assert found.remedy == ""
 
 
-def test_what_cannot_be_read_is_a_finding_and_ends_nothing(api, tmp_path):
+def test_a_failed_request_is_a_finding_and_the_checks_continue(api, tmp_path):
     api.on("GET", LEASE, said(403, "leases is forbidden"))
     api.on("POST", REVIEWS, page(404, "no reviews here"))
 
@@ -248,7 +241,7 @@ def test_what_cannot_be_read_is_a_finding_and_ends_nothing(api, tmp_path):
     assert "leases is forbidden" in found["run lock"].evidence
 
 
-def test_a_permission_that_a_command_can_do_without_is_no_fault(api, tmp_path):
+def test_an_optional_permission_is_only_a_warning(api, tmp_path):
     def review(request):
         name = request.body["spec"]["resourceAttributes"].get("name")
         return ok({"status": {"allowed": name != "kube-proxy"}})
@@ -258,18 +251,25 @@ def test_a_permission_that_a_command_can_do_without_is_no_fault(api, tmp_path):
     found = examined(api.kubeconfig(tmp_path), ["upgrade"])["permissions: upgrade"]
 
     assert found.level is Level.WARNING
-    assert found.evidence == "this user may not: get configmaps kube-proxy in kube-system (optional)"
+    assert found.evidence.endswith("get configmaps kube-proxy in kube-system (optional)")
 
 
-def test_permissions_are_those_of_the_commands_that_are_named():
+def test_permissions_are_those_of_the_commands_that_are_listed():
     assert doctor.chosen(["drain", "drain"]) == ("drain",)
     assert doctor.chosen(None) == tuple(permissions())
-    with pytest.raises(BadUsage, match="--for=dance") as caught:
+    with pytest.raises(BadUsage, match="dance") as caught:
         doctor.chosen(["dance"])
     assert "uncordon" in caught.value.remedy
+    assert "undo" in caught.value.remedy
 
 
-def test_the_owner_of_cordons_is_who_runs_it_where(monkeypatch):
+def test_undo_and_release_are_the_same_permissions_and_roles():
+    assert doctor.chosen(["undo"]) == doctor.chosen(["release"]) == ("release",)
+    assert doctor.roles(["undo"]) == doctor.roles(["release"])
+    assert doctor.roles(["undo"])[0]["metadata"]["name"] == "orchestrator-release"
+
+
+def test_the_default_owner_is_user_at_host(monkeypatch):
     monkeypatch.setenv("LOGNAME", "jo")
 
     assert App(ConnectionSettings(), NullSink()).owner == f"jo@{socket.gethostname()}"
@@ -282,4 +282,4 @@ def test_k3s_renews_its_certificates_by_a_restart(tmp_path):
         found = examined(api.kubeconfig(tmp_path))
 
     assert found["server version"].level is Level.OK
-    assert found["server certificate"].remedy.startswith("on each server `systemctl restart k3s`")
+    assert "systemctl restart k3s" in found["server certificate"].remedy

@@ -89,7 +89,7 @@ def test_a_copy_depends_on_the_old_ca_unless_it_only_trusts_and_also_trusts_the_
         "a/Secret/client": Pair("client", old).pem + new.pem,
         "a/ConfigMap/only-old": old.pem,
         "a/ConfigMap/both": old.pem + new.pem,
-        "a/Secret/chain": Pair("server", new).pem + Pair("new", old, authority=True, key=new.private).pem,
+        "a/Secret/chain": Pair("server", new).pem + Pair("new", old, ca=True, key=new.private).pem,
         "kube-public/ConfigMap/cluster-info": old.pem,
     }
 

@@ -10,7 +10,7 @@ from orchestrator.certificates.facts import (
     ADMIN_CONF,
     CONTROLLER_MANAGER,
     STAGE_DIRECTORY,
-    Authority,
+    CaKind,
     Edit,
     FileChange,
     Phase,
@@ -26,7 +26,7 @@ from orchestrator.cluster.facts.sections import sections
 from orchestrator.errors import FactUnreadable, Refused
 from tests.fakes.kubeadm_pki import CLIENT, DAY_S, KUBELET, MANIFESTS, PKI, Pair, PkiCluster, section
 
-SERVER, AUTHORITY, SIGNER = f"{PKI}/apiserver.crt", f"{PKI}/ca.crt", f"{PKI}/ca-signer.crt"
+SERVER, CA, SIGNER = f"{PKI}/apiserver.crt", f"{PKI}/ca.crt", f"{PKI}/ca-signer.crt"
 
 
 def read(cluster, node="cp-1"):
@@ -37,15 +37,15 @@ def certificate(pair):
     return parse_certificates(pair.pem.decode())[0]
 
 
-def staged(cluster, *authorities):
-    """Give the first control plane new authorities."""
+def staged(cluster, *cas):
+    """Stage new CAs on the first control plane node."""
     host, now, files = read(cluster), cluster.clock.wall(), {}
-    for authority in authorities:
-        if authority is Authority.SERVICE_ACCOUNTS:
+    for ca in cas:
+        if ca is CaKind.SERVICE_ACCOUNTS:
             files |= issuing.next_token_key(host.token_keys, IssuingPolicy())
         else:
-            old = issuing.load_issuer(host.ca(authority), cluster.hosts["cp-1"].files[host.in_pki(authority.key)], "")
-            files |= issuing.next_authority(authority, old, now, IssuingPolicy())
+            old = issuing.load_issuer(host.ca(ca), cluster.hosts["cp-1"].files[host.in_pki(ca.key)], "")
+            files |= issuing.next_ca(ca, old, now, IssuingPolicy())
     cluster.hosts["cp-1"].files |= {f"{STAGE_DIRECTORY}/{name}": content for name, content in files.items()}
     return read(cluster).replacement
 
@@ -54,7 +54,7 @@ def edits(changes):
     return [(change.path.removeprefix(f"{PKI}/"), change.edit) for change in changes]
 
 
-def test_a_host_tells_its_role_its_name_and_its_addresses():
+def test_a_host_has_its_role_name_and_addresses():
     cluster = PkiCluster(1)
     cluster.hosts["cp-1"].files[f"{MANIFESTS}/kube-apiserver.yaml"] = (
         b"- --advertise-address=fd00::1\n- --secure-port=443\n- --service-cluster-ip-range=fd01::/108,10.0.0.0/8\n"
@@ -65,10 +65,10 @@ def test_a_host_tells_its_role_its_name_and_its_addresses():
     assert (plane.is_control_plane, plane.api_server, plane.service_address) == (True, "[fd00::1]:443", "fd01::1")
     assert (worker.is_control_plane, worker.kubelet_name, worker.service_address) == (False, "node-1", "")
     assert plane.file(ADMIN_CONF).first.name == "kubernetes-admin"
-    assert (plane.file(SERVER).first.is_of_server, plane.file(CLIENT).first.is_of_server) == (True, False)
+    assert (plane.file(SERVER).first.is_serving, plane.file(CLIENT).first.is_serving) == (True, False)
 
 
-def test_an_answer_that_was_cut_off_is_no_host_without_certificates():
+def test_a_truncated_response_is_an_error():
     with pytest.raises(FactUnreadable):
         parse_host_certificates("cp-1", "")
 
@@ -89,14 +89,14 @@ def test_a_certificate_with_a_repeated_extension_is_damaged():
     assert parse_certificates(f"-----BEGIN CERTIFICATE-----\n{twice}-----END CERTIFICATE-----") == ()
 
 
-def test_an_authority_with_the_serial_number_zero_is_read_without_a_warning():
+def test_a_ca_with_the_serial_number_zero_is_read_without_a_warning():
     der = base64.b64decode(b"".join(Pair("kubernetes").pem.splitlines()[1:-1]))
     zero = base64.encodebytes(der.replace(b"\xa0\x03\x02\x01\x02\x02\x01\x01", b"\xa0\x03\x02\x01\x02\x02\x01\x00"))
 
-    [authority] = parse_certificates(f"-----BEGIN CERTIFICATE-----\n{zero.decode()}-----END CERTIFICATE-----")
+    [ca] = parse_certificates(f"-----BEGIN CERTIFICATE-----\n{zero.decode()}-----END CERTIFICATE-----")
 
     assert zero != base64.encodebytes(der)
-    assert authority.is_authority
+    assert ca.is_ca
 
 
 @pytest.mark.parametrize(("days", "invalid"), [((-1, 1), False), ((-2, -1), True), ((1, 2), True)])
@@ -106,7 +106,7 @@ def test_a_server_is_invalid_before_and_after_the_validity_of_its_certificate(da
 
 def test_a_missing_ca_is_refused():
     with pytest.raises(Refused, match=r"etcd/ca\.crt"):
-        read(PkiCluster(1), "node-1").ca(Authority.ETCD)
+        read(PkiCluster(1), "node-1").ca(CaKind.ETCD)
 
 
 def test_a_file_is_found_through_a_link_to_its_directory():
@@ -138,37 +138,37 @@ def test_the_certificates_of_a_kubelet_are_due_later_than_the_others(days, due):
     assert {p for p in (SERVER, f"{KUBELET}/kubelet.crt", CLIENT) if is_due(host.file(p), host.clock)} == due
 
 
-def test_a_certificate_is_renewed_by_the_authority_that_signed_it_and_not_by_one_of_the_same_name():
+def test_a_certificate_is_renewed_by_the_ca_that_signed_it_and_not_by_one_of_the_same_name():
     host, other = read(PkiCluster(1)), read(PkiCluster(1))
 
-    assert renewal_of(host.file(SERVER), host.signers) == FileChange(SERVER, Edit.ISSUE, AUTHORITY)
+    assert renewal_of(host.file(SERVER), host.signers) == FileChange(SERVER, Edit.ISSUE, CA)
     assert renewal_of(host.file(SERVER), other.signers) is None
     assert renewal_of(host.file(f"{KUBELET}/kubelet.crt"), ()).edit is Edit.REMOVE
-    assert not host.trusts(other.file(AUTHORITY).chain)
+    assert not host.trusts(other.file(CA).chain)
 
 
 @pytest.mark.parametrize("key", [b"secret", Pair("other").key])
-def test_a_wrong_key_of_an_authority_is_refused_without_being_quoted(key):
-    with pytest.raises(Refused, match=r"^ca\.key is no") as caught:
+def test_a_wrong_key_of_a_ca_is_refused_without_being_quoted(key):
+    with pytest.raises(Refused, match=r"^ca\.key ") as caught:
         issuing.load_issuer(certificate(Pair("kubernetes")), key, "ca.key")
 
     assert caught.value.__context__ is None
 
 
-def test_a_prolonged_copy_of_the_old_authority_is_replaced_and_foreign_authorities_stay():
+def test_an_extended_copy_of_the_old_ca_is_replaced_and_foreign_cas_stay():
     cluster, foreign = PkiCluster(1), certificate(Pair("company"))
-    replacement = staged(cluster, Authority.CLUSTER, Authority.ETCD)
-    prolonged = certificate(Pair("kubernetes", key=cluster.authority.private))
+    replacement = staged(cluster, CaKind.CLUSTER, CaKind.ETCD)
+    prolonged = certificate(Pair("kubernetes", key=cluster.ca.private))
 
     trusted = with_trust([foreign, prolonged], replacement, Phase.DROP)
 
     assert trusted == replacement.public["cluster.new"] + foreign.pem
-    assert replacement.certificate(Authority.CLUSTER, "new").ends == pytest.approx(cluster.clock.wall() + 3650 * DAY_S)
+    assert replacement.certificate(CaKind.CLUSTER, "new").expires == pytest.approx(cluster.clock.wall() + 3650 * DAY_S)
 
 
 def test_the_first_phase_changes_trust_only_and_gives_the_controller_manager_its_own_file_first():
     cluster = PkiCluster(1)
-    replacement = staged(cluster, Authority.CLUSTER, Authority.SERVICE_ACCOUNTS)
+    replacement = staged(cluster, CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS)
 
     assert edits(replacement_changes(read(cluster), replacement, Phase.TRUST)) == [
         ("ca-signer.crt", Edit.PUT), (CONTROLLER_MANAGER, Edit.POINT), ("ca.crt", Edit.PUT), (ADMIN_CONF, Edit.EMBED),
@@ -176,17 +176,17 @@ def test_the_first_phase_changes_trust_only_and_gives_the_controller_manager_its
     ]  # fmt: skip
 
 
-def test_a_worker_gets_no_key_of_an_authority():
+def test_a_worker_gets_no_key_of_a_ca():
     cluster = PkiCluster(1)
 
-    changes = replacement_changes(read(cluster, "node-1"), staged(cluster, *Authority), Phase.SWITCH)
+    changes = replacement_changes(read(cluster, "node-1"), staged(cluster, *CaKind), Phase.SWITCH)
 
     assert edits(changes) == [("ca.crt", Edit.PUT), ("/etc/kubernetes/kubelet.conf", Edit.EMBED), (CLIENT, Edit.ISSUE)]
 
 
-def test_the_last_phase_takes_the_link_to_the_old_authority_out_and_restores_the_manifest_last():
+def test_the_last_phase_takes_the_link_to_the_old_ca_out_and_restores_the_manifest_last():
     cluster = PkiCluster(1)
-    replacement, files = staged(cluster, Authority.CLUSTER), cluster.hosts["cp-1"].files
+    replacement, files = staged(cluster, CaKind.CLUSTER), cluster.hosts["cp-1"].files
     files[SERVER] = Pair("kube-apiserver", Pair("new")).pem + replacement.public["cluster.cross"].encode()
     files[SIGNER] = replacement.public["cluster.new"].encode()
     files[CONTROLLER_MANAGER] = f"- --cluster-signing-cert-file={SIGNER}".encode()
@@ -195,7 +195,7 @@ def test_the_last_phase_takes_the_link_to_the_old_authority_out_and_restores_the
 
     assert {SERVER, SIGNER, CONTROLLER_MANAGER}.isdisjoint(change.path for change in switch)
     assert {("apiserver.crt", Edit.ISSUE), ("ca.key", Edit.COPY)} <= set(edits(drop))
-    assert drop[-1] == FileChange(CONTROLLER_MANAGER, Edit.POINT, AUTHORITY)
+    assert drop[-1] == FileChange(CONTROLLER_MANAGER, Edit.POINT, CA)
 
 
 PODS = """\

@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.certificates.cluster_steps import AwaitHeartbeatsParams, RestartPodsParams
-from orchestrator.certificates.facts import Authority, Phase
-from orchestrator.certificates.plan import Rollout, phases_left, renew, replace_authorities
+from orchestrator.certificates.facts import CaKind, Phase
+from orchestrator.certificates.plan import Rollout, phases_left, renew, replace_cas
 from orchestrator.certificates.steps import (
     FinishReplacementParams,
     Renewal,
@@ -47,7 +47,7 @@ def test_a_renewal_leaves_the_leader_of_etcd_running():
 def test_the_leader_of_etcd_changes_twice_in_a_replacement():
     rollout = replace(ROLLOUT, servers={"a": "a:1", "b": "b:1", "c": "c:1"}, workers=(), leader="c")
 
-    plan = replace_authorities(rollout, tuple(Authority), tuple(Phase), PODS, create=True)
+    plan = replace_cas(rollout, tuple(CaKind), tuple(Phase), PODS, create=True)
 
     stopped = [step.node for step in plan.steps_of(RestartReadersParams) if not step.params.spare_etcd]
     assert stopped == ["a", "b", "c", "b", "c", "a"]
@@ -84,8 +84,8 @@ def test_a_replacement_continues_with_the_phase_that_began_last(began, at_once, 
     assert " ".join(phases_left(began, at_once=at_once, keep_old=keep_old)) == left
 
 
-def test_the_operator_keeps_the_old_certificate_until_the_new_authority_is_trusted():
-    plan = replace_authorities(ROLLOUT, tuple(Authority), tuple(Phase), PODS, create=True)
+def test_the_operator_keeps_the_old_certificate_until_the_new_ca_is_trusted():
+    plan = replace_cas(ROLLOUT, tuple(CaKind), tuple(Phase), PODS, create=True)
 
     assert [step.params.fingerprint for step in plan.steps_of(UpdateKubeconfigParams)] == ["", "f", "f"]
     assert "publish begin begin tokens pods begin" in actions(plan)
@@ -93,14 +93,14 @@ def test_the_operator_keeps_the_old_certificate_until_the_new_authority_is_trust
 
 
 def test_the_stage_stays_while_nodes_may_be_unknown():
-    plan = replace_authorities(ROLLOUT, tuple(Authority), [Phase.DROP], PODS, create=True)
+    plan = replace_cas(ROLLOUT, tuple(CaKind), [Phase.DROP], PODS, create=True)
 
     assert actions(plan).replace(" host.tidy", "").endswith("gate publish")
 
 
-def test_a_new_authority_of_etcd_concerns_neither_workers_nor_pods():
+def test_a_new_etcd_ca_affects_neither_workers_nor_pods():
     rollout = replace(ROLLOUT, servers={"cp-1": "a:6443"})
 
-    plan = replace_authorities(rollout, [Authority.ETCD], [Phase.SWITCH, Phase.PODS], PODS, create=False)
+    plan = replace_cas(rollout, [CaKind.ETCD], [Phase.SWITCH, Phase.PODS], PODS, create=False)
 
     assert actions(plan) == "begin write restart gate publish begin host.tidy"

@@ -62,7 +62,7 @@ def test_the_stage_follows_from_what_the_cluster_says(of, facts, stage):
     assert staged(of, **facts).stage == stage
 
 
-def test_the_operators_word_about_an_application_wins_over_that_about_its_namespace():
+def test_a_stage_for_an_application_overrides_that_for_its_namespace():
     chosen = order.parse_stages(["shop=storage", " Shop/App=Databases"])
 
     assert staged(workload(), chosen=chosen).stage == "databases"
@@ -162,11 +162,11 @@ def test_ordinals_end_from_the_highest_and_start_from_the_lowest():
     ],
 )
 def test_an_application_is_waited_for_as_far_as_it_can_come_back(before, now, nodes, told):
-    [back] = order.comebacks([before], [pod(now)], [now], nodes)
+    [back] = order.application_states([before], [pod(now)], [now], nodes)
 
     assert str(back) == f"shop/app {told}"
-    assert back.whole == (told[0] == told[-1])
-    assert back.lacks_pods == (not back.whole)
+    assert back.is_ready == (told[0] == told[-1])
+    assert back.lacks_pods == (not back.is_ready)
 
 
 def test_without_a_record_all_desired_replicas_are_waited_for():
@@ -174,7 +174,7 @@ def test_without_a_record_all_desired_replicas_are_waited_for():
     replica_set = workload(controller=OwnerRef("Deployment", "web", "apps/v1", web.uid))
     workloads = [web, replica_set, workload("DaemonSet", "logs", wanted=3), workload("Job"), workload(wanted=0)]
 
-    assert [(each.name, len(each.ready_on)) for each in order.as_wanted(workloads, {"node-2"})] == [
+    assert [(each.name, len(each.ready_on)) for each in order.desired_applications(workloads, {"node-2"})] == [
         ("web", 3),
         ("logs", 2),
     ]

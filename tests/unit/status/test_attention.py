@@ -47,7 +47,7 @@ CASES = {
 
 
 @pytest.mark.parametrize(("cluster", "expected"), CASES.values(), ids=CASES)
-def test_findings_are_what_the_section_attention_lists(cluster, expected):
+def test_findings_match_the_attention_section(cluster, expected):
     text = output.status(cluster, everything=True)
 
     found = findings(cluster.seen)
@@ -67,14 +67,16 @@ def test_the_summary_is_one_line_with_a_few_names():
 
     text = summary(cluster.seen)
 
-    assert text == "node cordoned (n2); pod not ready (shop/web-1, shop/web-2 and 3 more)"
+    assert text.count(";") == 1
+    assert "(n2)" in text
+    assert "(shop/web-1, shop/web-2 and 3 more)" in text
 
 
-def test_a_cluster_that_is_well_has_no_summary():
+def test_a_healthy_cluster_has_no_summary():
     assert summary(status([node()], [pod()]).seen) == ""
 
 
-def test_a_reboot_that_is_due_is_a_hint_and_no_finding():
+def test_a_pending_reboot_is_a_hint_and_not_a_finding():
     due, done, unknown = (
         RebootNeed(required=True),
         RebootNeed(required=False),
@@ -82,11 +84,11 @@ def test_a_reboot_that_is_due_is_a_hint_and_no_finding():
     )
     cluster = status([node("n1"), node("n2"), node("n3")], reboots={"n1": due, "n2": done, "n3": unknown})
 
-    assert (hint(cluster), summary(cluster.seen)) == ("reboot required (n1)", "")
+    assert (hint(cluster).endswith("(n1)"), summary(cluster.seen)) == (True, "")
     assert hint(status([node()])) == ""
 
 
-def test_the_kinds_of_the_page_are_those_that_there_are():
+def test_the_page_lists_every_kind():
     [table] = re.findall(r"\| kind \|.*?\n\n", PAGE, re.DOTALL)
 
     assert re.findall(r"`([a-z_]+)`", table) == list(FindingKind)

@@ -16,7 +16,7 @@ from tests.fakes.statuses import NOW, node, pod, status
 PAGE = (Path(__file__).parents[3] / "docs" / "reference/status.md").read_text()
 DAY = 86400.0
 KNOWN = {
-    "serving_end": NOW + 30 * DAY,
+    "server_expires": NOW + 30 * DAY,
     "credentials": Credentials("client certificate", NOW + 7 * DAY),
     "backup": NewestBackup("prod-1", NOW - DAY),
     "reboots": {"n1": RebootNeed(required=True), "n2": RebootNeed(required=False), "n3": RebootNeed(required=None)},
@@ -74,7 +74,7 @@ def test_each_metric_has_its_help_and_type_once_before_its_values():
 @pytest.mark.parametrize(
     "credentials", [Credentials("none", None), Credentials("token", NOW + 60, renews=True)], ids=["none", "renewed"]
 )
-def test_what_is_not_known_or_does_not_end_is_left_out(credentials):
+def test_unknown_and_irrelevant_expiry_dates_are_omitted(credentials):
     text = render(status([node()], credentials=credentials))
 
     assert "expiration" not in text
@@ -85,7 +85,7 @@ def test_inside_a_pod_the_context_has_a_name():
     assert 'timestamp_seconds{context="in-cluster"}' in render(status(context=""))
 
 
-def test_the_metrics_of_the_page_are_those_that_are_written():
+def test_the_page_lists_every_metric():
     [table] = re.findall(r"\| metric \|.*?\n\n", PAGE, re.DOTALL)
 
     documented = {word for row in table.splitlines()[2:] for word in re.findall(r"`([a-z_]+)`", row.split(" | ")[0])}

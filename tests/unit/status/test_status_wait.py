@@ -3,6 +3,7 @@
 import pytest
 
 from orchestrator.errors import ApiForbidden, ApiUnreachable
+from orchestrator.status.attention import summary
 from orchestrator.status.wait import wait_until_clear
 from tests.fakes.sink import Recorder
 from tests.fakes.statuses import node, pod, status
@@ -11,11 +12,11 @@ from tests.fakes.time import FakeClock
 CLEAR = status([node()], [pod()])
 CORDONED = status([node(unschedulable=True)], [pod()])
 SICK = status([node()], [pod(ready=False)])
-AWAY = ApiUnreachable("the server does not answer", remedy="look")
+UNREACHABLE = ApiUnreachable("the server does not answer", remedy="look")
 
 
 class Cluster:
-    """Gives one reading after another, the last one again and again, and notes when."""
+    """Returns one reading after another, repeats the last one, and records the times."""
 
     def __init__(self, *readings, takes_s=0.0):
         self.clock = FakeClock()
@@ -39,7 +40,7 @@ class Cluster:
         return [event.fields["why"] for event in self.sink.named("status.waiting")]
 
 
-def test_a_cluster_that_is_well_is_read_once():
+def test_a_healthy_cluster_is_read_once():
     cluster = Cluster(CLEAR)
 
     assert cluster.wait() is CLEAR
@@ -51,7 +52,7 @@ def test_each_change_of_what_is_waited_for_is_reported_once():
 
     assert cluster.wait() is CLEAR
     assert cluster.read_at == [0.0, 5.0, 10.0, 15.0, 20.0]
-    assert cluster.lines() == ["node cordoned (n1)", "pod not ready (shop/web-1)"]
+    assert cluster.lines() == [summary(CORDONED.seen), summary(SICK.seen)]
 
 
 def test_when_time_is_up_the_last_reading_is_the_result():
@@ -61,7 +62,7 @@ def test_when_time_is_up_the_last_reading_is_the_result():
     assert cluster.read_at == [0.0, 5.0, 10.0, 12.0]
 
 
-def test_a_wait_of_no_time_reads_once():
+def test_a_zero_timeout_reads_once():
     cluster = Cluster(CORDONED)
 
     assert cluster.wait(0.0) is CORDONED
@@ -75,22 +76,22 @@ def test_a_reading_that_lasts_longer_than_the_time_is_the_last_one():
     assert cluster.read_at == [0.0]
 
 
-def test_an_api_server_that_is_away_is_waited_for():
-    cluster = Cluster(CORDONED, AWAY, AWAY, CLEAR)
+def test_an_unreachable_api_server_is_waited_for():
+    cluster = Cluster(CORDONED, UNREACHABLE, UNREACHABLE, CLEAR)
 
     assert cluster.wait() is CLEAR
-    assert cluster.lines() == ["node cordoned (n1)", "the server does not answer"]
+    assert cluster.lines() == [summary(CORDONED.seen), str(UNREACHABLE)]
 
 
-def test_an_api_server_that_is_still_away_when_time_is_up_is_an_error():
-    cluster = Cluster(CORDONED, AWAY)
+def test_an_api_server_that_is_unreachable_at_the_timeout_is_an_error():
+    cluster = Cluster(CORDONED, UNREACHABLE)
 
     with pytest.raises(ApiUnreachable):
         cluster.wait(60.0)
     assert cluster.clock.now() == 60.0
 
 
-def test_an_error_that_lasts_ends_the_wait_at_once():
+def test_a_permanent_error_is_raised_immediately():
     cluster = Cluster(CORDONED, ApiForbidden("forbidden", remedy="ask"))
 
     with pytest.raises(ApiForbidden):
