@@ -57,7 +57,7 @@ def plan_pod_restarts(
     unaware = find_stale_pods(pods, cutoff_of(began), tokens)
     warnings = []
     if tokens and CaKind.SERVICE_ACCOUNTS in cas:
-        warnings.append(f"copies of the tokens in these Secrets stop working: {names(list(tokens), 10)}")
+        warnings.append(f"copies of the tokens in these Secrets will stop working: {names(list(tokens), 10)}")
     if not restart:
         left = dict.fromkeys(unaware.controllers, _NOT_ASKED) | dict.fromkeys(unaware.others, _NO_ROLLOUT)
         return PodRestarts(left=left, warnings=tuple(warnings))

@@ -55,7 +55,7 @@ def prepare_renewal(app: Connection, found: Survey, only: Collection[str], optio
     renewals = {node: files for node, files in sorted(renewals.items()) if files}
     if renewals:
         total = count(sum(map(len, renewals.values())), "certificate")
-        notes.summary.append(f"Renew {total} on {names(list(renewals))}, and restart their components")
+        notes.summary.append(f"{total} on {names(list(renewals))}; the components that use them restart")
     servers = {
         node: [each.path for each in files] for node, files in renewals.items() if found.hosts[node].is_control_plane
     }

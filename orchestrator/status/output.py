@@ -209,9 +209,9 @@ def _node_problems(nodes: Iterable[NodeState], stopped_runs: Mapping[str, str], 
     for state in nodes:
         name = state.node.name
         if not state.node.ready:
-            yield f"node {name} is NotReady{_since(state.node.ready_since, at)} ({state.node.ready_reason})"
+            yield f"node {name} {_state('NotReady', state.node.ready_since, at)} ({state.node.ready_reason})"
         if state.cordon:
-            text = f"node {name} is {state.cordon}{_since(state.cordon.since, at)}"
+            text = f"node {name} {_state(str(state.cordon), state.cordon.since, at)}"
             if run := stopped_runs.get(state.cordon.run):
                 resume, undo = suggest.orchestrator("resume", run), suggest.orchestrator("undo", run)
                 text += f"; its run has not finished: `{resume}` or `{undo}`"
@@ -240,15 +240,17 @@ def _reboots(reboots: Mapping[str, RebootNeed] | None) -> list[str]:
     return due + unknown or ["no node needs a reboot"]
 
 
-def _since(since: float | None, at: float) -> str:
-    return "" if since is None else f" for {ago(at - since)}"
+def _state(state: str, since: float | None, at: float) -> str:
+    return f"is {state}" if since is None else f"has been {state} for {ago(at - since)}"
 
 
 def _unready_line(pod: Pod, at: float) -> str:
     where = f" on {pod.node}" if pod.node else " (no node)"
     why = unready_why(pod)
     says = f": {shorten(pod.waiting_message, SENTENCE)}" if pod.waiting_message and pod.deleting_since is None else ""
-    return f"pod {pod.key}{where} is not ready{_since(unready_since(pod), at)}" + (f" ({why}{says})" if why else "")
+    since = unready_since(pod)
+    age = "" if since is None else f"; began {ago(at - since)} ago"
+    return f"pod {pod.key}{where} is not ready" + (f" ({why}{says})" if why else "") + age
 
 
 def _missing_line(missing: MissingPods) -> str:
@@ -346,7 +348,7 @@ def unmanaged(result: UnmanagedResult, *, wide: bool = False) -> str:
     nodes = sorted({u.pod.node for u in pods} - {""})
     if nodes:
         cordon = suggest.orchestrator("cordon", nodes[0] if len(nodes) == 1 else "NODE")
-        lines.append(f"To keep them running, and keep new pods off the node: {cordon}")
+        lines.append(f"To keep unmanaged pods, cordon instead of draining: {cordon}")
     elif result.looked_at > static:
         forecast = suggest.orchestrator("forecast", *(result.nodes or ["NODE"]))
         lines.append(f"A drain can still interrupt Jobs or delete local data. To check: {forecast}")

@@ -67,7 +67,9 @@ class Pair:
         self.subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
         signer = issuer or self
         valid_from, expires = (datetime.fromtimestamp(time.time() + day * DAY_S, UTC) for day in days)
-        builder = x509.CertificateBuilder(signer.subject, self.subject, self.private.public_key(), 1, valid_from, expires)
+        builder = x509.CertificateBuilder(
+            signer.subject, self.subject, self.private.public_key(), 1, valid_from, expires
+        )
         is_ca = issuer is None if ca is None else ca
         builder = builder.add_extension(x509.BasicConstraints(is_ca, None), critical=True)
         if server:

@@ -270,7 +270,7 @@ class PowerApp(App):
         pass
 
     def use_cluster_of_run(self, run):
-        pass
+        self.origin = run
 
     def _lock(self, plan):
         return FakeLeases(self.clock)

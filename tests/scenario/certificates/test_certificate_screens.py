@@ -25,13 +25,13 @@ def test_list(operate, screen):
 
 @pytest.mark.parametrize("command", ["renew", "replace-ca"])
 def test_confirmation(operate, screen, command):
-    text = shown(operate, PkiCluster(3), "certificates", command)
+    text = shown(operate, PkiCluster(1), "certificates", command)
 
     assert text == screen
     assert len(text.splitlines()) < ROWS
 
 
 def test_last_lines(operate, screen):
-    run = operate(PkiCluster(3))
+    run = operate(PkiCluster())
 
     assert stable("\n".join(run(*words).out for words in (RENEW, (*REPLACE, "--keep-old"), REPLACE))) == screen

@@ -9,9 +9,11 @@ import paramiko
 import pytest
 
 from orchestrator.access import command as reach
+from orchestrator.access import output
 from orchestrator.cli.main import main
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.engine.clock import SystemClock
+from orchestrator.engine.host import HostCheck
 from orchestrator.errors import ApiUnreachable, BadUsage, HostKeyChanged, HostUnreachable
 from orchestrator.hosts.config import SshConfig
 from orchestrator.hosts.known_hosts import HostKey, key_states, parse
@@ -20,14 +22,12 @@ from orchestrator.hosts.pool import HostPool
 from orchestrator.hosts.secrets import Secrets
 from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.operations import App
-from orchestrator.access import output
-from orchestrator.engine.host import HostCheck
 from tests.fakes import wire
 from tests.fakes.api import Api
-from tests.fakes.terminal import terminal
 from tests.fakes.hosts import settings
 from tests.fakes.sink import Recorder
 from tests.fakes.sshd import FakeSshd
+from tests.fakes.terminal import terminal
 
 
 @pytest.fixture(autouse=True)
@@ -159,7 +159,11 @@ def test_invalid_arguments_are_refused(words, capsys):
 
 @pytest.mark.parametrize(
     ("flags", "selected"),
-    [(["--all"], ["node-1", "node-2"]), (["-l", "zone=a"], ["node-1"]), (["--all", "--skip-node", "node-2"], ["node-1"])],
+    [
+        (["--all"], ["node-1", "node-2"]),
+        (["-l", "zone=a"], ["node-1"]),
+        (["--all", "--skip-node", "node-2"], ["node-1"]),
+    ],
 )
 def test_nodes_are_selected_by_label_or_all(server, home, monkeypatch, capsys, flags, selected):
     (home / ".ssh/config").write_text(settings("node-*", server.port))
@@ -183,6 +187,7 @@ def test_nodes_are_selected_by_label_or_all(server, home, monkeypatch, capsys, f
 def test_hosts_check_screen(screen):
     hosts = [
         HostCheck("cp-1", "ssh ops@10.0.0.11", "ops", "sudo without a password", systemd=True, latency_s=0.012),
+        HostCheck("cp-2", "ssh ann@10.0.0.12", "ann", latency_s=0.2, error="cp-2: no sudo", remedy="one\ntwo"),
         HostCheck("node-1", "ssh ops@10.0.0.21", error="node-1: no route to host", remedy="check that it is on"),
     ]
 

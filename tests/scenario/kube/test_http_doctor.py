@@ -1,7 +1,6 @@
 """What `doctor` finds, from this machine to the run lock."""
 
 import json
-import re
 import socket
 import time
 from datetime import UTC, datetime
@@ -211,7 +210,9 @@ def test_a_state_directory_that_cannot_be_made_is_found(api, tmp_path):
     assert "XDG_STATE_HOME" in found.remedy
 
 
-@pytest.mark.parametrize(("run", "age_s", "resumable"), [("drain-9", 5.0, False), ("drain-9", 90.0, True), ("", 5.0, False)])
+@pytest.mark.parametrize(
+    ("run", "age_s", "resumable"), [("drain-9", 5.0, False), ("drain-9", 90.0, True), ("", 5.0, False)]
+)
 def test_a_held_lock_is_reported_with_its_holder(api, tmp_path, run, age_s, resumable):
     api.lease = lease(run, age_s)
 

@@ -603,10 +603,10 @@ def test_the_record_of_another_cluster_starts_nothing(run, cluster):
 
 
 def test_the_old_flag_names_still_work(run, cluster, machine):
-    cluster.power("worker-2", on=False)
-    run(cluster, *STOP, "--without", "worker-2")
+    run(cluster, *STOP)
+    cluster.power("worker-1", on=False)
     machine("desk")
 
-    run(cluster, *START, "--node", "cp-1", "--without", "worker-2")
+    run(cluster, *START, "--node", "cp-1", "--without", "worker-1")
 
     assert cluster.serves()

@@ -2,6 +2,8 @@
 
 import json
 import re
+from pathlib import Path
+from textwrap import indent
 
 import msgspec
 import pytest
@@ -24,9 +26,8 @@ from orchestrator.kube.selectors import Selector
 from orchestrator.kube.server_info import Credentials
 from orchestrator.output import bodies
 from orchestrator.output.text import WIDTH, columns, count, folded, limited
+from orchestrator.status import checks, schema
 from orchestrator.status import output as tables
-from orchestrator.status import checks
-from orchestrator.status import schema
 from orchestrator.status.checks import CheckResult, Level, worst
 from orchestrator.status.overview import NewestBackup, StatusReport, overview
 from orchestrator.text import names
@@ -123,6 +124,14 @@ def test_status_of_a_small_cluster_fits_one_screen(screen, healthy):
 
     assert text == screen
     assert len(text.splitlines()) <= ROWS - 2  # the command line, and the next prompt
+
+
+def test_the_example_in_the_manual_is_how_the_output_begins():
+    page = (Path(__file__).parents[3] / "docs/reference/status.md").read_text()
+
+    summary_and_attention = on_screen(tables.status, shop()).partition("\nNODES\n")[0]
+
+    assert indent(f"$ orchestrator status\n{summary_and_attention}", "    ") in page
 
 
 def test_verbose_status(screen):
