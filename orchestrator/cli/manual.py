@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
+from orchestrator import suggest
+
 #: Directory of `docs` -> its heading in the list of topics.
 PARTS = {".": "Get started", "how-to": "How-to guides", "concepts": "Concepts", "reference": "Reference"}
 #: Topics of earlier releases -> the page that covers them now.
@@ -86,5 +88,5 @@ def _as_command(link: re.Match[str]) -> str:
     text, target = link[1], Path(link[2])
     if target.suffix != ".md" or target.stem not in pages():
         return text
-    command = f"`orchestrator help {target.stem}`"
+    command = f"`{suggest.orchestrator('help', target.stem)}`"
     return command if text.endswith(target.name) else f"{text} ({command})"
