@@ -75,7 +75,7 @@ class ApplicationAccount:
     """How many pods of a workload without a PDB may leave the node.
 
     With ready pods on other nodes, all may leave. Else as many stay ready as with a PDB of `maxUnavailable: 50%`,
-    until replacements are ready. A single replica leaves immediately. Nobody asked for this protection, so it ends after
+    until replacements are ready. A single replica does not wait. Nobody asked for this protection, so it ends after
     `patience_s` without another ready replacement, and at the latest at `latest_at`.
     """
 

@@ -395,7 +395,7 @@ class NodeDrain:
     def _replacements_failed(self) -> GoalNotReached:
         pods = [key for keys, _ in self._mover.kept.values() for key in keys]
         head = f"{count(len(pods), 'working pod')} on {self._step.node} not evicted, to avoid an outage"
-        flags = [accept_flag(AT_RISK, name) for name in self._mover.kept]
+        flags = [accept_flag(AT_RISK, ",".join(self._mover.kept))]
         if any(self._handlings[key].required for key in pods):
             flags.append("--move-first auto")
         return GoalNotReached(

@@ -96,12 +96,12 @@ class AwaitJobs:
 
         if poll_until_clear(run, check, (run.deadline or 0.0) - run.clock.now()):
             late = f"{count(len(jobs), 'Job')} on {step.node} did not finish within {elapsed(step.timeout_s or 0)}"
-            at_risk = [accept_flag(AT_RISK, job.partition(" ")[0]) for job in jobs]
+            at_risk = accept_flag(AT_RISK, ",".join(job.partition(" ")[0] for job in jobs))
             raise GoalNotReached(
                 "\n".join([f"{late}; no pod was evicted", *(f"  {job}" for job in jobs)]),
                 remedy="resume to wait that long again; the node stays cordoned\n"
                 "--wait-for-jobs 0 evicts the Jobs instead, and their work is lost",
-                with_flags=("--wait-for-jobs 0", *at_risk),
+                with_flags=("--wait-for-jobs 0", at_risk),
             )
 
     def _read_jobs(self, reader: KubeReader, step: Step[AwaitJobsParams]) -> list[str]:

@@ -215,7 +215,7 @@ class Fates:
         if self._outage(departure):
             which = "its only pod is evicted" if departure.together == 1 else "all of its Ready pods are evicted"
             return replace(
-                fate, verdict=Verdict.DOWN, why=f"{which}: down {about(start_s)}{self._why_evicted(departure)}"
+                fate, verdict=Verdict.DOWN, why=f"{which}, so it is down {about(start_s)}{self._why_evicted(departure)}"
             )
         rounds = f"; its PDB requires {departure.rounds} rounds" if departure.rounds > 1 else ""
         return replace(fate, why=f"one pod fewer {about(start_s)}{rounds}{self._why_evicted(departure)}")

@@ -41,12 +41,10 @@ def _why(application: ApplicationForecast) -> str:
 def _accept_flags(stopping: Sequence[ApplicationForecast]) -> list[str]:
     """Return the flags that accept these workloads: by name, or by verdict if there are many."""
     if len(stopping) <= _MOST_ACCEPTED:
-        subjects = list(dict.fromkeys(each.name for each in stopping))
-    else:
-        subjects = sorted(
-            {fate.stops.shown.replace(" ", "-") for each in stopping for fate in each.fates if fate.stops}
-        )
-    return [accept_flag(AT_RISK, subject) for subject in subjects]
+        workloads = ",".join(dict.fromkeys(each.name for each in stopping))
+        return [accept_flag(AT_RISK, workloads)] if workloads else []
+    verdicts = {fate.stops for each in stopping for fate in each.fates if fate.stops}
+    return sorted(accept_flag(AT_RISK, verdict.shown.replace(" ", "-")) for verdict in verdicts)
 
 
 def _remedies(applications: Sequence[ApplicationForecast]) -> list[str]:

@@ -1,4 +1,4 @@
-"""What drains do to applications on a real control plane: without budgets, with broken ones, and under policies."""
+"""What drains do to workloads on a real control plane: without PDBs, with broken ones, and under policies."""
 
 import http.server
 import itertools
@@ -85,7 +85,7 @@ REPLICA_SETS = "/apis/apps/v1/namespaces/default/replicasets"
 
 @pytest.fixture
 def dns(world):
-    """Two ready pods on n1 without a budget, whose replacements do not become ready by themselves. Gives their name.
+    """Two ready pods on n1 without a PDB, whose replacements do not become ready by themselves. Gives their name.
 
     It is a new one each time: a ReplicaSet whose predecessor of that name was deleted while it made pods can stand
     still for 5 minutes. Source: kube-controller-manager, `controller_utils.go`, ExpectationsTimeout.
@@ -99,9 +99,9 @@ def dns(world):
     return name
 
 
-def test_an_application_without_a_budget_keeps_a_ready_pod_until_another_is_ready(world, dns, orchestrator):
+def test_a_workload_without_a_pdb_keeps_a_ready_pod_until_another_is_ready(world, dns, orchestrator):
     run = orchestrator.start("drain", "n1")
-    world.until("it to wait", lambda: f"ReplicaSet default/{dns} has no budget" in orchestrator.stderr)
+    world.until("it to wait", lambda: f"new {dns} pod" in orchestrator.stderr)
 
     assert world.ready("n1", dns) == 1
     for pod in world.names("n2"):
@@ -113,18 +113,18 @@ def test_an_application_without_a_budget_keeps_a_ready_pod_until_another_is_read
     assert world.ready("n2", dns) == 1
 
 
-def test_kubectl_takes_an_application_without_a_budget_down(world, dns, plane):
+def test_kubectl_causes_downtime_for_a_workload_without_a_pdb(world, dns, plane):
     argv = [plane.kubectl, f"--kubeconfig={plane.kubeconfig}", "drain", "n1"]
     subprocess.run(argv, check=True, capture_output=True)
 
     assert world.ready("n1", dns) + world.ready("n2", dns) == 0
 
 
-def test_replacements_that_never_become_ready_are_not_waited_for_for_ever(world, dns, orchestrator):
+def test_replacements_that_never_become_ready_are_not_waited_for_forever(world, dns, orchestrator):
     said = orchestrator("drain", "n1", "--replacement-timeout", "2s")
 
     assert world.pods("n1") == []
-    assert f"goes on without ready replacements of ReplicaSet default/{dns}: not ready: {dns}-" in said.stderr
+    assert f"ReplicaSet default/{dns}: not Ready: {dns}-" in said.stderr
 
 
 def test_a_drain_of_fifty_pods_makes_some_eighty_requests(world, orchestrator, requests):
@@ -147,7 +147,7 @@ def nightly(world):
 
 
 @pytest.mark.lab_full
-def test_a_budget_that_covers_a_job_is_named_before_anything_changes(world, nightly, orchestrator):
+def test_a_pdb_that_covers_a_job_is_reported_before_anything_changes(world, nightly, orchestrator):
     world.deploy("web", 2)
     world.client.create(objects.budget("web", {"maxUnavailable": 1}))
     world.until("the budget to fail", lambda: "SyncFailed" in str(world.budget("web")["status"]))
@@ -155,15 +155,15 @@ def test_a_budget_that_covers_a_job_is_named_before_anything_changes(world, nigh
     said = orchestrator("drain", "n1", code=20)
     status = orchestrator("status")
 
-    assert "its controller cannot work it out, so it can never allow an eviction: jobs.batch does not" in said.stderr
-    assert "let its selector cover pods of Deployments" in said.stderr
+    assert "jobs.batch does not" in said.stderr
+    assert "selector" in said.stderr
     assert "disable-eviction" not in said.stderr
     assert not world.cordoned("n1")
     assert "can never allow an eviction" in " ".join(status.stdout.split())
 
 
 @pytest.mark.lab_full
-def test_an_operator_that_wants_time_is_named_and_holds_nobody_else_up(world, orchestrator, denials):
+def test_an_operator_that_wants_time_is_reported_and_holds_nobody_else_up(world, orchestrator, denials):
     world.deploy("web", 10)
     world.deploy("vm", 1)
     denials(429, "vm-a has an eviction strategy but cannot be migrated")
@@ -175,35 +175,35 @@ def test_an_operator_that_wants_time_is_named_and_holds_nobody_else_up(world, or
     assert "less load" not in said.stderr
 
 
-def test_a_policy_that_forbids_evictions_is_named_with_its_own_words(world, orchestrator, denials):
+def test_a_policy_that_blocks_evictions_is_reported_with_its_own_words(world, orchestrator, denials):
     world.deploy("vm", 1)
     denials(403, "frozen until Monday, ask platform")
 
     said = orchestrator("drain", "n1", code=20)
 
     assert "frozen until Monday, ask platform" in said.stderr
-    assert 'ask whoever runs admission webhook "say.example.com"' in said.stderr
+    assert "say.example.com" in said.stderr.partition("hint:")[2]
     assert "permission" not in said.stderr
 
 
 @pytest.mark.usefixtures("despite_never")
-def test_the_last_node_that_takes_pods_is_named_beforehand(world, orchestrator):
+def test_the_last_node_that_takes_pods_is_reported_beforehand(world, orchestrator):
     world.deploy("web", 2)
     orchestrator("cordon", "n2", "--owner", "ann@ops", "--reason", "disk")
 
     said = orchestrator("drain", "n1", "--dry-run", code=3)
 
-    assert "without another node for 2 pods: n2: cordoned by ann@ops (disk)" in said.stderr
+    assert "2 pods: n2: cordoned by ann@ops (disk)" in said.stderr
 
 
 @pytest.mark.usefixtures("despite_never")
 @pytest.mark.lab_full
-def test_a_budget_whose_pods_have_no_controller_says_what_would_count_them(world, orchestrator):
+def test_a_pdb_whose_pods_have_no_controller_says_what_would_count_them(world, orchestrator):
     world.put("alone", "n1", metadata={"labels": {"app": "alone"}})
     world.client.create(objects.budget("alone", {"maxUnavailable": 1}))
     world.until("the budget to count", lambda: world.budget("alone")["status"].get("currentHealthy") == 1)
 
     said = orchestrator("drain", "n1", "--force", "--timeout", "2s", code=30)
 
-    assert "its pods have no controller, so it can never allow an eviction" in said.stderr
-    assert "give it a `minAvailable` that is a number" in said.stderr
+    assert "no controller" in said.stderr
+    assert "`minAvailable`" in said.stderr

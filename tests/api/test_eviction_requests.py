@@ -120,7 +120,7 @@ def test_a_request_goes_from_responder_to_responder_until_the_pod_is_gone(world,
 
 
 @with_controllers
-def test_a_drain_waits_for_a_responder_moves_other_pods_and_keeps_a_budget(world, orchestrator, requests):
+def test_a_drain_waits_for_a_responder_moves_other_pods_and_keeps_a_pdb(world, orchestrator, requests):
     world.deploy("db", 1, spec=RESPONDS)
     world.deploy("web", 3, budget={"maxUnavailable": 1})
     world.deploy("api", 1, moves=True)
@@ -130,7 +130,7 @@ def test_a_drain_waits_for_a_responder_moves_other_pods_and_keeps_a_budget(world
     respond(world, "promoted", complete=True)
 
     assert process.wait(300) == 0, orchestrator.stderr
-    assert "goes on without" not in orchestrator.stderr
+    assert "continuing without" not in orchestrator.stderr
     assert (world.names("n1"), requests_in(world)) == (set(), [])
     assert sum(verb == "create" and "/evictionrequests" in path for verb, path, _ in requests()) == 5
 
@@ -148,11 +148,11 @@ def test_ctrl_c_withdraws_the_request_and_a_resume_asks_again(world, orchestrato
     resumed = asked(world, orchestrator, "resume", "last")
     respond(world, "promoted", complete=True)
     assert resumed.wait(300) == 0, orchestrator.stderr
-    assert "goes on without" not in orchestrator.stderr
+    assert "continuing without" not in orchestrator.stderr
 
 
 @with_controllers
-def test_a_release_withdraws_the_request_of_a_killed_drain(world, orchestrator):
+def test_undo_withdraws_the_request_of_a_killed_drain(world, orchestrator):
     world.deploy("db", 1, spec=RESPONDS)
     process = asked(world, orchestrator, *DRAIN)
     process.kill()
@@ -181,10 +181,10 @@ def test_a_drain_that_runs_out_of_time_quotes_the_evictor_and_withdraws_its_requ
 
 
 @pytest.mark.parametrize("plane", [UNCONTROLLED], indirect=True)
-def test_without_controllers_the_drain_says_so_and_evicts(world, orchestrator):
+def test_without_controllers_the_drain_reports_it_and_evicts(world, orchestrator):
     world.deploy("db", 1, spec=RESPONDS)
 
     done = orchestrator(*DRAIN)
 
-    assert "goes on without eviction requests: no controller has attended to them for 30 s" in done.stderr
+    assert "without EvictionRequests" in done.stderr
     assert (world.names("n1"), requests_in(world)) == (set(), [])

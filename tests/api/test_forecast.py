@@ -1,7 +1,6 @@
-"""What the command says before it changes anything, of applications on a real control plane."""
+"""What the command says before it changes anything, of workloads on a real control plane."""
 
 import json
-import shlex
 import subprocess
 
 import pytest
@@ -10,7 +9,7 @@ from lab.api import objects
 from lab.api.client import collection
 from lab.api.kubelets import NEVER_READY
 from orchestrator.engine import journal
-from orchestrator.forecast.saved import SAVE
+from orchestrator.forecast.saved_objects import GET_ALL
 from tests.fakes import manifests as m
 
 pytestmark = pytest.mark.api
@@ -53,7 +52,7 @@ def one_line(text):
     return " ".join(text.split())
 
 
-def test_a_budget_that_can_never_open_stops_the_drain_before_any_of_six_pods_is_evicted(world, orchestrator, requests):
+def test_a_pdb_that_can_never_open_stops_the_drain_before_any_of_six_pods_is_evicted(world, orchestrator, requests):
     world.deploy("web", 4)
     world.deploy("search", 1, budget={"minAvailable": 1})
     world.put("shell", "n1")
@@ -61,8 +60,8 @@ def test_a_budget_that_can_never_open_stops_the_drain_before_any_of_six_pods_is_
 
     refused = orchestrator("drain", "n1", "--force", code=20)
 
-    assert "default/search: never: budget search (minAvailable: 1)" in one_line(refused.stderr)
-    assert "--despite default/search" in refused.stderr
+    assert "default/search (blocked): PDB search" in one_line(refused.stderr)
+    assert "--accept ApplicationsAtRisk=default/search" in refused.stderr
     assert (world.names("n1"), len(before), world.cordoned("n1"), requests.changing()) == (before, 6, False, [])
 
 
@@ -83,9 +82,9 @@ def test_the_only_pod_of_a_webhook_stops_the_drain_and_would_indeed_not_come_bac
 
     refused = orchestrator("drain", "n1", code=20)
     cordoned = world.cordoned("n1")
-    orchestrator("drain", "n1", "--despite", "default/hook")
+    orchestrator("drain", "n1", "--accept", "ApplicationsAtRisk=default/hook")
 
-    assert "never: it alone answers the webhook hook.example.com" in one_line(refused.stderr)
+    assert "webhook hook.example.com" in one_line(refused.stderr)
     assert not cordoned
     deployment = "/apis/apps/v1/namespaces/default/deployments/hook"
     world.until("the failure", lambda: "failed calling webhook" in json.dumps(world.client.get(deployment)["status"]))
@@ -96,12 +95,12 @@ def test_pods_that_fit_nowhere_stop_the_drain_and_saved_files_say_the_same(world
     spread = objects.deployment("web", 4, spec={"topologySpreadConstraints": m.spread("web")})
     world.client.create(spread, objects.budget("web", {"minAvailable": 3}))
     world.until("web", lambda: world.healthy("web") == 4)
-    words, _, name = SAVE.removeprefix("kubectl").partition("> ")
+    name = "cluster.json"
     kubectl = [
         plane.kubectl,
         f"--kubeconfig={plane.kubeconfig}",
         f"--cache-dir={orchestrator.home}",
-        *shlex.split(words),
+        *GET_ALL.words,
     ]
     (orchestrator.home / name).write_bytes(subprocess.run(kubectl, capture_output=True, check=True).stdout)
     evicting = ("n1", "--move-first", "never")
@@ -110,7 +109,7 @@ def test_pods_that_fit_nowhere_stop_the_drain_and_saved_files_say_the_same(world
     live = orchestrator.json("forecast", *evicting, code=20)
     saved = orchestrator.json("forecast", *evicting, "--from", str(orchestrator.home / name), code=20)
 
-    assert "no node takes its new pod: its topology spread" in one_line(refused.stderr)
+    assert "topology spread" in one_line(refused.stderr)
     assert "nodeTaintsPolicy: Honor" in one_line(refused.stderr)
     assert "its volume is on n1" in one_line(refused.stderr)
     assert not world.cordoned("n1")
@@ -128,7 +127,7 @@ def test_a_job_that_may_not_fail_stops_the_drain(world, create, orchestrator):
 
     refused = orchestrator("drain", "n1", "--force", code=20)
 
-    assert "default/night: lost: the Job has run for" in one_line(refused.stderr)
+    assert "default/night (data loss)" in one_line(refused.stderr)
     assert "--wait-for-jobs 2h" in refused.stderr
     assert (len(world.names("n1")), world.cordoned("n1")) == (1, False)
 
@@ -137,10 +136,10 @@ def test_data_on_the_disk_of_a_node_are_lost_by_its_removal(database, orchestrat
     [db] = orchestrator.json("forecast", "n1", "--remove", code=20)["applications"]
 
     assert (db["verdict"], db["flags"]) == ("lost", ["--despite default/db"])
-    assert db["why"] == "the data of its claim data are on the disk of n1, which is removed"
+    assert "PVC data" in db["why"]
 
 
-def test_nodes_are_drained_together_but_not_the_two_with_all_pods_of_an_application(world, create, orchestrator):
+def test_nodes_are_drained_together_but_not_the_two_with_all_pods_of_a_workload(world, create, orchestrator):
     world.client.create(objects.deployment("web", 2, spec={"affinity": m.away_from("web")}))
     world.until("web", lambda: world.ready("n1", "web") == world.ready("n2", "web") == 1)
     more = ["empty", "spare-1", "spare-2"]

@@ -120,7 +120,7 @@ class SideBySide:
         self._show_nodes()
 
     def evict(self, nodes, clusters):
-        """Evict the pods of the nodes until budgets allow no more, and no new pod of these clusters finds a node."""
+        """Evict the pods of the nodes until PDBs allow no more, and no new pod of these clusters finds a node."""
         pods, busy = self._settled(), {cluster.name for cluster in clusters}
         while busy:
             before, leaving = {(pod.namespace, pod.uid) for pod in pods if pod.node}, defaultdict(list)
@@ -144,7 +144,7 @@ class SideBySide:
         return gone
 
     def _settled(self, gone=frozenset()):
-        """Wait until each pod is ready or has no node that fits, and the budgets know. Return the pods."""
+        """Wait until each pod is ready or has no node that fits, and the PDBs know. Return the pods."""
         pods = {}
 
         def settled():
@@ -182,7 +182,7 @@ class SideBySide:
         self.client.wait(what, ready, timeout_s=300, pause_s=0.3)
 
     def landed(self):
-        """The applications that have all their pods, and none on a drained node."""
+        """The workloads that have all their pods, and none on a drained node."""
         drained, pods = {node for cluster in self.clusters for node in cluster.drained}, self._pods()
         return {
             "/".join(key)
@@ -217,7 +217,7 @@ def compare(forecasts, landed):
         if forecast.refused and all(each.name in landed for each in forecast.applications):
             wrong.append(f"{forecast.nodes}: refused, and all landed")
     for (verdict, lands), number in sorted(counts.items()):
-        print(f"{number:4} {verdict}: {'landed' if lands else 'did not land'}")  # noqa: T201  for docs/how-to/unblock-a-drain.md
+        print(f"{number:4} {verdict}: {'landed' if lands else 'did not land'}")  # noqa: T201  for docs/reference/measurements.md
     assert not wrong, "\n".join(wrong)
     return counts
 
@@ -242,7 +242,7 @@ def test_after_evictions_each_moves_has_landed_and_no_never_has(side_by_side, se
 
 
 @pytest.mark.parametrize("seeds", batches(300, 400))
-def test_so_it_is_after_a_drain_in_which_new_pods_serve_first(side_by_side, seeds):
+def test_forecast_matches_scheduler_with_move_first(side_by_side, seeds):
     clusters = [generate(seed) for seed in seeds]
     for cluster in clusters:
         del cluster.drained[1:]  # a drain that fails does not go on to the next node

@@ -131,7 +131,7 @@ def test_the_mixes_are_many_and_some_differ_in_every_way():
     assert {pod.phase for pod in pods} == {"Running", "Pending", "Succeeded", "Failed", "Unknown"}
 
 
-def test_a_pod_under_two_budgets_is_refused_beforehand_where_kubectl_would_fail_half_way(still, reader):
+def test_a_pod_under_two_pdbs_is_refused_beforehand_where_kubectl_would_fail_half_way(still, reader):
     node = "two-budgets"
     with Client(still) as client:
         client.create(objects.node(node))

@@ -78,7 +78,7 @@ def test_a_new_pod_that_never_gets_ready_takes_down_nobody(world, service, orche
 
 
 def apart(**spec):
-    """An application with a pod on each of the two nodes, as `spec` wants it."""
+    """A workload with a pod on each of the two nodes, as `spec` wants it."""
     made = objects.deployment("web", 2, spec=spec)
     made["spec"]["strategy"] = {"rollingUpdate": {"maxSurge": 1}}
     return made

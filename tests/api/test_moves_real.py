@@ -53,7 +53,7 @@ def test_a_new_pod_without_a_node_ends_the_move_and_the_old_one_serves_on(world,
         said = orchestrator("drain", "n1", "--move-first", "always", "--timeout", "5s", code=20)
 
     assert web.least == 1
-    assert "no other node takes it" in said.stderr
+    assert "no other node" in said.stderr
 
 
 @pytest.mark.lab_full

@@ -1,4 +1,4 @@
-"""Forecasts of clusters that are given as objects, by the names of their applications."""
+"""Forecasts of clusters that are given as objects, by the names of their workloads."""
 
 import msgspec
 
@@ -8,6 +8,12 @@ from tests.fakes.world import FLAGS
 
 #: The defaults of the command line.
 DEFAULTS = msgspec.structs.replace(FLAGS, move_first="auto", replacement_timeout_s=300.0)
+
+
+def assert_fate(found, verdict, *terms):
+    """Check a workload's verdict, and that the reason contains these objects, numbers or standard terms."""
+    assert found.fate.verdict is verdict, found.fate
+    assert all(term in found.fate.why for term in terms), found.fate.why
 
 
 def by_name(forecast):

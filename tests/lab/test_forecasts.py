@@ -1,6 +1,6 @@
-"""Drains of generated applications on real nodes: what `forecast` said, next to what happened.
+"""Drains of generated workloads on real nodes: what `forecast` said, next to what happened.
 
-`pytest -s` prints a line for each application, and the summary of docs/dev/benchmarks.md. FORECAST_SEEDS=7,12 repeats
+`pytest -s` prints a line for each workload, and the summary of docs/dev/benchmarks.md. FORECAST_SEEDS=7,12 repeats
 single drains.
 """
 
@@ -54,7 +54,7 @@ BUDGETS = {"": 6, "one may go": 5, "none may go": 1}
 
 @dataclass(frozen=True)
 class Generated:
-    """An application with at least one pod on the node that is drained."""
+    """A workload with at least one pod on the node that is drained."""
 
     name: str
     kind: str
@@ -104,7 +104,7 @@ class Generated:
 
 
 def generate(seed):
-    """The applications of one drain."""
+    """The workloads of one drain."""
     chance = random.Random(seed)
 
     def draw(weights):
@@ -152,7 +152,7 @@ class Watch:
                 self.history.append((time.monotonic(), pods))
 
     def pods(self, app, at=-1):
-        """Uid -> pod of an application, now or at a place of the history."""
+        """Uid -> pod of a workload, now or at a place of the history."""
         return {uid: p for uid, p in self.history[at][1].items() if p["metadata"]["labels"]["app"] == app.name}
 
     def serving(self, app, at=-1):
@@ -178,7 +178,7 @@ def watching(place):
 
 @dataclass(frozen=True)
 class Outcome:
-    """What happened to an application."""
+    """What happened to a workload."""
 
     verdict: str
     there: int  # its pods on the node before the drain
@@ -222,7 +222,7 @@ class Drain:
         if kept := self.kept(app):
             return Outcome("never", there, least, None, f"{len(kept)} not evicted")
         if pending := sum(map(fits_nowhere, watch.pods(app).values())):
-            # Such applications are made to wait for their node. `compare` sees that they are whole when it is back.
+            # Such workloads are made to wait for their node. `compare` sees that they are whole when it is back.
             waits = app.rule == "local volume" or (app.rule == "anti-affinity" and least > 0)
             return Outcome("down meanwhile" if waits else "never", there, least, None, f"{pending} pending")
         missing_s = sum((end - start) * max(0, app.replicas - n) for (start, n), (end, _) in pairwise(counts))
@@ -233,7 +233,7 @@ class Drain:
 
 
 def deploy(place, watch, apps, node):
-    """Create the applications, and wait until they are whole, their budgets know it, and earlier pods are gone."""
+    """Create the workloads, and wait until they are whole, their PDBs know it, and earlier pods are gone."""
 
     def counted():
         found = place.read("poddisruptionbudgets")["items"]
@@ -251,7 +251,7 @@ def remove(place):
 
 
 def compare(place, orchestrator, seed, node):
-    """Forecast one drain and run it. Return a row for each application."""
+    """Forecast one drain and run it. Return a row for each workload."""
     apps = list(generate(seed))
     with watching(place) as watch:
         deploy(place, watch, apps, node)
@@ -287,7 +287,7 @@ def seconds(value):
 
 @dataclass(frozen=True)
 class Row:
-    """An application, its forecast and its outcome."""
+    """A workload, its forecast and its outcome."""
 
     seed: int
     app: Generated
@@ -339,7 +339,7 @@ def tidied(real, place):
         real.kubectl("delete", "persistentvolumes", *volumes, "--ignore-not-found")
 
 
-def test_what_the_forecast_says_of_each_application_happens(tidied, orchestrator):
+def test_what_the_forecast_says_of_each_workload_happens(tidied, orchestrator):
     rows = []
     show("", Row.HEAD.rstrip())
 

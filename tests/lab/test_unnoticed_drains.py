@@ -1,4 +1,4 @@
-"""Drains of real nodes, as the users of an application see it that has one replica and no preStop hook."""
+"""Drains of real nodes, as the users of a workload see it that has one replica and no preStop hook."""
 
 import pytest
 
@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
 @pytest.fixture
 def single(real):
-    """The application, and the node of its only pod."""
+    """The workload, and the node of its only pod."""
     access = Access(real.cluster)
     app = application.deploy(access, replicas=1, needed=0, hook=False)
     [pod] = access.read("-n", app.namespace, "pods", "--field-selector=status.phase=Running")["items"]

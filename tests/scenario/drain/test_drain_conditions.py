@@ -44,7 +44,7 @@ def uncordon(*nodes):
     return planners.uncordon(nodes, owner="ann@laptop", force_owner=False)
 
 
-def test_a_node_tells_that_it_is_being_drained_and_then_that_it_is(world):
+def test_conditions_report_a_drain_in_progress_and_then_completed(world):
     meanwhile = []
     world.cluster.after(10, lambda: meanwhile.append((told(world), told(world, "node-2"))))
 
@@ -54,7 +54,7 @@ def test_a_node_tells_that_it_is_being_drained_and_then_that_it_is(world):
     assert (told(world), told(world, "node-2")) == (COMPLETED, COMPLETED)
 
 
-def test_a_node_that_tells_so_already_is_not_touched(world):
+def test_conditions_that_are_already_set_are_not_patched(world):
     world.start(drain("node-1", node_conditions=True))
 
     world.start(drain("node-1", node_conditions=True), run="run-2")
@@ -68,7 +68,7 @@ def test_without_being_asked_drains_set_no_conditions(world):
     assert told(world) is None
 
 
-def test_a_drain_that_fails_tells_so_until_it_is_resumed(world):
+def test_a_drain_that_fails_reports_it_until_it_is_resumed(world):
     with pytest.raises(GoalNotReached):
         world.start(drain("node-1", node_conditions=True, timeout_s=5.0))
     failed = told(world)
@@ -80,7 +80,7 @@ def test_a_drain_that_fails_tells_so_until_it_is_resumed(world):
 
 
 @pytest.mark.parametrize(("requests", "left"), [(1, FAILED), (2, STARTED)])
-def test_a_drain_that_is_stopped_tells_so_unless_it_has_to_stop_at_once(world, requests, left):
+def test_a_drain_that_is_stopped_reports_it_unless_it_has_to_stop_immediately(world, requests, left):
     stop = Stop()
     world.cluster.after(5, lambda: [stop.request() for _ in range(requests)])
 
@@ -90,14 +90,14 @@ def test_a_drain_that_is_stopped_tells_so_unless_it_has_to_stop_at_once(world, r
     assert told(world) == left
 
 
-def test_without_the_permission_drains_go_on_and_say_so_once(world):
+def test_without_the_permission_drains_continue_and_report_it_once(world):
     world.cluster.forbidden.add("set_conditions")
 
     world.start(drain("node-1", "node-2", node_conditions=True))
 
     assert {pod.node for pod in world.cluster.pods.values()} == {"node-3"}
     (warning,) = world.sink.named("drain.degraded")
-    assert warning.fields["what"] == "the conditions DrainInProgress and Drained"
+    assert "DrainInProgress" in warning.fields["what"]
     assert warning.fields["why"] == "no permission for set_conditions"
 
 
@@ -115,7 +115,7 @@ def test_an_uncordon_clears_them_whoever_set_them(world, before, cordoned):
 
 
 @pytest.mark.parametrize("before", [UNCORDONED, ("False", "False", "OtherTool")])
-def test_an_uncordon_leaves_conditions_that_tell_of_no_drain(world, before):
+def test_an_uncordon_leaves_conditions_that_report_no_drain(world, before):
     world.start(cordon("node-1"), run="run-0")
     tell(world, *before)
 
@@ -124,7 +124,7 @@ def test_an_uncordon_leaves_conditions_that_tell_of_no_drain(world, before):
     assert told(world) == before
 
 
-def test_without_the_permission_an_uncordon_works_and_says_so_once(world):
+def test_without_the_permission_an_uncordon_works_and_reports_it_once(world):
     world.start(cordon("node-1", "node-2"), run="run-0")
     for node in ("node-1", "node-2", "node-3"):
         tell(world, *COMPLETED, node=node)
@@ -136,7 +136,7 @@ def test_without_the_permission_an_uncordon_works_and_says_so_once(world):
     assert len(world.sink.named("drain.degraded")) == 1
 
 
-def test_a_release_clears_them(world):
+def test_undo_clears_the_conditions(world):
     world.start(drain("node-1", node_conditions=True))
 
     world.release()

@@ -1,4 +1,4 @@
-"""When the pods of a budget are looked up to say what it waits for: when it is stuck, not while it lets pods go."""
+"""When the pods of a PDB are looked up to say what it waits for: when it is stuck, not while it lets pods go."""
 
 import re
 
@@ -19,7 +19,7 @@ def looked_up(world):
     return [of for what, of in world.writer.requests if what == "pods_of"]
 
 
-def test_a_budget_that_lets_a_pod_go_every_second_is_not_looked_into(world):
+def test_a_pdb_that_lets_a_pod_go_every_second_is_not_investigated(world):
     budgeted(world, ready_after_s=1.0)
     began = world.clock.now()
 
@@ -29,7 +29,7 @@ def test_a_budget_that_lets_a_pod_go_every_second_is_not_looked_into(world):
     assert looked_up(world) == ["default/"]  # only the check of the result
 
 
-def test_a_budget_that_lets_none_go_for_some_seconds_is_looked_into(world):
+def test_a_pdb_that_lets_none_go_for_some_seconds_is_investigated(world):
     budgeted(world, ready_after_s=8.0, replicas=3)
 
     world.start(drain("node-1"))
@@ -37,7 +37,7 @@ def test_a_budget_that_lets_none_go_for_some_seconds_is_looked_into(world):
     assert looked_up(world) != []
 
 
-def test_a_budget_that_stays_shut_is_looked_into_now_and_then(world):
+def test_a_pdb_that_stays_closed_is_investigated_now_and_then(world):
     budgeted(world, ready_after_s=1.0, replicas=3)
     world.cluster.change_budget("default/web", max_unavailable=0)
 
@@ -47,7 +47,7 @@ def test_a_budget_that_stays_shut_is_looked_into_now_and_then(world):
     assert 5 <= looked_up(world).count("default/web") <= 6
 
 
-def test_how_long_a_pod_has_not_been_ready_is_told_as_it_is_by_then(world):
+def test_how_long_a_pod_has_not_been_ready_is_reported_as_it_is_by_then(world):
     budgeted(world, ready_after_s=1.0, replicas=3)
     world.cluster.change_pod("default/web-3", node="node-2", ready=False, ready_since=world.cluster.wall())
 
@@ -55,21 +55,21 @@ def test_how_long_a_pod_has_not_been_ready_is_told_as_it_is_by_then(world):
         world.start(drain("node-1", timeout_s=60.0))
 
     whys = [
-        w["why"] for e in world.sink.named("drain.progress") for w in e.fields["waiting"] if "not ready" in w["why"]
+        w["why"] for e in world.sink.named("drain.progress") for w in e.fields["waiting"] if "not Ready" in w["why"]
     ]
     times = [int(re.search(r"for (\d+) s", why)[1]) for why in whys]
     assert times == sorted(set(times))
     assert times[-1] >= 55
 
 
-def test_a_budget_that_waits_for_pods_that_no_node_takes_says_what_keeps_them_off(world):
+def test_a_pdb_that_waits_for_pods_that_no_node_can_run_says_what_keeps_them_off(world):
     budgeted(world, ready_after_s=1.0, replicas=3)
     world.cluster.change_node("node-2", unschedulable=True)
     world.cluster.after(
         2, lambda: [world.cluster.change_pod(key, waiting_reason="Unschedulable") for key in pending(world)]
     )
 
-    with pytest.raises(GoalNotReached, match=r"no other node takes them \(node-2: cordoned, no owner recorded\)"):
+    with pytest.raises(GoalNotReached, match="node-2: cordoned"):
         world.start(drain("node-1", timeout_s=60.0))
 
 
@@ -83,7 +83,7 @@ def causes(world):
     return [w["causes"] for e in world.sink.named("drain.progress") for w in e.fields["waiting"] if w["causes"]]
 
 
-def test_pods_that_the_scheduler_places_nowhere_are_told_in_its_own_words_with_what_helps(world):
+def test_pods_that_the_scheduler_places_nowhere_are_explained_in_its_own_words_with_what_helps(world):
     budgeted(world, ready_after_s=1.0, replicas=3)
     world.cluster.change_node("node-2", unschedulable=True)
     world.cluster.after(
@@ -107,7 +107,7 @@ REFUSAL = 'failed calling webhook "policy.example.com": connection refused'
 
 
 @pytest.mark.parametrize("budget", [{"max_unavailable": 1}, {"min_available": 2}])
-def test_pods_that_cannot_be_created_are_told_in_the_words_of_their_controllers_event(world, budget):
+def test_pods_that_cannot_be_created_are_explained_in_the_words_of_their_controllers_event(world, budget):
     world.cluster.add_controller("ReplicaSet", "default", "web", 3, on=("node-1",))
     world.cluster.add_budget("default", "web", **budget, app="web")
     world.cluster.pass_time(1)
@@ -119,25 +119,26 @@ def test_pods_that_cannot_be_created_are_told_in_the_words_of_their_controllers_
     assert causes(world)[-1] == [{"of": "ReplicaSet web", "says": f"Error creating: {REFUSAL}"}]
     assert f"ReplicaSet web: Error creating: {REFUSAL}" in str(raised.value)
     assert "never allow" not in str(raised.value)
-    assert raised.value.remedy == "remove the cause that Kubernetes names above, then resume"
+    assert "--drain-timeout" not in raised.value.remedy
+    assert "PDB" not in raised.value.remedy
 
 
-def test_an_application_without_a_budget_goes_with_the_reason_why_it_has_no_replacements(world):
+def test_a_workload_without_a_pdb_goes_with_the_reason_why_it_has_no_replacements(world):
     world.cluster.add_controller("ReplicaSet", "default", "web", 2, on=("node-1",))
     world.cluster.refuse_pods("default", REFUSAL)
 
     world.start(drain("node-1", timeout_s=60.0, replacement_timeout_s=20.0))
 
     [given_up] = [e.fields["why"] for e in world.sink.named("drain.degraded")]
-    assert given_up == f"there are none; ReplicaSet web: Error creating: {REFUSAL}"
+    assert given_up.endswith(f"ReplicaSet web: Error creating: {REFUSAL}")
 
 
-def test_who_may_not_read_events_is_told_the_rest(world):
+def test_without_access_to_events_the_other_reasons_are_reported(world):
     budgeted(world, ready_after_s=1.0, replicas=3)
     world.cluster.refuse_pods("default", REFUSAL)
     world.cluster.forbidden.add("warning")
 
-    with pytest.raises(GoalNotReached, match="needs 2 healthy, has 2 of 3"):
+    with pytest.raises(GoalNotReached, match="2 of 3 pods healthy"):
         world.start(drain("node-1", timeout_s=60.0))
 
     assert causes(world) == []

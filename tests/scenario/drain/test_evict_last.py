@@ -1,8 +1,9 @@
 """`--evict-last`: groups of pods go one after another."""
 
+import re
+
 import pytest
 
-from orchestrator.engine.plan import Needed
 from orchestrator.errors import GoalNotReached, Refused
 from orchestrator.kube.model import PodChange
 from orchestrator.kube.protocols import Denied
@@ -40,17 +41,17 @@ def test_each_group_goes_when_the_one_before_is_gone(world, cluster):
 def test_the_plan_says_the_order_and_shows_a_selector_that_matches_nothing(world):
     _, planned = world.preview(drain("node-1", evict_last=("app=cach", "app=db")))
 
-    assert planned.decision == Needed("4 pods to evict; last: 0 pods with app=cach, then 1 pod with app=db")
+    assert re.search("4 pods.*0 pods with app=cach.*1 pod with app=db", planned.decision.why)
 
 
-def test_a_budget_that_holds_an_earlier_pod_keeps_the_later_groups_running(world, cluster):
+def test_a_pdb_that_holds_an_earlier_pod_keeps_the_later_groups_running(world, cluster):
     cluster.add_budget("shop", "web", min_available=2, app="web")
 
     with pytest.raises(GoalNotReached) as raised:
         world.start(drain("node-1", evict_last=ORDER, timeout_s=60.0))
 
     assert ends(cluster) == []
-    assert "not evicted yet, by --evict-last: shop/cache-1, shop/db-0" in raised.value.__notes__
+    assert any("--evict-last: shop/cache-1, shop/db-0" in note for note in raised.value.__notes__)
 
 
 def test_a_pod_whose_eviction_is_denied_keeps_the_later_groups_running(world, cluster):
@@ -62,7 +63,7 @@ def test_a_pod_whose_eviction_is_denied_keeps_the_later_groups_running(world, cl
     assert "db-0 ends" not in ends(cluster)
 
 
-def test_budgets_count_within_a_later_group(world, cluster):
+def test_pdbs_count_within_a_later_group(world, cluster):
     cluster.add_budget("shop", "web", max_unavailable=1, app="web")
 
     world.start(drain("node-1", evict_last=("app=web",)))

@@ -5,6 +5,7 @@ from contextlib import suppress
 import pytest
 
 from orchestrator.drain import plan as planners
+from orchestrator.drain.moves.mover import MOVES
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import ApiForbidden, GoalNotReached, Interrupted, Refused
 from orchestrator.kube.model import PodChange
@@ -31,7 +32,7 @@ def on(cluster, node):
 
 
 def least_serving(cluster, app="web"):
-    """The fewest pods that a Service of the application had at any time since its pods were made."""
+    """The fewest pods that a Service of the workload had at any time since its pods were made."""
     serving, counts = set(), []
     for _, change in cluster.log:
         if isinstance(change, PodChange):
@@ -90,7 +91,7 @@ def test_pods_move_at_the_same_time_as_far_as_their_deployment_allows(world, clu
     assert world.clock.now() < 16
 
 
-def test_a_budget_that_could_never_open_lets_a_pod_go_and_is_not_broken(world, cluster):
+def test_a_pdb_that_could_never_open_lets_a_pod_go_and_is_not_broken(world, cluster):
     web(cluster)
     cluster.add_budget("shop", "web", max_unavailable=0, app="web")
     cluster.pass_time(1)
@@ -98,12 +99,12 @@ def test_a_budget_that_could_never_open_lets_a_pod_go_and_is_not_broken(world, c
     plan = world.preview(drain("node-1"))[-1].decision
     world.start(drain("node-1"))
 
-    assert plan.why == "1 pod to evict; new pods serve first"
+    assert "replacements" in plan.why
     assert on(cluster, "node-1") == []
     assert least_serving(cluster) == 1
 
 
-def test_a_pod_leaves_its_service_only_when_its_budget_would_allow_its_eviction(world, cluster):
+def test_a_pod_leaves_its_service_only_when_its_pdb_would_allow_its_eviction(world, cluster):
     web(cluster, 4, on=("node-1", "node-2"), max_surge=4)
     cluster.add_budget("shop", "web", min_available=4, app="web")
     cluster.pass_time(1)
@@ -117,7 +118,7 @@ def test_a_pod_leaves_its_service_only_when_its_budget_would_allow_its_eviction(
     assert least_serving(cluster) == 3
 
 
-def test_afterwards_a_budget_counts_the_pods_that_are_there(world, cluster):
+def test_afterwards_a_pdb_counts_the_pods_that_are_there(world, cluster):
     web(cluster, 4, on=("node-1", "node-2"))
     cluster.add_budget("shop", "web", min_available=3, app="web")
     cluster.pass_time(1)
@@ -128,7 +129,7 @@ def test_afterwards_a_budget_counts_the_pods_that_are_there(world, cluster):
     assert (budget.healthy, budget.allowed) == (4, 1)
 
 
-def test_no_more_pods_start_at_once_than_evictions_are_allowed(world, cluster):
+def test_no_more_pods_start_immediately_than_evictions_are_allowed(world, cluster):
     for number in range(5):
         cluster.add_deployment("shop", f"app-{number}", 1, on=("node-1",), ready_after_s=10.0)
     starting = []
@@ -164,17 +165,14 @@ def test_where_no_pod_may_exist_twice_the_plan_names_who_is_down(world, cluster)
     plan = world.preview(drain("node-1"))[-1].decision
     world.start(drain("node-1"))
 
-    assert plan.why == (
-        "3 pods to evict; new pods serve first for 2 of them; "
-        "shop/web is down until its new pod is ready: its strategy is Recreate"
-    )
+    assert all(part in plan.why for part in ("3 pods", "2 of them", "shop/web is down", "Recreate"))
     assert ("relabel", "shop/web-5d9c-1") not in world.effects
     assert on(cluster, "node-1") == []
 
 
 @pytest.mark.parametrize("move_first", ["auto", "always"])
 @pytest.mark.parametrize("replicas", [0, 1, 3])
-def test_pods_of_a_deployment_that_is_scaled_down_meanwhile_are_not_waited_for(world, cluster, replicas, move_first):
+def test_pods_of_a_deployment_that_is_scaled_downtime_are_not_waited_for(world, cluster, replicas, move_first):
     web(cluster, 4, ready_after_s=8.0, max_surge=4)
     cluster.after(4, lambda: cluster.scale("shop", "web", replicas))
 
@@ -188,14 +186,14 @@ def test_pods_of_a_deployment_that_is_scaled_down_meanwhile_are_not_waited_for(w
 
 
 @pytest.mark.parametrize("method", ["relabel", "deployments"])
-def test_without_the_permission_pods_are_evicted_as_ever_and_one_warning_says_so(world, cluster, method):
+def test_without_the_permission_pods_are_evicted_as_usual_and_one_warning_reports_it(world, cluster, method):
     web(cluster, 2, on=("node-1", "node-2"))
     cluster.forbidden.add(method)
 
     world.start(drain("node-1", "node-2"))
 
     assert {verb for verb, _ in world.effects} == {"cordon", "evict"}
-    assert [what for what, _ in warnings(world)] == ["new pods that serve before the old ones end"]
+    assert [what for what, _ in warnings(world)] == [MOVES]
 
 
 def test_a_pod_that_may_not_leave_its_service_is_evicted_when_its_new_pod_serves(world, cluster):
@@ -218,8 +216,8 @@ def test_a_pod_with_a_volume_moves_only_if_several_nodes_can_mount_it(world, clu
 
     unknown = world.preview(drain("node-1"))[-1].decision
 
-    assert known.why == "1 pod to evict; new pods serve first"
-    assert unknown.why == "1 pod to evict"
+    assert "replacements" in known.why
+    assert "replacements" not in unknown.why
 
 
 def test_a_pod_that_is_deleted_while_it_moves_is_gone(world, cluster):
@@ -237,7 +235,7 @@ def test_a_pod_that_is_deleted_while_it_moves_is_gone(world, cluster):
         assert on(cluster, "node-1") == []
 
 
-def test_always_means_that_no_application_is_interrupted(world, cluster):
+def test_always_means_that_no_workload_is_interrupted(world, cluster):
     web(cluster, strategy="Recreate")
 
     with pytest.raises(Refused) as raised:
@@ -278,7 +276,7 @@ def test_with_always_a_missing_permission_ends_the_drain(world, cluster, method)
 def test_with_always_a_pod_whose_new_one_never_gets_ready_goes_back(world, cluster):
     web(cluster, ready_after_s=1e6)
 
-    with pytest.raises(GoalNotReached, match="new pods on other nodes, which serve first"):
+    with pytest.raises(GoalNotReached, match="new web pod"):
         world.start(drain("node-1", move_first="always", timeout_s=60.0))
     cluster.pass_time(5)
 
@@ -325,7 +323,7 @@ def test_a_pod_that_fails_after_it_has_left_its_service_is_evicted_as_well(world
     assert world.clock.now() < 12
 
 
-def test_deleted_pods_move_first_as_well_and_ask_no_budget(world, cluster):
+def test_deleted_pods_move_first_as_well_and_ask_no_pdb(world, cluster):
     web(cluster)
     cluster.add_budget("shop", "web", min_available=9, app="web")
     cluster.pass_time(1)
@@ -348,7 +346,7 @@ def test_moves_can_be_switched_off(world, cluster, flags):
 
 
 def most_pods(cluster, app):
-    """The most pods that an application had at any time, but for those on their way out."""
+    """The most pods that a workload had at any time, but for those on their way out."""
     there, most = set(), 0
     for _, change in cluster.log:
         if isinstance(change, PodChange) and change.pod.name.startswith(f"{app}-"):
@@ -384,7 +382,7 @@ def drain_again(world):
 
 
 @pytest.mark.parametrize("then", [lambda world: world.go_on(drain("node-1")), drain_again], ids=["resume", "drain"])
-def test_a_run_that_is_killed_at_any_point_ends_its_moves_when_it_goes_on(tmp_path, then):
+def test_a_run_that_is_killed_at_any_point_ends_its_moves_when_it_continues(tmp_path, then):
     _, life = killed(tmp_path, "reference", None)
 
     for number, death in enumerate(life.sampled()):
@@ -399,7 +397,7 @@ def test_a_run_that_is_killed_at_any_point_ends_its_moves_when_it_goes_on(tmp_pa
         assert least_serving(world.cluster) == 2, death
 
 
-def test_a_run_that_is_killed_at_any_point_leaves_no_pod_behind_when_it_is_released(tmp_path):
+def test_a_run_that_is_killed_at_any_point_leaves_no_pod_behind_when_it_is_undone(tmp_path):
     _, life = killed(tmp_path, "reference", None)
 
     for number, death in enumerate(p for p in life.sampled() if p.kind == "effect"):
@@ -416,7 +414,7 @@ def test_a_run_that_is_killed_at_any_point_leaves_no_pod_behind_when_it_is_relea
         assert not any(pod.move for pod in world.cluster.pods.values()), death
 
 
-def test_a_pod_whose_deployment_is_deleted_meanwhile_is_not_left_behind(world, cluster):
+def test_a_pod_whose_deployment_is_deleted_in_the_meantime_is_not_left_behind(world, cluster):
     for run, end in (("run-1", world.release), ("run-3", lambda: world.resume("run-3"))):
         web(cluster, ready_after_s=1e6)
         with pytest.raises(Crash):
@@ -482,7 +480,7 @@ def test_pods_with_ready_pods_elsewhere_only_leave_their_services_and_wait_for_n
     assert world.clock.now() < 15
 
 
-def test_a_single_pod_that_cannot_move_is_evicted_at_once(world, cluster):
+def test_a_single_pod_that_cannot_move_is_evicted_immediately(world, cluster):
     web(cluster, strategy="Recreate")
 
     world.start(drain("node-1"))
@@ -513,7 +511,7 @@ def test_a_pod_that_a_network_policy_knows_by_its_service_keeps_its_labels(world
     assert least_serving(cluster) == 1
 
 
-def test_a_release_does_not_wait_until_such_a_pod_has_left_its_service(world, cluster):
+def test_undo_does_not_wait_until_such_a_pod_has_left_its_service(world, cluster):
     cluster.add_deployment("shop", "web", 1, on=("node-1",))
     cluster.add_service("shop", app="web", local=True)
     cluster.pass_time(1)

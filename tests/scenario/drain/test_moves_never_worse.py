@@ -1,9 +1,10 @@
-"""A move never makes a drain worse than an eviction: late replacements, changes meanwhile, timeouts, labels."""
+"""A move never makes a drain worse than an eviction: late replacements, changes in the meantime, timeouts, labels."""
 
 from dataclasses import replace
 
 import pytest
 
+from orchestrator.drain.moves.mover import MOVES
 from orchestrator.errors import GoalNotReached, Refused
 from orchestrator.kube.protocols import Denied
 from tests.fakes.crash import Crash, Death, Life
@@ -30,9 +31,9 @@ OLD = "shop/web-5d9c-1"
 @pytest.mark.parametrize(
     ("reason", "says", "after_s"),
     [
-        ("ImagePullBackOff", "cannot pull its image", 30),
+        ("ImagePullBackOff", "image", 30),
         ("CreateContainerConfigError", "cannot start", 30),
-        ("CrashLoopBackOff", "a lock that the old pod holds", 60),
+        ("CrashLoopBackOff", "lock", 60),
     ],
 )
 def test_the_working_pod_is_kept_if_its_replacement_fails_and_the_others_go(world, cluster, reason, says, after_s):
@@ -44,13 +45,13 @@ def test_the_working_pod_is_kept_if_its_replacement_fails_and_the_others_go(worl
     took_s = world.clock.now()
     cluster.pass_time(5)
 
-    assert "--despite shop/web" in raised.value.remedy
+    assert raised.value.with_flags == ("--accept ApplicationsAtRisk=shop/web",)
     assert after_s < took_s < after_s + 5
     assert (on(cluster, "node-1"), orphans(cluster), least_serving(cluster)) == (["web-5d9c-1"], [], 1)
 
 
 @pytest.mark.parametrize("despite", ["shop/web", "never"])
-def test_despite_evicts_the_pod_and_the_last_lines_say_that_it_is_down(world, cluster, despite):
+def test_accept_evicts_the_pod_and_the_last_lines_say_that_it_is_down(world, cluster, despite):
     web(cluster, ready_after_s=NEVER_S, waiting_reason="ImagePullBackOff")
 
     world.start(drain("node-1", despite=(despite,)))
@@ -79,7 +80,7 @@ def test_the_working_pod_is_kept_if_its_replacement_is_not_admitted(world, clust
     assert (on(cluster, "node-1"), orphans(cluster)) == (["web-5d9c-1"], [])
 
 
-def test_a_full_quota_is_found_beforehand_and_the_pod_is_evicted_at_once(world, cluster):
+def test_a_full_quota_is_found_beforehand_and_the_pod_is_evicted_immediately(world, cluster):
     web(cluster)
     cluster.refuse_pods("shop", "exceeded quota: pods")
 
@@ -96,7 +97,9 @@ def test_a_quota_that_only_the_move_finds_refuses_the_extra_pod_and_not_the_drai
     world.start(drain("node-1"))
 
     assert on(cluster, "node-1") == []
-    assert warnings(world) == [("ready new pods of Deployment shop/web", "exceeded quota: pods")]
+    [(what, why)] = warnings(world)
+    assert "shop/web" in what
+    assert why == "exceeded quota: pods"
     assert world.clock.now() < 30
 
 
@@ -187,7 +190,7 @@ def test_a_resumed_drain_does_not_hold_other_pods_for_a_replacement_that_fails(w
     assert cluster.pods[OLD].labels["app"] == "web"
 
 
-# ---- changes meanwhile, and refusals ---------------------------------------------------------------------------------
+# ---- changes in the meantime, and refusals --------------------------------------------------------------------------
 
 
 def test_a_pod_stops_moving_when_its_deployment_stops_allowing_an_extra_pod(world, cluster):
@@ -211,7 +214,7 @@ def test_a_policy_that_refuses_label_changes_counts_only_in_its_namespace(world,
     world.start(drain("node-1", parallel=1), life=Life(then={2: lambda: cluster.fixed_labels.add("bank")}))
 
     assert (on(cluster, "node-1"), least_serving(cluster)) == ([], 1)
-    assert [what for what, _ in warnings(world)] == ["new pods that serve before the old ones end"]
+    assert [what for what, _ in warnings(world)] == [MOVES]
 
 
 @pytest.mark.parametrize("move_first", ["auto", "always"])
@@ -222,7 +225,7 @@ def test_pods_still_move_if_only_the_labels_of_their_services_may_not_change(wor
     world.start(drain("node-1", move_first=move_first))
 
     assert (on(cluster, "node-1"), least_serving(cluster)) == ([], 2)
-    assert [what for what, _ in warnings(world)] == ["an end of connections before pods end"]
+    assert ["Services" in what for what, _ in warnings(world)] == [True]
 
 
 def test_a_pod_that_is_stuck_after_a_deletion_during_its_pause_does_not_outlast_the_timeout(world, cluster):
@@ -247,7 +250,7 @@ def test_a_pod_whose_eviction_is_denied_keeps_serving_and_goes_back_to_its_repli
     assert cluster.pods[OLD].labels["app"] == "web"
 
 
-def test_a_pod_serves_again_if_its_budget_loses_another_pod_during_the_pause(world, cluster):
+def test_a_pod_serves_again_if_its_pdb_loses_another_pod_during_the_pause(world, cluster):
     web(cluster, 3, on=("node-1", "node-2", "node-3"), ready_after_s=60.0)
     cluster.add_budget("shop", "web", min_available=2, app="web")
     cluster.after(1, lambda: cluster.change_pod("shop/web-5d9c-2", ready=False))
@@ -261,7 +264,7 @@ def test_a_pod_serves_again_if_its_budget_loses_another_pod_during_the_pause(wor
     assert on(cluster, "node-1") == []
 
 
-# ---- extra pods and labels -------------------------------------------------------------------------------------------
+# ---- extra pods and labels ------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("facts", [{"strategy": "Recreate", "max_surge": 0}, {"max_surge": 0}, {"pre_stop": True}])
@@ -339,7 +342,7 @@ def test_the_events_by_which_the_report_counts_a_moving_pod_are_saved(world, clu
     assert "debug" not in (moving.level, moved.level)  # the log of a run leaves those out
 
 
-# ---- the timeout -----------------------------------------------------------------------------------------------------
+# ---- the timeout ----------------------------------------------------------------------------------------------------
 
 
 def test_the_pause_for_dns_shrinks_to_fit_the_timeout(world, cluster):

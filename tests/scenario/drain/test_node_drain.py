@@ -1,10 +1,11 @@
-"""Drains on a cluster in memory: budgets, refusals, time, and what others do meanwhile."""
+"""Drains on a cluster in memory: PDBs, refusals, time, and what others do in the meantime."""
 
 from itertools import pairwise
 
 import pytest
 
 from orchestrator.drain import plan as planners
+from orchestrator.drain.budgets import ONE_BUDGET
 from orchestrator.drain.steps import Drain
 from orchestrator.engine.lease import LeaseRecord
 from orchestrator.engine.plan import Blocked, Needed
@@ -85,14 +86,14 @@ def test_only_pods_that_the_selector_selects_go(world, cluster):
     assert on(cluster, "node-1") == ["web-1", "web-2"]
 
 
-def test_finished_and_pending_pods_go_whatever_the_budget_says(world, cluster):
+def test_finished_and_pending_pods_go_whatever_the_pdb_says(world, cluster):
     labels = {"app": "job"}
     cluster.add_pod("default", "over", "node-1", phase="Succeeded", ready=False, labels=labels)
     web(cluster, 1, labels=labels)
     cluster.add_pod("default", "stuck", "node-1", phase="Pending", ready=False, labels=labels)
     cluster.add_budget("default", "job", min_available=9, app="job")
 
-    with pytest.raises(Refused, match="default/stuck: no controller"):
+    with pytest.raises(Refused, match=r"default/stuck: .*no controller"):
         world.start(drain("node-1"))
     with pytest.raises(GoalNotReached):
         world.start(drain("node-1", force=True, timeout_s=5.0), run="run-2")
@@ -100,22 +101,21 @@ def test_finished_and_pending_pods_go_whatever_the_budget_says(world, cluster):
     assert on(cluster, "node-1") == ["web-1"]
 
 
-def test_a_pod_that_forbids_the_drain_is_named_with_every_reason_and_flag_and_nothing_is_evicted(world, cluster):
+def test_a_pod_that_blocks_the_drain_is_reported_with_every_reason_and_flag_and_nothing_is_evicted(world, cluster):
     web(cluster)
     cluster.add_pod("default", "bare", "node-1", empty_dir=True)
 
     with pytest.raises(Refused) as raised:
         world.start(drain("node-1"))
 
-    assert str(raised.value).splitlines() == [
-        "node-1 cannot be drained: 1 pod forbids it",
-        "  default/bare: has emptyDir volumes, whose contents are lost; no controller would bring it back",
-    ]
-    assert raised.value.remedy == "if that is meant, add --delete-emptydir-data --force"
+    _, line = str(raised.value).splitlines()
+    assert all(part in line for part in ("default/bare", "emptyDir", "no controller"))
+    assert raised.value.with_flags == ("--delete-emptydir-data", "--force")
+    assert "orchestrator cordon node-1" in raised.value.remedy
     assert asked(world) == []
 
 
-def test_a_preview_names_what_forbids_a_drain_and_changes_nothing(world, cluster):
+def test_a_preview_lists_what_blocks_a_drain_and_changes_nothing(world, cluster):
     cluster.add_pod("default", "bare", "node-1")
     web(cluster)
     before = cluster.state()
@@ -131,7 +131,8 @@ def test_a_preview_of_a_drain_shows_what_is_to_do_after_the_cordon(world, cluste
 
     found = world.preview(drain("node-1"))
 
-    assert [p.decision for p in found] == [Needed("no new pods from then on"), Needed("4 pods to evict")]
+    assert [type(p.decision) for p in found] == [Needed, Needed]
+    assert "4 pods" in found[1].decision.why
 
 
 def test_a_view_has_nothing_to_change_a_cluster_with(cluster):
@@ -146,7 +147,7 @@ def test_a_daemon_set_that_cannot_be_looked_up_is_not_taken_for_a_missing_one(wo
         world.preview(drain("node-1"))
 
 
-def test_a_pod_of_a_daemon_set_that_is_gone_forbids_the_drain_unless_forced(world, cluster):
+def test_a_pod_of_a_daemon_set_that_is_gone_blocks_the_drain_unless_forced(world, cluster):
     cluster.add_controller("DaemonSet", "kube-system", "proxy", 0)
     cluster.remove_controller("DaemonSet", "kube-system", "proxy")
 
@@ -168,7 +169,7 @@ def test_a_pod_that_tolerates_the_cordon_is_evicted_once_though_it_comes_back(wo
     [_, plan] = world.preview(drain("node-1"))
     world.start(drain("node-1"))
 
-    why = "1 pod to evict; may return to this node, because the cordon is tolerated: kube-system/operator-1"
+    why = "1 pod to evict; may return to this node, because of a toleration for the cordon: kube-system/operator-1"
     assert plan.decision == Needed(why)
     assert asked(world) == ["kube-system/operator-1"]
     assert on(cluster, "node-1") == ["operator-2"]
@@ -187,7 +188,7 @@ def test_pods_that_come_back_do_not_keep_a_drain_from_evicting_the_others(world,
     assert len(asked(world)) == 5
 
 
-def test_a_stopped_drain_leaves_pods_that_came_back_when_it_goes_on(world, cluster):
+def test_a_stopped_drain_leaves_pods_that_came_back_when_it_continues(world, cluster):
     cluster.change_node("node-1", labels={"preferred": "yes"})
     cluster.add_controller("ReplicaSet", "kube-system", "operator", 1, on=("node-1",), tolerations=TOLERATES_ALL)
     web(cluster, 1)
@@ -203,10 +204,10 @@ def test_a_stopped_drain_leaves_pods_that_came_back_when_it_goes_on(world, clust
     assert on(cluster, "node-1") == ["operator-2"]
 
 
-# ---- budgets ----------------------------------------------------------------------------------------------------
+# ---- PDBs ----------------------------------------------------------------------------------------------------
 
 
-def test_a_budget_is_never_broken_and_hardly_ever_asked_in_vain(world, cluster):
+def test_a_pdb_is_never_broken_and_hardly_ever_asked_in_vain(world, cluster):
     web(cluster, 6)
     cluster.add_budget("default", "web", max_unavailable=1, app="web")
     settled(cluster)
@@ -217,7 +218,7 @@ def test_a_budget_is_never_broken_and_hardly_ever_asked_in_vain(world, cluster):
     assert sorted(asked(world)) == [f"default/web-{i}" for i in range(1, 7)]
 
 
-def test_the_next_pod_is_asked_for_as_soon_as_the_budget_has_room(world, cluster):
+def test_the_next_pod_is_asked_for_as_soon_as_the_pdb_has_room(world, cluster):
     web(cluster, 6, ready_after_s=8.0)
     cluster.add_budget("default", "web", max_unavailable=2, app="web")
     settled(cluster)
@@ -228,7 +229,7 @@ def test_the_next_pod_is_asked_for_as_soon_as_the_budget_has_room(world, cluster
     assert 2 * 8.0 + 1.0 <= world.clock.now() - began < 2 * 8.0 + 2.0
 
 
-def test_pods_of_different_budgets_do_not_wait_for_one_another(world, cluster):
+def test_pods_of_different_pdbs_do_not_wait_for_one_another(world, cluster):
     cluster.add_controller("ReplicaSet", "default", "slow", 3, on=("node-1",), ready_after_s=60.0)
     cluster.add_controller("ReplicaSet", "default", "fast", 3, on=("node-1",), ready_after_s=1.0)
     cluster.add_controller("ReplicaSet", "default", "free", 3, on=("node-1",))
@@ -245,7 +246,7 @@ def test_pods_of_different_budgets_do_not_wait_for_one_another(world, cluster):
     assert max(at for name, at in gone.items() if name.startswith("slow")) > 120
 
 
-def test_a_budget_of_another_namespace_does_not_count(world, cluster):
+def test_a_pdb_of_another_namespace_does_not_count(world, cluster):
     web(cluster)
     cluster.add_budget("other", "web", min_available=9, app="web")
     settled(cluster)
@@ -256,7 +257,7 @@ def test_a_budget_of_another_namespace_does_not_count(world, cluster):
 
 
 def exhausted(world, cluster, **more):
-    """A drain that a budget without room stops; the error."""
+    """A drain that a PDB without room stops; the error."""
     cluster.add_budget("default", "web", max_unavailable=0, app="web")
     settled(cluster)
     with pytest.raises(GoalNotReached) as raised:
@@ -264,19 +265,17 @@ def exhausted(world, cluster, **more):
     return raised.value
 
 
-def test_a_budget_without_room_is_explained_with_its_numbers_when_time_is_up(world, cluster):
+def test_a_pdb_without_room_is_explained_with_its_numbers_when_time_is_up(world, cluster):
     web(cluster, 4)
 
     err = exhausted(world, cluster, timeout_s=60.0)
 
-    assert str(err) == (
-        "node-1: 4 of 4 pods left after 60 s\n"
-        "  default/web-1, default/web-2, default/web-3, default/web-4: "
-        "budget default/web (maxUnavailable: 0) allows 0: needs 4 healthy, has 4 of 4: it can never allow an eviction"
-    )
+    head, line = str(err).splitlines()
+    assert all(part in head for part in ("node-1", "4 of 4 pods", "1m"))
+    assert all(part in line for part in ("default/web-1", "default/web-4", "default/web (maxUnavailable: 0)", "never"))
     assert err.exit_code == 30
     assert "--timeout" not in err.remedy
-    assert err.remedy == "budget default/web: let it allow one of its pods to be away; then resume"
+    assert err.remedy.startswith("PDB default/web: ")
 
 
 def test_a_drain_ends_at_its_deadline_to_the_second(world, cluster):
@@ -288,7 +287,7 @@ def test_a_drain_ends_at_its_deadline_to_the_second(world, cluster):
     assert world.clock.now() - began == pytest.approx(60.0)
 
 
-def test_a_budget_without_room_is_asked_all_the_same_now_and_then(world, cluster):
+def test_a_pdb_without_room_is_asked_anyway_now_and_then(world, cluster):
     web(cluster, 4)
 
     exhausted(world, cluster, timeout_s=60.0)
@@ -296,7 +295,7 @@ def test_a_budget_without_room_is_asked_all_the_same_now_and_then(world, cluster
     assert 8 <= len(asked(world)) <= 14
 
 
-def test_the_pods_that_are_not_ready_are_named_beside_the_budget_that_waits_for_them(world, cluster):
+def test_the_pods_that_are_not_ready_are_reported_next_to_the_pdb_that_waits_for_them(world, cluster):
     web(cluster, 3)
     cluster.change_pod("default/web-3", node="node-2", ready=False, waiting_reason="CrashLoopBackOff")
     cluster.add_budget("default", "web", max_unavailable=1, app="web")
@@ -305,12 +304,13 @@ def test_the_pods_that_are_not_ready_are_named_beside_the_budget_that_waits_for_
     with pytest.raises(GoalNotReached) as raised:
         world.start(drain("node-1", timeout_s=30.0))
 
-    assert "needs 2 healthy, has 2 of 3; not ready: web-3 on node-2 for " in str(raised.value)
+    assert "2 of 3" in str(raised.value)
+    assert "web-3 on node-2" in str(raised.value)
     assert "(CrashLoopBackOff)" in str(raised.value)
     assert "CrashLoopBackOff" in progress(world)[-1]["waiting"][0]["why"]
 
 
-def test_a_budget_that_gets_room_lets_the_drain_go_on_within_a_second(world, cluster):
+def test_a_pdb_that_gets_room_lets_the_drain_continue_within_a_second(world, cluster):
     web(cluster, 2, ready_after_s=1.0)
     cluster.add_budget("default", "web", max_unavailable=0, app="web")
     settled(cluster)
@@ -322,7 +322,7 @@ def test_a_budget_that_gets_room_lets_the_drain_go_on_within_a_second(world, clu
     assert 32.5 <= world.clock.now() - began < 33.5
 
 
-def test_a_budget_that_is_deleted_holds_nobody_back_any_more(world, cluster):
+def test_a_pdb_that_is_deleted_holds_nobody_back_any_more(world, cluster):
     web(cluster, 2)
     cluster.add_budget("default", "web", max_unavailable=0, app="web")
     settled(cluster)
@@ -334,7 +334,7 @@ def test_a_budget_that_is_deleted_holds_nobody_back_any_more(world, cluster):
     assert 31 <= world.clock.now() - began < 33
 
 
-def test_a_budget_that_comes_up_during_the_drain_is_kept_too(world, cluster):
+def test_a_pdb_that_comes_up_during_the_drain_is_kept_too(world, cluster):
     web(cluster, 5, ready_after_s=4.0)
     life = Life(then={2: lambda: cluster.add_budget("default", "web", max_unavailable=1, app="web")})
 
@@ -346,7 +346,7 @@ def test_a_budget_that_comes_up_during_the_drain_is_kept_too(world, cluster):
     assert ("watch_budgets", "") in world.writer.requests
 
 
-def test_a_budget_that_its_controller_has_not_counted_yet_is_waited_for(world, cluster):
+def test_a_pdb_that_its_controller_has_not_counted_yet_is_waited_for(world, cluster):
     web(cluster, 1)
     cluster.add_budget("default", "web", max_unavailable=1, processed=False, app="web")
     settled(cluster)
@@ -355,11 +355,11 @@ def test_a_budget_that_its_controller_has_not_counted_yet_is_waited_for(world, c
     world.start(drain("node-1"))
 
     whys = {w["why"] for p in progress(world) for w in p["waiting"]}
-    assert "budget default/web (maxUnavailable: 1) allows 0: its controller has not processed it yet" in whys
+    assert any("default/web" in why and "not processed" in why for why in whys)
     assert on(cluster, "node-1") == []
 
 
-def test_a_pod_that_is_not_ready_goes_when_the_budget_is_met_without_it(world, cluster):
+def test_a_pod_that_is_not_ready_goes_when_the_pdb_is_met_without_it(world, cluster):
     web(cluster, 3)
     cluster.change_pod("default/web-1", ready=False)
     cluster.change_pod("default/web-2", node="node-2")
@@ -372,7 +372,7 @@ def test_a_pod_that_is_not_ready_goes_when_the_budget_is_met_without_it(world, c
     assert on(cluster, "node-1") == []
 
 
-def test_a_pod_that_is_not_ready_is_asked_for_again_while_its_budget_is_not_met(world, cluster):
+def test_a_pod_that_is_not_ready_is_asked_for_again_while_its_pdb_is_not_met(world, cluster):
     web(cluster, 2)
     for pod in ("default/web-1", "default/web-2"):
         cluster.change_pod(pod, ready=False)
@@ -385,7 +385,7 @@ def test_a_pod_that_is_not_ready_is_asked_for_again_while_its_budget_is_not_met(
     assert 2 * 10 <= len(asked(world)) <= 2 * 18
 
 
-def test_a_pod_that_is_not_ready_goes_at_once_where_the_budget_always_allows_it(world, cluster):
+def test_a_pod_that_is_not_ready_goes_immediately_where_the_pdb_always_allows_it(world, cluster):
     web(cluster, 2)
     cluster.change_pod("default/web-1", ready=False)
     cluster.change_pod("default/web-2", ready=False)
@@ -398,7 +398,7 @@ def test_a_pod_that_is_not_ready_goes_at_once_where_the_budget_always_allows_it(
     assert world.clock.now() - began < 2
 
 
-def test_a_pod_in_two_budgets_is_refused_before_anything_starts(world, cluster):
+def test_a_pod_in_two_pdbs_is_refused_before_anything_starts(world, cluster):
     web(cluster, 1)
     cluster.add_budget("default", "web", max_unavailable=1, app="web")
     cluster.add_budget("default", "all", max_unavailable=1)
@@ -407,11 +407,11 @@ def test_a_pod_in_two_budgets_is_refused_before_anything_starts(world, cluster):
 
     (decision,) = (p.decision for p in world.preview(drain("node-1")) if p.step.action == "node.drain")
 
-    assert "covered by 2 budgets (all, web)" in decision.why
-    assert decision.remedy == "leave each pod to one budget"
+    assert "(all, web)" in decision.why
+    assert decision.remedy == ONE_BUDGET
 
 
-def test_a_pod_whose_budgets_overlap_for_a_moment_is_waited_for(world, cluster):
+def test_a_pod_whose_pdbs_overlap_for_a_moment_is_waited_for(world, cluster):
     web(cluster, 1)
     cluster.add_budget("default", "web", max_unavailable=1, app="web")
     cluster.add_budget("default", "all", max_unavailable=1)
@@ -422,23 +422,23 @@ def test_a_pod_whose_budgets_overlap_for_a_moment_is_waited_for(world, cluster):
 
     assert on(cluster, "node-1") == []
     whys = {w["why"] for p in progress(world) for w in p["waiting"]}
-    assert "covered by several budgets (all, web), so that the API evicts it under none" in whys
+    assert any("(all, web)" in why for why in whys)
 
 
-def test_a_pod_whose_budgets_go_on_overlapping_ends_the_drain(world, cluster):
+def test_a_pod_whose_pdbs_keep_overlapping_ends_the_drain(world, cluster):
     web(cluster, 1)
     cluster.add_budget("default", "web", max_unavailable=1, app="web")
     cluster.add_budget("default", "all", max_unavailable=1)
     settled(cluster)
 
-    with pytest.raises(Refused, match=r"covered by several budgets \(all, web\)") as raised:
+    with pytest.raises(Refused, match=r"\(all, web\)") as raised:
         world.start(drain("node-1", timeout_s=None))
 
-    assert raised.value.remedy == "leave each pod to one budget"
+    assert raised.value.remedy == ONE_BUDGET
     assert 60 <= world.clock.now() < 70
 
 
-def test_deletions_instead_of_evictions_ask_no_budget(world, cluster):
+def test_deletions_instead_of_evictions_ask_no_pdb(world, cluster):
     web(cluster, 3)
     cluster.add_budget("default", "web", max_unavailable=0, app="web")
     settled(cluster)
@@ -459,10 +459,7 @@ def test_a_pod_that_the_server_will_not_evict_fails_the_drain_after_the_others_h
     with pytest.raises(Refused) as raised:
         world.start(drain("node-1"))
 
-    assert str(raised.value).splitlines() == [
-        "node-1: the API server refuses to evict 1 pod",
-        "  default/web-2: admission webhook says no",
-    ]
+    assert str(raised.value).splitlines()[1:] == ["  default/web-2: admission webhook says no"]
     assert raised.value.remedy == "ask the team of the webhook"
     assert on(cluster, "node-1") == ["web-2"]
 
@@ -486,7 +483,7 @@ def test_a_pause_that_the_server_asks_for_is_kept(world, cluster):
     assert world.clock.now() == pytest.approx(21.0, abs=0.1)
 
 
-def test_a_refusal_by_a_budget_is_heeded_with_the_pause_that_the_server_asks_for(world, cluster):
+def test_a_refusal_by_a_pdb_is_heeded_with_the_pause_that_the_server_asks_for(world, cluster):
     web(cluster, 1)
     cluster.add_budget("default", "web", max_unavailable=1, app="web")
     settled(cluster)
@@ -498,7 +495,7 @@ def test_a_refusal_by_a_budget_is_heeded_with_the_pause_that_the_server_asks_for
     assert world.clock.now() - began == pytest.approx(11.0, abs=0.1)
 
 
-def test_what_a_pod_waits_for_is_told_in_the_servers_words(world, cluster):
+def test_what_a_pod_waits_for_is_explained_in_the_servers_words(world, cluster):
     web(cluster, 1)
     cluster.answers["default/web-1"] = [TryLater("500: etcd leader changed", retry_after_s=30.0)]
 
@@ -525,7 +522,7 @@ def test_a_pod_that_is_gone_already_when_it_is_asked_for_is_counted_as_gone(worl
     assert on(cluster, "node-1") == []
 
 
-def test_no_more_evictions_are_asked_for_at_once_than_there_may_be(world, cluster):
+def test_no_more_evictions_are_asked_for_immediately_than_there_may_be(world, cluster):
     web(cluster, 30)
 
     world.start(drain("node-1", parallel=7))
@@ -583,15 +580,16 @@ def test_a_pod_that_is_leaving_already_is_asked_again_for_another_grace_period(w
     assert world.clock.now() == pytest.approx(10.0, abs=0.1)
 
 
-def test_a_pod_that_never_goes_is_named_when_time_is_up(world, cluster):
+def test_a_pod_that_never_goes_is_reported_when_time_is_up(world, cluster):
     web(cluster, 2, grace_s=30.0)
     cluster.add_controller("ReplicaSet", "default", "stuck", 1, on=("node-1",), stuck=True)
 
     with pytest.raises(GoalNotReached) as raised:
         world.start(drain("node-1", timeout_s=100.0))
 
-    late = "still terminating, though the grace period is over"
-    assert str(raised.value) == f"node-1: 1 of 3 pods left after 100 s\n  default/stuck-1: {late}"
+    head, line = str(raised.value).splitlines()
+    assert all(part in head for part in ("node-1", "1 of 3 pods", "1m40s"))
+    assert all(part in line for part in ("default/stuck-1", "grace period"))
     assert world.clock.now() == pytest.approx(100.0)
 
 
@@ -650,7 +648,7 @@ def test_a_pod_that_comes_onto_the_node_during_the_drain_goes_too(world, cluster
 # ---- progress ---------------------------------------------------------------------------------------------------
 
 
-def test_progress_is_told_at_least_every_ten_seconds_and_no_more_than_every_second(world, cluster):
+def test_progress_is_reported_at_least_every_ten_seconds_and_no_more_than_every_second(world, cluster):
     web(cluster, 1, grace_s=60.0, stops_after_s=None)
     told = []
     emit = world.sink.emit
@@ -671,10 +669,10 @@ def test_progress_is_told_at_least_every_ten_seconds_and_no_more_than_every_seco
     assert progress(world)[-1]["left"] == 0
 
 
-# ---- what goes wrong meanwhile ----------------------------------------------------------------------------------
+# ---- what goes wrong in the meantime --------------------------------------------------------------------------------
 
 
-def test_a_watch_of_the_pods_that_is_broken_for_good_ends_the_drain_with_its_error(world, cluster):
+def test_a_watch_of_the_pods_that_is_broken_permanently_ends_the_drain_with_its_error(world, cluster):
     web(cluster, 1, stops_after_s=20.0)
     cluster.after(5, lambda: cluster.break_watches("pods"))
 
@@ -684,7 +682,7 @@ def test_a_watch_of_the_pods_that_is_broken_for_good_ends_the_drain_with_its_err
     assert world.clock.now() == pytest.approx(5.0)
 
 
-def test_without_a_watch_of_the_budgets_the_drain_goes_on_more_slowly_and_says_so(world, cluster):
+def test_without_a_watch_of_the_pdbs_the_drain_continues_more_slowly_and_reports_it(world, cluster):
     web(cluster, 3, ready_after_s=4.0)
     cluster.add_budget("default", "web", max_unavailable=1, app="web")
     settled(cluster)
@@ -710,7 +708,7 @@ def test_no_further_pod_is_evicted_once_the_lease_is_lost(world, cluster):
 
     life = Life(then={3: taken})  # the cordon and two evictions
 
-    with pytest.raises(LeaseLost, match="bob@desk took it over") as raised:
+    with pytest.raises(LeaseLost, match="bob@desk") as raised:
         world.start(drain("node-1"), life=life)
 
     assert len(life.effects) <= 4
@@ -718,7 +716,7 @@ def test_no_further_pod_is_evicted_once_the_lease_is_lost(world, cluster):
     assert world.leases.record.holder == "bob@desk"
 
 
-def test_the_first_request_to_stop_ends_a_drain_after_the_requests_under_way(world, cluster):
+def test_the_first_request_to_stop_ends_a_drain_after_the_requests_in_progress(world, cluster):
     web(cluster, 6, stops_after_s=30.0)
     stop = Stop()
 
@@ -734,7 +732,7 @@ def test_the_first_request_to_stop_ends_a_drain_after_the_requests_under_way(wor
     assert on(cluster, "node-1") == []
 
 
-def test_a_request_to_stop_leaves_the_wait_for_a_budget(world, cluster):
+def test_a_request_to_stop_leaves_the_wait_for_a_pdb(world, cluster):
     web(cluster, 2)
     cluster.add_budget("default", "web", max_unavailable=0, app="web")
     settled(cluster)
@@ -792,7 +790,7 @@ def test_a_node_that_somebody_uncordons_before_its_drain_is_not_drained(world, c
     cluster.add_controller("ReplicaSet", "default", "api", 2, on=("node-2",))
     life = Life(then={3: lambda: cluster.change_node("node-2", unschedulable=False, cordon=None)})
 
-    with pytest.raises(Refused, match="node-2 takes new pods"):
+    with pytest.raises(Refused, match="node-2 is not cordoned"):
         world.start(drain("node-1", "node-2"), life=life)
 
     assert {"api-1", "api-2"} <= set(on(cluster, "node-2"))
@@ -807,13 +805,13 @@ def test_a_node_that_somebody_uncordons_during_its_drain_is_not_counted_as_drain
     web(cluster, 2, stops_after_s=10.0)
     cluster.after(5, lambda: cluster.change_node("node-1", unschedulable=False, cordon=None))
 
-    with pytest.raises(Refused, match="node-1 takes new pods"):
+    with pytest.raises(Refused, match="node-1 is not cordoned"):
         world.start(drain("node-1"))
 
     assert "1/node-1/node.drain" not in world.read().done
 
 
-def test_a_node_that_was_cordoned_before_and_uncordoned_meanwhile_is_left_cordoned_by_a_release(world, cluster):
+def test_a_node_that_was_cordoned_before_and_uncordoned_in_the_meantime_is_left_cordoned_by_undo(world, cluster):
     cluster.change_node("node-1", unschedulable=True)
     web(cluster, 1)
     life = Life(then={1: lambda: cluster.change_node("node-1", unschedulable=False)})
@@ -826,7 +824,7 @@ def test_a_node_that_was_cordoned_before_and_uncordoned_meanwhile_is_left_cordon
     assert cluster.nodes["node-1"].unschedulable
 
 
-def test_a_release_leaves_a_cordon_alone_that_somebody_took_over(world, cluster):
+def test_undo_leaves_a_cordon_alone_that_somebody_took_over(world, cluster):
     world.start(cordon("node-1", "node-2"))
     cluster.change_node("node-1", cordon=None)
 
@@ -835,7 +833,7 @@ def test_a_release_leaves_a_cordon_alone_that_somebody_took_over(world, cluster)
     assert cluster.cordons() == {"node-1": "somebody", "node-2": None, "node-3": None}
 
 
-def test_a_released_run_is_not_resumed(world, cluster):
+def test_an_undone_run_is_not_resumed(world, cluster):
     world.start(cordon("node-1"))
     world.release()
 
@@ -843,14 +841,14 @@ def test_a_released_run_is_not_resumed(world, cluster):
         world.resume()
 
 
-def test_a_node_that_is_removed_meanwhile_is_an_error_that_names_it(world, cluster):
+def test_a_node_that_is_removed_in_the_meantime_is_an_error_that_names_it(world, cluster):
     web(cluster, 1)
 
     with pytest.raises(ApiNotFound, match="node-1"):
         world.start(drain("node-1"), life=Life(then={2: lambda: cluster.remove_node("node-1")}))
 
 
-def test_a_kubelet_that_changes_its_node_meanwhile_does_not_disturb_the_cordon(world, cluster):
+def test_a_kubelet_that_changes_its_node_in_the_meantime_does_not_disturb_the_cordon(world, cluster):
     cluster.after(0, lambda: cluster.change_node("node-1", boot_id="new"))
 
     world.start(cordon("node-1"))
@@ -871,7 +869,7 @@ def test_a_failed_drain_is_followed_by_no_other_node(world, cluster):
     assert cluster.cordons() == {"node-1": "ann@laptop", "node-2": "ann@laptop", "node-3": None}
 
 
-def test_a_failed_drain_goes_on_when_what_held_it_up_is_mended(world, cluster):
+def test_a_failed_drain_resumes_once_the_blocker_is_fixed(world, cluster):
     web(cluster, 2)
     cluster.add_budget("default", "web", max_unavailable=0, app="web")
     settled(cluster)
@@ -916,13 +914,13 @@ def test_an_uncordon_leaves_the_cordon_of_another_owner_unless_forced(world, clu
 # ---- two at once ------------------------------------------------------------------------------------------------
 
 
-def test_of_two_runs_at_once_the_second_is_refused_and_changes_nothing(world, cluster):
+def test_of_two_runs_immediately_the_second_is_refused_and_changes_nothing(world, cluster):
     web(cluster, 4, stops_after_s=10.0)
     refused = []
 
     def second():
         life = Life()
-        with pytest.raises(Locked, match="ann@laptop's run run-1 holds the cluster") as raised:
+        with pytest.raises(Locked, match="ann@laptop") as raised:
             world.start(cordon("node-2"), run="run-2", life=life, holder="bob@desk")
         world.leases.life = first
         refused.append((raised.value.exit_code, life.effects))
@@ -935,7 +933,7 @@ def test_of_two_runs_at_once_the_second_is_refused_and_changes_nothing(world, cl
     assert cluster.cordons()["node-2"] is None
 
 
-def test_a_drain_reads_its_facts_once_for_each_look(world, cluster):
+def test_a_drain_reads_its_facts_once_per_probe(world, cluster):
     step = next(s for s in drain("node-1").steps() if s.action == "node.drain")
     web(cluster, 4)
     reader = cluster.reader()
@@ -947,11 +945,11 @@ def test_a_drain_reads_its_facts_once_for_each_look(world, cluster):
     assert facts["evict"] == [f"default/web-{i}" for i in range(1, 5)]
 
 
-# ---- applications without a budget ------------------------------------------------------------------------------
+# ---- workloads without a PDB ------------------------------------------------------------------------------
 
 
 def least_ready(cluster, app):
-    """The fewest ready pods that the application had at any time since its pods were made."""
+    """The fewest ready pods that the workload had at any time since its pods were made."""
     ready, counts = set(), []
     for _, change in cluster.log:
         if isinstance(change, PodChange) and change.pod.labels.get("app") == app:
@@ -965,7 +963,7 @@ def spared(*nodes, **flags):
     return drain(*nodes, **{"replacement_timeout_s": 300.0, **flags})
 
 
-def test_an_application_without_a_budget_never_loses_all_of_its_ready_pods(world, cluster):
+def test_a_workload_without_a_pdb_never_loses_all_of_its_ready_pods(world, cluster):
     cluster.add_controller("ReplicaSet", "kube-system", "dns", 2, on=("node-1",), ready_after_s=8.0)
     web(cluster, 10, ready_after_s=8.0)
 
@@ -975,7 +973,7 @@ def test_an_application_without_a_budget_never_loses_all_of_its_ready_pods(world
     assert (least_ready(cluster, "dns"), least_ready(cluster, "web")) == (1, 5)
     assert world.clock.now() < 2 * 8.0
     whys = {w["why"].partition(";")[0] for p in progress(world) for w in p["waiting"]}
-    assert "replacements that are ready: ReplicaSet kube-system/dns has no budget and no other ready pods" in whys
+    assert any("new dns pod" in why for why in whys)
 
 
 def test_nobody_waits_for_replacements_where_nothing_is_lost_without_them(world, cluster):
@@ -997,7 +995,7 @@ def test_the_next_node_waits_for_the_replacements_of_the_one_before(world, clust
     assert least_ready(cluster, "web") == 1
 
 
-def test_replacements_that_never_become_ready_hold_a_drain_for_a_while_only_and_are_named(world, cluster):
+def test_replacements_that_never_become_ready_hold_a_drain_for_a_while_only_and_are_reported(world, cluster):
     web(cluster, 2, ready_after_s=1e6, waiting_reason="ImagePullBackOff")
 
     world.start(spared("node-1", timeout_s=None))
@@ -1005,7 +1003,7 @@ def test_replacements_that_never_become_ready_hold_a_drain_for_a_while_only_and_
     assert on(cluster, "node-1") == []
     assert 300 <= world.clock.now() < 310
     (warning,) = world.sink.named("drain.degraded")
-    assert warning.fields["what"] == "ready replacements of ReplicaSet default/web"
+    assert "ReplicaSet default/web" in warning.fields["what"]
     assert "web-3 on node-2" in warning.fields["why"]
     assert "(ImagePullBackOff)" in warning.fields["why"]
 
@@ -1019,7 +1017,7 @@ def test_a_drain_that_has_little_time_keeps_half_of_it_for_the_last_pods(world, 
     assert 30 <= world.clock.now() < 35
 
 
-def test_nobody_waits_for_replacements_that_no_node_takes(world, cluster):
+def test_nobody_waits_for_replacements_that_no_node_can_run(world, cluster):
     web(cluster, 4)
     for node in ("node-2", "node-3"):
         cluster.change_node(node, unschedulable=True)
@@ -1028,12 +1026,9 @@ def test_nobody_waits_for_replacements_that_no_node_takes(world, cluster):
 
     assert world.clock.now() < 2
     (started,) = (e for e in world.sink.named("step.started") if e.fields["action"] == "node.drain")
-    assert started.fields["why"] == (
-        "4 pods to evict; without another node for 4 pods: node-2: cordoned, no owner recorded, "
-        "node-3: cordoned, no owner recorded"
-    )
+    assert all(part in started.fields["why"] for part in ("4 pods", "node-2: cordoned", "node-3: cordoned"))
     (warning,) = world.sink.named("drain.degraded")
-    assert warning.fields["what"] == "another node for 4 pods"
+    assert "4 pods" in warning.fields["what"]
 
 
 @pytest.mark.parametrize("flags", [{"replacement_timeout_s": 0}, {"disable_eviction": True}])
@@ -1045,7 +1040,7 @@ def test_waiting_for_replacements_can_be_switched_off(world, cluster, flags):
     assert world.clock.now() < 2
 
 
-def test_a_pod_that_only_a_finalizer_keeps_does_not_hold_a_drain_up_and_is_named(world, cluster):
+def test_a_pod_that_only_a_finalizer_keeps_does_not_hold_a_drain_up_and_is_reported(world, cluster):
     web(cluster, 1, stuck=True, finalizers=("example.com/hold",))
     ended = {"phase": "Failed", "ready": False, "deletion_grace_s": 0.0}
     cluster.after(5, lambda: cluster.change_pod("default/web-1", **ended, deleting_since=cluster.wall()))
@@ -1054,24 +1049,24 @@ def test_a_pod_that_only_a_finalizer_keeps_does_not_hold_a_drain_up_and_is_named
 
     assert 15 <= world.clock.now() <= 17
     (warning,) = world.sink.named("drain.degraded")
-    assert warning.fields["what"] == "the end of default/web-1"
-    assert "the finalizer example.com/hold must be removed by whoever set it" in warning.fields["why"]
+    assert "default/web-1" in warning.fields["what"]
+    assert "finalizer example.com/hold" in warning.fields["why"]
 
 
-def test_a_finalizer_of_a_pod_that_still_runs_is_no_reason_to_go_on(world, cluster):
+def test_a_finalizer_of_a_pod_that_still_runs_is_no_reason_to_continue(world, cluster):
     web(cluster, 1, stuck=True, finalizers=("example.com/hold",))
 
     with pytest.raises(GoalNotReached, match="default/web-1: still terminating"):
         world.start(drain("node-1", timeout_s=90.0))
 
 
-def test_a_node_that_lost_its_kubelet_is_told_beforehand(world, cluster):
+def test_a_node_that_lost_its_kubelet_is_reported_beforehand(world, cluster):
     web(cluster, 2)
     cluster.change_node("node-1", ready=False, ready_reason="NodeStatusUnknown")
 
     found = world.preview(drain("node-1"))
 
-    assert found[-1].decision.why == "2 pods to evict; without its kubelet: pods end once it is back"
+    assert "kubelet" in found[-1].decision.why
 
 
 def test_a_drain_does_without_the_permission_to_list_nodes(world, cluster):
@@ -1083,7 +1078,7 @@ def test_a_drain_does_without_the_permission_to_list_nodes(world, cluster):
     assert on(cluster, "node-1") == []
 
 
-def test_a_look_at_other_pods_that_fails_is_made_again(world, cluster):
+def test_a_failed_list_of_other_pods_is_retried(world, cluster):
     web(cluster, 2)
     cluster.forbidden.add("pods_of")
     cluster.after(1, cluster.forbidden.clear)

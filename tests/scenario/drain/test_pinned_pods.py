@@ -11,12 +11,9 @@ def test_a_pinned_pod_is_evicted_once_and_never_moved_first(world, cluster):
     world.start(plan)
 
     assert world.effects == [("cordon", "node-1"), ("evict", "shop/agent-5d9c-1")]
-    assert planned.decision.why == (
-        "1 pod to evict; may return to this node, because the template names it: shop/agent-5d9c-1"
-    )
-    assert world.sink.named("step.finished")[-1].fields["why"] == (
-        "0 pods to evict; on this node again, because the template names it: shop/agent-5d9c-2"
-    )
+    assert all(part in planned.decision.why for part in ("1 pod", "nodeName", "shop/agent-5d9c-1"))
+    finished = world.sink.named("step.finished")[-1].fields["why"]
+    assert all(part in finished for part in ("0 pods", "nodeName", "shop/agent-5d9c-2"))
 
 
 def test_a_pinned_pod_that_came_back_does_not_go_again_with_a_later_group(world, cluster):

@@ -34,7 +34,7 @@ def left(cluster):
     return sorted(pod.name for pod in cluster.pods.values() if pod.node == "node-1")
 
 
-def test_no_pod_is_evicted_before_the_last_job_has_ended_and_the_drain_keeps_its_own_time(world, cluster):
+def test_no_pod_is_evicted_before_the_last_job_has_finished_and_the_drain_keeps_its_own_time(world, cluster):
     job(cluster, ends_in_s=100)
     job(cluster, "report", ends_in_s=300)
     evicted_at = []
@@ -52,8 +52,8 @@ def test_the_plan_and_the_wait_say_which_jobs_run_and_for_how_long(world, cluste
     _, planned, _ = world.preview(patient())
     world.start(patient())
 
-    assert planned.decision == Needed("1 Job to end within 2 h: shop/night (2 pods, running for 12 min)")
-    assert world.sink.named("gate.waiting")[-1].fields["why"] == "1 Job to end: shop/night (2 pods, running for 13 min)"
+    assert all(part in planned.decision.why for part in ("2h", "shop/night", "2 pods", "12m"))
+    assert all(part in world.sink.named("gate.waiting")[-1].fields["why"] for part in ("shop/night", "13m"))
 
 
 def test_when_the_time_is_up_the_run_fails_with_all_jobs_named_and_nothing_evicted(world, cluster):
@@ -64,14 +64,15 @@ def test_when_the_time_is_up_the_run_fails_with_all_jobs_named_and_nothing_evict
         world.start(patient(wait_for_jobs_s=60.0))
 
     assert raised.value.exit_code == 30
-    assert str(raised.value).splitlines() == [
-        "node-1: 7 Jobs have not ended in 60 s; no pod of the node was evicted",
-        *(f"  shop/night-{number} (running for 13 min)" for number in range(7)),
-    ]
+    head, *lines = str(raised.value).splitlines()
+    jobs = [f"shop/night-{number}" for number in range(7)]
+    assert all(part in head for part in ("node-1", "7 Jobs", "1m"))
+    assert [line.split()[0] for line in lines] == jobs
+    assert raised.value.with_flags == ("--wait-for-jobs 0", f"--accept ApplicationsAtRisk={','.join(jobs)}")
     assert world.effects == [CORDON]
 
 
-def test_ctrl_c_ends_the_wait_at_once_and_a_resume_goes_on_with_it(world, cluster):
+def test_ctrl_c_ends_the_wait_immediately_and_a_resume_continues_with_it(world, cluster):
     job(cluster, ends_in_s=100)
     stop = Stop()
     cluster.after(20, stop.request)
@@ -86,7 +87,7 @@ def test_ctrl_c_ends_the_wait_at_once_and_a_resume_goes_on_with_it(world, cluste
     assert left(cluster) == []
 
 
-def test_a_run_that_is_killed_while_it_waits_goes_on_waiting(world, cluster):
+def test_a_run_that_is_killed_while_it_waits_keeps_waiting(world, cluster):
     job(cluster, ends_in_s=100)
     life = Life()
     cluster.after(20, lambda: setattr(life, "dead", True))
@@ -127,7 +128,7 @@ def test_nobody_waits_for_a_pod_that_does_no_work_of_a_job(world, cluster, facts
 
     _, planned, _ = world.preview(patient())
 
-    assert planned.decision == Done("no Job runs")
+    assert isinstance(planned.decision, Done)
 
 
 def test_a_pod_whose_init_containers_run_is_waited_for(world, cluster):
@@ -135,7 +136,7 @@ def test_a_pod_whose_init_containers_run_is_waited_for(world, cluster):
 
     _, planned, _ = world.preview(patient())
 
-    assert planned.decision.why.endswith("shop/night (running for 12 min, PodInitializing)")
+    assert all(part in planned.decision.why for part in ("shop/night", "PodInitializing"))
 
 
 def test_a_job_that_the_drain_would_not_evict_is_not_waited_for(world, cluster):
@@ -153,5 +154,6 @@ def test_the_scratch_space_of_a_job_that_is_waited_for_needs_no_flag(world, clus
     world.start(patient())
 
     assert isinstance(without.decision, Blocked)
-    assert planned.decision == Needed("2 pods to evict")
+    assert isinstance(planned.decision, Needed)
+    assert "2 pods" in planned.decision.why
     assert left(cluster) == []

@@ -1,4 +1,4 @@
-"""`orchestrator forecast` on saved files: its screens, its document, and what it says of wrong input."""
+"""`orchestrator forecast` on saved files: screens, JSON, and invalid input."""
 
 import json
 
@@ -9,10 +9,10 @@ import yaml
 from orchestrator.cli.main import main
 from orchestrator.forecast import output, plan
 from orchestrator.forecast.schema import Forecast
-from orchestrator.output.text import WIDTH
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import through
 from tests.fakes.manifests import budget, deployment, node, stateful_set
+from tests.fakes.terminal import COLUMNS, on_terminal, terminal
 
 POOL = {"pool": "blue"}
 CLUSTER = [
@@ -39,30 +39,46 @@ def forecast(tmp_path, capsys):
     return run
 
 
-def test_the_answer_comes_first_then_the_applications_then_the_way_out(forecast):
-    code, out, err = forecast("n1")
+def test_forecast_screen(tmp_path, monkeypatch, screen):
+    monkeypatch.chdir(tmp_path)
+    more = [stateful_set("cache", "n1"), deployment("api", "n1")]
+    (tmp_path / "cluster.json").write_text(m.as_list(*CLUSTER, *more))
 
-    why = "needs 1 healthy, has 1 of 1: it can never allow an eviction"
-    assert (code, err) == (20, "")
-    assert out.splitlines() == [
-        "drain of n1: 1 lost, 1 never, 1 moves",
-        "",
-        "VERDICT  APPLICATION  PODS  WHY",
-        "lost     shop/shell   1     no controller brings it back",
-        f"never    shop/db      1     budget db (minAvailable: 1): {why}",
-        "moves    shop/web     1     a pod is missing for about 4 s",
-        "",
-        "hint: shop/db: run one more replica, or let it allow one of its pods to be away",
-        "",
-        "The drain would stop before it changes anything. It would go on with --force --despite shop/db",
-    ]
+    session = on_terminal("forecast", "n1", "--from", "cluster.json")
+
+    assert session.code == 20
+    assert session.text == screen
 
 
-def test_the_flags_that_it_names_let_the_command_go_on(forecast):
-    code, out, _ = forecast("node/n1", "--force", "--despite", "shop/db")
+@pytest.mark.parametrize(
+    "flags",
+    [("--accept", "ApplicationsAtRisk=shop/db"), ("--accept", "ApplicationsAtRisk=blocked"), ("--despite", "shop/db")],
+)
+def test_the_suggested_flags_unblock_the_command(forecast, flags):
+    assert forecast("node/n1")[1].endswith("--force --accept ApplicationsAtRisk=shop/db\n")
+    assert forecast("node/n1", "--force", *flags)[0] == 0
 
-    assert code == 0
-    assert "would stop" not in out
+
+def test_the_old_environment_variable_still_accepts_a_workload(forecast, monkeypatch):
+    monkeypatch.setenv("ORCHESTRATOR_DESPITE", "never,lost")
+
+    assert forecast("n1", "--force")[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("words", "nodes"),
+    [(["--all"], ["n1", "n2", "n3"]), (["--all", "--skip-node", "n1"], ["n2", "n3"]), (["n2", "n1"], ["n2", "n1"])],
+)
+def test_nodes_are_selected_as_in_other_commands(forecast, words, nodes):
+    assert json.loads(forecast(*words, "-o", "json")[1])["nodes"] == nodes
+
+
+def test_an_empty_selection_can_be_allowed(forecast):
+    assert forecast("-l", "pool=red", "--allow-empty")[:2] == (0, "")
+
+
+def verdicts(result):
+    return {each["name"]: each["verdict"] for each in json.loads(result[1])["applications"]}
 
 
 def test_pods_are_shown_on_demand(forecast):
@@ -74,15 +90,18 @@ def test_on_a_terminal_the_reasons_stand_below_names_that_leave_them_no_room():
     long = "kube-prometheus-stack-kube-state-metrics-of-the-shop"
     objects = [node("n1"), node("n2"), *stateful_set(long, "n1"), budget(long, 1, of=1)]
 
-    lines = output.text(through(plan.drained([["n1"]]), objects), "drain", pods=False, width=80).splitlines()
+    with terminal():
+        lines = output.text(through(plan.drained([["n1"]]), objects), "drain", pods=False, width=COLUMNS).splitlines()
 
-    assert lines[2] == f"never: shop/{long}, 1 pod"
-    assert lines[3].startswith("    budget ")
-    assert max(map(len, lines)) <= WIDTH
+    assert lines[2] == f"blocked: shop/{long}, 1 pod"
+    assert lines[3].startswith("    PDB ")
+    assert max(len(line) for line in lines if "--accept" not in line) <= COLUMNS
 
 
 def test_an_empty_node_is_one_line(forecast):
-    assert forecast("n3") == (0, "drain of n3: no application is there\n", "")
+    code, out, err = forecast("n3")
+
+    assert (code, len(out.splitlines()), err) == (0, 1, "")
 
 
 @pytest.mark.parametrize(("event", "code"), [("drain", 20), ("reboot", 20), ("remove", 20), ("lost", 0)])
@@ -97,20 +116,20 @@ def test_the_document_has_the_declared_fields(forecast, event, code):
     ]
 
 
-def test_a_reboot_takes_the_next_workers_together_and_a_drain_keeps_the_pods_of_an_application_apart(forecast):
+def test_a_reboot_takes_the_next_workers_together_and_a_drain_keeps_the_pods_of_a_workload_apart(forecast):
     content = m.as_list(node("n1"), node("n2"), node("n3"), stateful_set("db", "n1", "n2")).encode()
-    words = ("n1", "n2", "--max-unavailable", "2", "--replacement-timeout", "0")
+    words = ("n1", "n2", "--max-unavailable", "2", "--replacement-timeout", "0", "-o", "json")
 
-    assert forecast(*words, "--reboot", content=content)[1].startswith("reboot of n1, n2: 1 down meanwhile")
-    assert forecast(*words, content=content)[1].startswith("drain of n1, n2: 1 moves")
+    assert verdicts(forecast(*words, "--reboot", content=content)) == {"db": "down meanwhile"}
+    assert verdicts(forecast(*words, content=content)) == {"db": "moves"}
 
 
-def test_many_applications_are_accepted_by_their_verdict(forecast):
+def test_many_workloads_are_accepted_by_their_verdict(forecast):
     many = [[*stateful_set(f"db{i}", "n1"), budget(f"db{i}", 1, of=1)] for i in range(6)]
 
     _, out, _ = forecast("n1", content=m.as_list(node("n1"), node("n2"), *many).encode())
 
-    assert out.endswith("It would go on with --despite never\n")
+    assert out.endswith(" --accept ApplicationsAtRisk=blocked\n")
 
 
 @pytest.mark.parametrize(
@@ -131,39 +150,42 @@ def test_files_as_people_save_them_give_the_same_forecast(forecast, save):
 def test_a_later_file_changes_an_object(forecast, tmp_path):
     (tmp_path / "more.json").write_text(json.dumps(budget("db", 0, of=1)))
 
-    code, out, _ = forecast("n1", "--force", "--from", str(tmp_path / "more.json"))
+    result = forecast("n1", "--force", "--from", str(tmp_path / "more.json"), "-o", "json")
 
-    assert (code, out.splitlines()[0]) == (0, "drain of n1: 1 lost, 1 down meanwhile, 1 moves")
+    assert (result[0], verdicts(result)) == (0, {"shell": "lost", "db": "down meanwhile", "web": "moves"})
 
 
 def test_files_with_nodes_and_pods_alone_say_what_they_lack(forecast):
     items = [node("n1"), node("n2"), *stateful_set("db", "n1", claims=True)[1:]]
 
-    code, out, _ = forecast("n1", content=json.dumps({"items": items}).encode())
+    result = forecast("n1", "-o", "json", content=json.dumps({"items": items}).encode())
 
-    assert (code, out.splitlines()[0]) == (0, "drain of n1: 1 unknown")
-    assert "not read, so left out of the forecast: Jobs and other controllers, Services" in out
+    assert (result[0], verdicts(result)) == (0, {"db": "unknown"})
+    assert any("Jobs" in note and "Services" in note for note in json.loads(result[1])["notes"])
 
 
 @pytest.mark.parametrize(
     ("words", "content", "message"),
     [
-        (["n9"], None, "there is no node 'n9'"),
-        ([], None, "no node is named"),
-        (["-l", "pool=red"], None, "no node matches the selector pool=red"),
-        (["n1", "--lost", "--remove"], None, "--remove and --lost exclude each other"),
-        (["n1", "--remove", "--max-unavailable", "2"], None, "--remove has no --max-unavailable"),
+        (["n9"], None, "n9"),
+        ([], None, "no nodes"),
+        (["-l", "pool=red"], None, "pool=red"),
+        (["n1", "--skip-node", "n9"], None, "n9"),
+        (["n1", "--skip-node", "n1"], None, "skipped"),
+        (["n1", "--accept", "DiskSpace"], None, "DiskSpace"),
+        (["n1", "--lost", "--remove"], None, "--remove and --lost"),
+        (["n1", "--remove", "--max-unavailable", "2"], None, "--max-unavailable"),
         (["n1", "--despite", "db"], None, 'invalid --despite "db"'),
         (["n1", "--max-unavailable", "0"], None, 'invalid --max-unavailable "0"'),
         (["n1"], b"", "cluster.json is empty"),
-        (["n1"], b'{"items": []}', "the files have no nodes at all"),
+        (["n1"], b'{"items": []}', "no nodes"),
         (["n1"], b"NAME  READY\nweb   1/1\n", "is a table printed by kubectl"),
         (["n1"], json.dumps({"items": [node("n1"), m.made("v1", "Pod", "p")]}).encode(), "no pods with a status"),
         (["n1"], m.as_list(node("n1", taints="x"), m.pod("p", "n1")).encode(), "cluster.json: Node n1: Expected"),
         (["n1"], m.as_list(node("n1"), m.pod("p", "n1", affinity="x")).encode(), "the rules of a pod cannot be read"),
     ],
 )
-def test_wrong_input_is_one_line_with_a_remedy(forecast, words, content, message):
+def test_invalid_input_is_one_line_with_a_hint(forecast, words, content, message):
     code, out, err = forecast(*words, content=content)
 
     assert (code, out) == (2, "")

@@ -1,4 +1,4 @@
-"""Each command that takes a node out looks at its applications first."""
+"""Each command that takes a node out checks its workloads first."""
 
 from types import SimpleNamespace
 
@@ -38,15 +38,17 @@ def run(site, kubeconfig, capsys):
 
 
 @pytest.mark.parametrize("command", ["drain", "reboot", "os-upgrade --reboot always", "node remove"])
-def test_a_budget_that_can_never_open_stops_a_command_before_the_first_cordon(site, run, command):
+def test_a_pdb_that_can_never_open_stops_a_command_before_the_first_cordon(site, run, command):
     site.add_budget("shop", "db", min_available=1, app="db")
     site.pass_time(1)
 
     refused = run(*command.split(), "node-1", "--yes")
-    accepted = run(*command.split(), "node-1", "--despite", "shop/db", "--dry-run")
+    accepted = run(*command.split(), "node-1", "--accept", "ApplicationsAtRisk=shop/db", "--dry-run")
 
     assert (refused.code, accepted.code) == (20, 3), refused.err + accepted.err
-    assert "shop/db: never: budget db (minAvailable: 1)" in refused.err
+    assert "PDB db (minAvailable: 1)" in refused.err
+    assert f"orchestrator {command} node-1" in refused.err
+    assert "--accept ApplicationsAtRisk=shop/db" in refused.err
     assert not site.nodes["node-1"].unschedulable
 
 
@@ -60,11 +62,11 @@ def test_data_on_its_disk_stop_the_removal_of_a_node(site, run, command):
     refused = run(*command.split(), "node-1", "--yes")
 
     assert refused.code == 20
-    assert "shop/archive: lost: the data of this claim are on the disk of node-1" in refused.err
+    assert "shop/archive (data loss)" in refused.err
     assert not site.nodes["node-1"].unschedulable
 
 
-def test_giving_up_a_lost_node_names_its_applications_and_is_not_stopped(site, run):
+def test_giving_up_a_lost_node_names_its_workloads_and_is_not_stopped(site, run):
     site.add_pod("shop", "shell", "node-1")
     site.machines["node-1"].power_off()
     site.change_node("node-1", taints=(Taint("node.kubernetes.io/unreachable", "", "NoExecute"),))
@@ -73,4 +75,4 @@ def test_giving_up_a_lost_node_names_its_applications_and_is_not_stopped(site, r
     done = run("node", "lost", "node-1", "--fenced", "--dry-run")
 
     assert done.code == 3, done.err
-    assert "shop/shell: lost" in done.err
+    assert "shop/shell: data loss" in done.err

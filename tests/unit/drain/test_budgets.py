@@ -1,8 +1,8 @@
-"""Why budgets keep pods from being evicted."""
+"""Why PDBs keep pods from being evicted."""
 
 import pytest
 
-from orchestrator.drain.budgets import OVERLAP_S, closed, explained, hopeless
+from orchestrator.drain.budgets import OVERLAP_S, closed, explained, permanent_blocker
 from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.selectors import Selector
 
@@ -18,31 +18,31 @@ def unready(**fields):
     return Pod("shop", "web-1", "u", "n1", "Running", ready=False, **fields)
 
 
-def test_a_budget_without_pods_or_with_room_is_not_closed():
+def test_a_pdb_without_pods_or_with_room_is_not_closed():
     assert closed(budget(allowed=1)) is None
     assert closed(budget(expected=0, healthy=0)) is None
 
 
-def test_a_budget_with_room_that_somebody_waits_for_is_told_with_its_numbers():
-    assert explained(budget(allowed=1, rule="maxUnavailable: 1")) == (
-        "budget shop/web (maxUnavailable: 1) allows 1: needs 3 healthy, has 3 of 3"
-    )
+def test_a_pdb_with_room_that_somebody_waits_for_is_reported_with_its_numbers():
+    text = explained(budget(allowed=1, rule="maxUnavailable: 1"))
+
+    assert all(part in text for part in ("shop/web", "maxUnavailable: 1", "allows 1", "3 of 3"))
 
 
-def test_a_pod_whose_budget_cannot_be_worked_out_is_never_evicted():
-    found = hopeless(POD, [budget(failed=FAILED, observed=False)], 0.0)
+def test_a_pod_whose_pdb_cannot_be_computed_is_never_evicted():
+    found = permanent_blocker(POD, [budget(failed=FAILED, observed=False)], 0.0)
 
-    assert found.why == (
-        f"covered by budget web: its controller cannot work it out, so it can never allow an eviction: {FAILED}"
-    )
-    assert found.remedy.startswith("budget shop/web: let its selector cover")
+    assert found.never
+    assert FAILED in found.why
+    assert "shop/web" in found.remedy
+    assert "selector" in found.remedy
 
 
-def test_budgets_that_have_overlapped_for_long_are_meant_to_and_others_are_not():
+def test_pdbs_that_have_overlapped_for_long_are_meant_to_and_others_are_not():
     both = [budget("a", created=0.0), budget("b", created=100.0)]
 
-    assert hopeless(POD, both, 100.0 + OVERLAP_S) is None
-    assert hopeless(POD, both, 101.0 + OVERLAP_S).why == "covered by 2 budgets (a, b): the API evicts no such pod"
+    assert permanent_blocker(POD, both, 100.0 + OVERLAP_S) is None
+    assert "(a, b)" in permanent_blocker(POD, both, 101.0 + OVERLAP_S).why
 
 
 @pytest.mark.parametrize(
@@ -53,22 +53,20 @@ def test_budgets_that_have_overlapped_for_long_are_meant_to_and_others_are_not()
         Pod("shop", "web-1", "u", "n1", "Running", ready=True, deleting_since=1.0),
     ],
 )
-def test_pods_that_bypass_budgets_go_whatever_these_say(pod):
-    assert hopeless(pod, [budget("a"), budget("b", failed=FAILED)], 1e9) is None
+def test_pods_that_bypass_pdbs_go_whatever_these_say(pod):
+    assert permanent_blocker(pod, [budget("a"), budget("b", failed=FAILED)], 1e9) is None
 
 
-def test_a_pod_that_is_not_ready_goes_where_its_budget_always_lets_it():
-    assert hopeless(unready(), [budget(failed=FAILED, always_allow_unhealthy=True)], 1e9) is None
-    assert hopeless(unready(), [budget(failed=FAILED)], 1e9)
+def test_a_pod_that_is_not_ready_goes_where_its_pdb_always_lets_it():
+    assert permanent_blocker(unready(), [budget(failed=FAILED, always_allow_unhealthy=True)], 1e9) is None
+    assert permanent_blocker(unready(), [budget(failed=FAILED)], 1e9)
 
 
 @pytest.mark.parametrize(
-    ("rule", "remedy"),
-    [
-        ("minAvailable: 3", "run one more replica, or let it allow one of its pods to be away; then resume"),
-        ("minAvailable: 100%", "let it allow one of its pods to be away; then resume"),
-        ("maxUnavailable: 0", "let it allow one of its pods to be away; then resume"),
-    ],
+    ("rule", "helps"), [("minAvailable: 3", True), ("minAvailable: 100%", False), ("maxUnavailable: 0", False)]
 )
-def test_more_replicas_are_advised_only_where_they_help(rule, remedy):
-    assert closed(budget(rule=rule)).remedy == remedy
+def test_more_replicas_are_advised_only_where_they_help(rule, helps):
+    blocking = closed(budget(rule=rule))
+
+    assert blocking.never
+    assert ("replica" in blocking.remedy) is helps

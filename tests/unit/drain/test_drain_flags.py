@@ -5,6 +5,7 @@ import pytest
 
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
 from orchestrator.drain.plan import drain
+from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import parse
 from orchestrator.node.remove.plan import RemoveRequest, RemoveTarget, remove
 from orchestrator.system.command import SystemOptions
@@ -36,6 +37,28 @@ def test_flags_that_are_not_given_leave_no_trace_in_a_plan():
     stored = msgspec.to_builtins(drain_params(DrainFlags()))
 
     assert not {"wait_for_jobs_s", "evict_last", "eviction_requests"} & stored.keys()
+
+
+@pytest.mark.parametrize(
+    ("accept", "despite", "stored"),
+    [
+        (["ApplicationsAtRisk=shop/db"], None, ("shop/db",)),
+        (None, ["shop/db,never", "lost"], ("shop/db", "never", "lost")),
+        (["ApplicationsAtRisk=blocked"], None, ("never",)),
+        (["applications-at-risk=data-loss"], ["lost"], ("lost",)),
+        (["ApplicationsAtRisk=never"], ["shop/db"], ("shop/db", "never")),
+        (["ApplicationsAtRisk"], None, ("never", "lost")),
+        (["DiskSpace"], None, ()),
+    ],
+)
+def test_accept_and_accept_store_the_released_values(accept, despite, stored):
+    assert drain_params(DrainFlags(accept=accept, despite=despite)).despite == stored
+
+
+@pytest.mark.parametrize("subject", ["db", "downtime", "shop/db/0"])
+def test_a_subject_must_be_a_workload_or_a_verdict_that_blocks(subject):
+    with pytest.raises(BadUsage, match=subject):
+        drain_params(DrainFlags(accept=[f"ApplicationsAtRisk={subject}"]))
 
 
 def test_a_comma_does_not_split_a_selector_of_evict_last():

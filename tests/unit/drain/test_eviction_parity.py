@@ -68,7 +68,7 @@ def test_every_pod_gets_kubectls_outcome(pod, rules, missing):
 
 
 @given(PODS, RULES, MISSING)
-def test_a_refusal_has_a_reason_and_the_flags_that_it_names_lift_it(pod, rules, missing):
+def test_a_refusal_has_a_reason_and_the_flags_that_it_suggests_lift_it(pod, rules, missing):
     found = judge(pod, rules, missing={("default", "agent"): missing}, budgets=(), now=NOW)
     named = {r.flag.removeprefix("--").replace("-", "_"): True for r in found.reasons if r.flag}
     lifted = Rules(**{**{f: getattr(rules, f) for f in Rules.__slots__}, **named})

@@ -41,7 +41,7 @@ def test_the_deployment_of_a_pod_is_known_by_the_hash(facts, name):
     assert deployment_of(replace(POD, **facts)) == name
 
 
-def test_a_pod_that_has_its_replica_set_needs_no_way_back():
+def test_a_pod_in_its_replica_set_needs_no_relabel_command():
     record = MoveRecord("web-5d9c", {"pod-template-hash": "5d9c"}, 1, "run-1", 0.0)
 
     assert way_back(POD) == ""

@@ -49,7 +49,7 @@ def replaced(queue, now):
     return [old.name for old in queue.replaced(now)]
 
 
-def test_as_many_pods_move_at_once_as_the_surge_allows_and_the_next_when_one_is_gone():
+def test_as_many_pods_move_immediately_as_the_surge_allows_and_the_next_when_one_is_gone():
     queue = moves([pod("a"), pod("b"), pod("c")], surge=2)
 
     first = begin(queue)
@@ -107,7 +107,7 @@ def test_pods_that_were_not_ready_before_are_not_waited_for():
     assert replaced(queue, 3.0) == ["a"]
 
 
-def test_pods_of_other_applications_do_not_count():
+def test_pods_of_other_workloads_do_not_count():
     queue = moves([pod("a")])
     begin(queue)
 
@@ -139,7 +139,7 @@ def test_nobody_waits_longer_than_the_drain_has_time_unless_always():
     assert always.next_at(0.0) is None
 
 
-def test_all_pods_of_an_application_are_given_up_together():
+def test_all_pods_of_a_workload_are_given_up_together():
     queue = moves([pod("a"), pod("b")])
     begin(queue)
 
@@ -159,7 +159,7 @@ def test_a_refused_move_ends_those_that_have_not_begun():
     assert replaced(queue, 2.0) == ["a"]
 
 
-def test_a_pod_that_fails_or_goes_is_told_and_one_that_changes_otherwise_is_not():
+def test_a_pod_that_fails_or_goes_is_reported_and_one_that_changes_otherwise_is_not():
     a, b = pod("a"), pod("b")
     queue = moves([a, b], surge=2)
     begin(queue)
@@ -190,7 +190,7 @@ def test_a_new_pod_that_goes_again_counts_no_more():
     assert replaced(queue, 9.0) == []
 
 
-def test_a_move_of_an_earlier_run_goes_on_with_what_that_run_found():
+def test_a_move_of_an_earlier_run_continues_with_what_that_run_found():
     old = isolated(pod("a"), 2)
     others = [pod("b", "node-2"), pod("c", "node-3", ready=False)]
     queue = moves([old], others)

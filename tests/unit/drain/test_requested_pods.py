@@ -15,14 +15,14 @@ ENDING = PodChange(replace(A, deleting_since=1.0), gone=False)
 
 @pytest.fixture
 def queue():
-    """The budget allows one eviction, which `A` has taken."""
+    """The PDB allows one eviction, which `A` has taken."""
     budget = Budget("shop", "all", Selector(), allowed=1, healthy=2, needed=1, expected=2)
     made = EvictionQueue([A, B], budgets=[budget], parallel=16, now=0.0)
     assert list(made.next_evictions(0.0)) == [A]
     return made
 
 
-def test_a_requested_pod_counts_for_its_budget_and_holds_up_no_stop(queue):
+def test_a_requested_pod_counts_for_its_pdb_and_holds_up_no_stop(queue):
     queue.request_sent("a", 0.0)
     queue.explain("a", "its responder")
 
@@ -48,7 +48,7 @@ def test_a_pod_may_end_before_the_answer_to_its_request_is_there(queue, gone):
     assert (queue.requested(), queue.progress().gone) == ((), gone)
 
 
-def test_a_pod_that_is_taken_back_frees_its_place_in_the_budget(queue):
+def test_a_pod_that_is_taken_back_frees_its_place_in_the_pdb(queue):
     queue.request_sent("a", 0.0)
 
     queue.answered("a", TryLater("its turn", retry_after_s=0.0), 1.0)

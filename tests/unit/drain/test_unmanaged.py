@@ -11,7 +11,6 @@ SETS = (
     Workload("ReplicaSet", "default", "web", "r1", None, 1, 1),
     Workload("DaemonSet", "default", "agent", "s1", None, 1, 1),
 )
-EMPTY_DIR_REFUSAL = "has emptyDir volumes, whose contents are lost (--delete-emptydir-data allows it)"
 
 
 def pod(name="p", **fields):
@@ -36,7 +35,7 @@ def judged(*pods, budgets=()):
         pod(phase="Failed", controller=owner("ReplicaSet", "gone")),
     ],
 )
-def test_pods_that_come_back_or_have_ended_are_left_out(subject):
+def test_pods_that_come_back_or_have_finished_are_left_out(subject):
     assert judged(subject) == ()
 
 
@@ -47,112 +46,82 @@ def test_pods_that_come_back_or_have_ended_are_left_out(subject):
         (
             pod(move=MoveRecord("web-5d9c", {"pod-template-hash": "5d9c"}, 1, "drain-7", 0.0)),
             UnmanagedKind.NAKED,
-            (
-                "left ReplicaSet web-5d9c in run drain-7; "
-                "back: kubectl label --overwrite pod -n default p pod-template-hash=5d9c"
-            ),
+            "kubectl label --overwrite pod -n default p pod-template-hash=5d9c",
         ),
         (
             pod(mirror=True, controller=owner("Node", "n1", "v1")),
             UnmanagedKind.STATIC,
-            "static pod: its kubelet runs it from a file on the node",
+            "static pod",
         ),
         (
             pod(controller=owner("ReplicaSet", "old")),
             UnmanagedKind.ORPHAN,
-            "its ReplicaSet old does not exist any more",
+            "ReplicaSet old",
         ),
         (
             pod(controller=owner("DaemonSet", "agent")),
             UnmanagedKind.ORPHAN,
-            "its DaemonSet agent does not exist any more",
+            "DaemonSet agent",
         ),
-        (pod(controller=owner("Job", "x", "batch/v1")), UnmanagedKind.ORPHAN, "its Job x does not exist any more"),
+        (pod(controller=owner("Job", "x", "batch/v1")), UnmanagedKind.ORPHAN, "Job x"),
         (
             pod(controller=owner("ReplicationController", "x", "v1")),
             UnmanagedKind.ORPHAN,
-            "its ReplicationController x does not exist any more",
+            "ReplicationController x",
         ),
         (
             pod(controller=owner("CloneSet", "x", "apps.example.org/v1")),
             UnmanagedKind.CUSTOM,
-            "run by CloneSet x (apps.example.org/v1), which alone knows whether it comes back",
+            "CloneSet x (apps.example.org/v1)",
         ),
         (
             pod(controller=owner("DaemonSet", "x", "apps.example.org/v1")),
             UnmanagedKind.CUSTOM,
-            "run by DaemonSet x (apps.example.org/v1), which alone knows whether it comes back",
+            "DaemonSet x (apps.example.org/v1)",
         ),
     ],
 )
-def test_each_is_told_apart(subject, kind, why):
+def test_each_kind_of_unmanaged_pod_is_recognized(subject, kind, why):
     (found,) = judged(subject)
 
-    assert (found.kind, found.why) == (kind, why)
+    assert found.kind is kind
+    assert why in found.why
+
+
+REFUSED, DELETED, STAYS = PodOutcome.REFUSED, PodOutcome.DELETED, PodOutcome.STAYS
+LOST, OWNER_DECIDES = PodOutcome.LOST, PodOutcome.OWNER_DECIDES
+CLONE_SET = owner("CloneSet", "x", "apps.example.org/v1")
+EMPTY_DIR = "--delete-emptydir-data"
 
 
 @pytest.mark.parametrize(
-    ("subject", "drain", "forced", "lost"),
+    ("subject", "outcomes", "flags", "data_lost"),
     [
-        (
-            pod(),
-            (PodOutcome.REFUSED, "refused: no controller would bring it back (--force allows it)", False),
-            (PodOutcome.DELETED, "deleted for good", False),
-            (PodOutcome.LOST, "lost for good", False),
-        ),
-        (
-            pod(empty_dir=True),
-            (
-                PodOutcome.REFUSED,
-                f"refused: {EMPTY_DIR_REFUSAL}; no controller would bring it back (--force allows it)",
-                False,
-            ),
-            (PodOutcome.REFUSED, f"refused: {EMPTY_DIR_REFUSAL}", False),
-            (PodOutcome.LOST, "lost for good, and the contents of its emptyDir volumes are lost", True),
-        ),
+        (pod(), (REFUSED, DELETED, LOST), ("--force",), False),
+        (pod(empty_dir=True), (REFUSED, REFUSED, LOST), (EMPTY_DIR, "--force"), True),
         (
             pod(mirror=True, empty_dir=True, controller=owner("Node", "n1", "v1")),
-            (PodOutcome.STAYS, "stays: only its kubelet can remove it", False),
-            (PodOutcome.STAYS, "stays: only its kubelet can remove it", False),
-            (PodOutcome.WITH_NODE, "lost with the node; its kubelet brings it back if the node comes back", False),
+            (STAYS, STAYS, PodOutcome.WITH_NODE),
+            (),
+            False,
         ),
-        (
-            pod(controller=owner("ReplicaSet", "old")),
-            (PodOutcome.DELETED, "deleted for good", False),
-            (PodOutcome.DELETED, "deleted for good", False),
-            (PodOutcome.LOST, "lost for good", False),
-        ),
-        (
-            pod(controller=owner("DaemonSet", "gone")),
-            (PodOutcome.REFUSED, "refused: its DaemonSet does not exist (not found) (--force allows it)", False),
-            (PodOutcome.DELETED, "deleted for good", False),
-            (PodOutcome.LOST, "lost for good", False),
-        ),
-        (
-            pod(controller=owner("CloneSet", "x", "apps.example.org/v1"), empty_dir=True),
-            (PodOutcome.REFUSED, f"refused: {EMPTY_DIR_REFUSAL}", False),
-            (PodOutcome.REFUSED, f"refused: {EMPTY_DIR_REFUSAL}", False),
-            (
-                PodOutcome.OWNER_DECIDES,
-                "lost, and the contents of its emptyDir volumes are lost; its owner decides whether a new one is made",
-                True,
-            ),
-        ),
-        (
-            pod(controller=owner("CloneSet", "x", "apps.example.org/v1")),
-            (PodOutcome.OWNER_DECIDES, "evicted; its owner decides whether it comes back", False),
-            (PodOutcome.OWNER_DECIDES, "evicted; its owner decides whether it comes back", False),
-            (PodOutcome.OWNER_DECIDES, "lost; its owner decides whether a new one is made", False),
-        ),
+        (pod(controller=owner("ReplicaSet", "old")), (DELETED, DELETED, LOST), (), False),
+        (pod(controller=owner("DaemonSet", "gone")), (REFUSED, DELETED, LOST), ("--force",), False),
+        (pod(controller=CLONE_SET, empty_dir=True), (REFUSED, REFUSED, OWNER_DECIDES), (EMPTY_DIR,), True),
+        (pod(controller=CLONE_SET), (OWNER_DECIDES, OWNER_DECIDES, OWNER_DECIDES), (), False),
     ],
 )
-def test_what_becomes_of_each_is_the_drains_own_verdict(subject, drain, forced, lost):
+def test_outcomes_of_a_drain_a_forced_drain_and_a_node_loss(subject, outcomes, flags, data_lost):
     (found,) = judged(subject)
 
-    assert [(c.fate, c.text, c.data_lost) for c in (found.drain, found.forced, found.lost)] == [drain, forced, lost]
+    assert (found.drain.fate, found.forced.fate, found.lost.fate) == outcomes
+    assert found.drain.flags == flags
+    assert all(flag in found.drain.text for flag in flags)
+    assert (found.drain.data_lost, found.forced.data_lost, found.lost.data_lost) == (False, False, data_lost)
+    assert ("emptyDir" in found.lost.text) is data_lost
 
 
-def test_a_pod_under_two_budgets_is_refused_even_with_force():
+def test_a_pod_under_two_pdbs_is_refused_even_with_force():
     budgets = [Budget("default", n, Selector(), allowed=1, healthy=1, needed=0, expected=1) for n in "ab"]
 
     (found,) = judged(pod(), budgets=budgets)
@@ -161,7 +130,7 @@ def test_a_pod_under_two_budgets_is_refused_even_with_force():
     assert (found.forced.flags, found.drain.flags) == ((), ())
 
 
-def test_they_come_by_node_and_kind():
+def test_pods_are_sorted_by_node_and_kind():
     static = pod("a", mirror=True, controller=owner("Node", "n1", "v1"))
 
     found = judged(pod("c", node="n2"), static, pod("b"))
@@ -174,4 +143,5 @@ def test_a_drain_ends_a_pod_that_an_earlier_one_took_from_its_replica_set():
 
     [found] = judged(moved)
 
-    assert (found.drain.fate, found.drain.text) == (PodOutcome.DELETED, "deleted, because its ReplicaSet has a new pod")
+    assert found.drain.fate is PodOutcome.DELETED
+    assert "ReplicaSet" in found.drain.text

@@ -32,7 +32,7 @@ def test_nodes_keep_their_order():
     assert waves(NODES, WaveSize(1), pods("db", "ab")) == tuple((node,) for node in NODES)
 
 
-def test_two_nodes_with_the_last_ready_pods_of_an_application_are_not_drained_together():
+def test_two_nodes_with_the_last_ready_pods_of_a_workload_are_not_drained_together():
     db = [*pods("db", "ab"), *pods("db", "z", ready=False)]
 
     assert waves(NODES, WaveSize(2), db) == (("a", "c"), ("b", "d"), ("e",))
@@ -44,7 +44,7 @@ def test_a_ready_pod_on_another_node_lets_them_go_together():
 
 @settings(max_examples=60, derandomize=True, deadline=None)
 @given(st.lists(st.sets(st.sampled_from(NODES), min_size=2), max_size=6), st.integers(1, 5))
-def test_each_node_is_in_one_wave_and_no_wave_has_a_whole_application(places, size):
+def test_each_node_is_in_one_wave_and_no_wave_has_a_whole_workload(places, size):
     found = waves(NODES, WaveSize(size), [pod for i, own in enumerate(places) for pod in pods(f"app{i}", own)])
 
     assert sorted(node for wave in found for node in wave) == list(NODES)

@@ -9,26 +9,22 @@ from orchestrator.forecast.facts import NodeStage, Verdict
 from orchestrator.kube.admission import Refusal, RefusedBy
 from orchestrator.kube.workloads import ApplicationKey
 from tests.fakes import manifests as m
-from tests.fakes.forecasts import DEFAULTS, by_name, drain, reboot, remove, through
+from tests.fakes.forecasts import DEFAULTS, assert_fate, by_name, drain, reboot, remove, through
 from tests.fakes.manifests import HOSTNAME, ZONE, among, budget, deployment, node, stateful_set
 
 NODES = [node("n1", zone="a"), node("n2", zone="b"), node("n3", zone="c"), m.control_plane("cp")]
 ALL = ("n1", "n2", "n3")
 
 
-def said(found):
-    return found.fate.verdict, found.fate.why
-
-
 def selecting(**labels):
     return {"selector": {"matchLabels": labels}}
 
 
-# ---- budgets that somebody opens ------------------------------------------------------------------------------------
+# ---- PDBs that somebody opens ------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("command", [drain, reboot])
-def test_the_disks_of_a_node_wait_for_their_operator_who_widens_the_budget_when_the_first_is_down(command):
+def test_the_disks_of_a_node_wait_for_their_operator_who_widens_the_pdb_when_the_first_is_down(command):
     # Source: rook/rook#12375
     ceph = m.owned_by("CephCluster", "rook", "ceph.rook.io/v1")
     disks = [
@@ -42,14 +38,14 @@ def test_the_disks_of_a_node_wait_for_their_operator_who_widens_the_budget_when_
     assert {each.fate.verdict for each in found.values()} <= {Verdict.DOWN, Verdict.WAITS}
 
 
-def test_the_budget_of_a_role_waits_for_another_pod_to_take_the_role():
-    # Source: zalando/postgres-operator#611, #1400. Neither the budget nor the StatefulSet has an owner.
+def test_the_pdb_of_a_role_waits_for_another_pod_to_take_the_role():
+    # Source: zalando/postgres-operator#611, #1400. Neither the PDB nor the StatefulSet has an owner.
     [controller, primary, replica] = stateful_set("db", "n1", "n2")
     primary["metadata"]["labels"] = {"app": "db", "role": "master"}
 
     found = drain(NODES, controller, primary, replica, budget("db", 1, of=1, **selecting(role="master")))["db"]
 
-    assert said(found) == (Verdict.WAITS, "for another pod to take its role: budget db (minAvailable: 1) spares db-1")
+    assert_fate(found, Verdict.WAITS, "PDB db", "role", "db-1")
     assert not found.stops
 
 
@@ -79,16 +75,16 @@ def test_pods_that_their_operator_moves_itself_wait_for_it(kind, api, on):
 
     found = drain(NODES, pods, budget("p", len(on), of=len(on)))["own"]
 
-    assert said(found) == (Verdict.WAITS, f"for the operator of {kind} own to open budget p (minAvailable: {len(on)})")
+    assert_fate(found, Verdict.WAITS, "PDB p", "operator", f"{kind} own")
 
 
-def test_a_job_that_its_budget_protects_is_waited_for():
+def test_a_job_that_its_pdb_protects_is_waited_for():
     [job, pod] = m.job("import", "n1", backoffLimit=0)
     pod["metadata"]["labels"] = {"app": "import"}
 
     found = drain(NODES, job, pod, budget("import", 1, of=1))["import"]
 
-    assert said(found) == (Verdict.WAITS, "for the Job to end, which has run for 3 h: budget import (minAvailable: 1)")
+    assert_fate(found, Verdict.WAITS, "PDB import", "Job", "3h")
 
 
 # ---- pods that wait for their node ----------------------------------------------------------------------------------
@@ -102,16 +98,15 @@ ONE_ON_EACH = [
 
 
 @pytest.mark.parametrize("objects", ONE_ON_EACH)
-def test_an_application_with_one_pod_on_each_node_serves_without_one_until_the_node_is_back(objects):
+def test_a_workload_with_one_pod_on_each_node_serves_without_one_until_the_node_is_back(objects):
     found = drain(NODES, objects, budget("db", 2, of=3))["db"]
 
     assert (found.fate.verdict, found.stops) == (Verdict.DOWN, False)
-    assert found.fate.why.startswith("until n1 is back")
-    assert found.fate.why.endswith("its other pods serve")
+    assert_fate(found, Verdict.DOWN, "until n1", "other pods")
 
 
 @pytest.mark.parametrize("objects", ONE_ON_EACH)
-def test_it_is_never_if_the_node_does_not_come_back_or_no_pod_is_left_or_its_budget_closes(objects):
+def test_one_pod_per_node_blocks_a_removal_a_full_drain_and_an_exhausted_pdb(objects):
     assert remove(NODES, objects)["db"].stops
     assert drain(NODES, objects, nodes=ALL)["db"].stops
     assert drain(NODES, objects, budget("db", 2, of=3), nodes=("n1", "n2"))["db"].stops
@@ -130,7 +125,8 @@ def test_a_pod_that_is_down_already_does_not_stop_the_repair_of_its_node(command
     found = command(node("n1", ready=False), NODES[1:], broken)["web"]
 
     assert (found.fate.verdict, found.stops) == (Verdict.DOWN, False)
-    assert found.fate.why.startswith("it is not ready now, and no node takes")
+    assert found.fate.pending
+    assert "already not Ready" in found.fate.why
 
 
 def test_a_pod_that_its_operator_puts_on_the_node_takes_no_room_elsewhere():
@@ -143,7 +139,7 @@ def test_a_pod_that_its_operator_puts_on_the_node_takes_no_room_elsewhere():
     assert (found["im"].fate.verdict, found["web"].fate.verdict) == (Verdict.STAYS, Verdict.MOVES)
 
 
-def test_pods_whose_template_names_the_node_come_back_so_their_budget_opens_again():
+def test_pods_whose_template_sets_node_name_come_back_so_their_pdb_opens_again():
     found = drain(NODES, deployment("agent", "n1", "n1", template={"nodeName": "n1"}), budget("agent", 1, of=2))
 
     assert (found["agent"].fate.verdict, found["agent"].stops) == (Verdict.STAYS, False)
@@ -156,26 +152,29 @@ def test_pods_do_not_move_first_for_a_user_who_may_not_patch_them():
     fate = by_name(drains.forecast(known, plan.drained([["n1"]]), DEFAULTS))["web"].fate
 
     assert fate.verdict is Verdict.NEVER
-    assert "this user may not patch pods in shop" in fate.why
+    assert "patch pods in shop" in fate.why
 
 
 @pytest.mark.parametrize(
-    ("ago_s", "flags", "whys"),
+    ("ago_s", "flags", "waits"),
     [
-        (3600, {}, ["es-0 has been terminating for 60 min"]),
-        (10, {}, []),
-        (3600, {"skip_wait_for_delete_timeout_s": 60}, []),
-        (3600, {"pod_selector": "app=web"}, []),
+        (3600, {}, True),
+        (10, {}, False),
+        (3600, {"skip_wait_for_delete_timeout_s": 60}, False),
+        (3600, {"pod_selector": "app=web"}, False),
     ],
 )
-def test_a_pod_that_does_not_end_is_waited_for(ago_s, flags, whys):
+def test_a_pod_that_does_not_terminate_is_waited_for(ago_s, flags, waits):
     # Source: openshift/origin#24379
     [controller, pod] = stateful_set("es", "n1")
     pod["metadata"] |= {"deletionTimestamp": m.at(ago_s - 30), "deletionGracePeriodSeconds": 30}
 
     found = drain(NODES, controller, pod, **flags)
 
-    assert [said(each) for each in found.values()] == [(Verdict.WAITS, why) for why in whys]
+    assert bool(found) is waits
+    if waits:
+        assert_fate(found["es"], Verdict.WAITS, "es-0", "terminating", "60m")
+        assert "orchestrator drain n1 --ignore-daemonsets --skip-wait-for-delete-timeout 60" in found["es"].fate.remedy
 
 
 # ---- new nodes ------------------------------------------------------------------------------------------------------
@@ -202,7 +201,7 @@ def test_a_new_node_has_no_disk_of_the_old_one_whatever_label_the_volume_asks_fo
 
 
 @pytest.mark.parametrize(("move_first", "verdict"), [("auto", Verdict.MOVES), ("never", Verdict.NEVER)])
-def test_a_control_plane_of_a_mesh_with_one_pod_and_a_budget_gets_through_only_by_moving_first(move_first, verdict):
+def test_a_control_plane_of_a_mesh_with_one_pod_and_a_pdb_gets_through_only_by_moving_first(move_first, verdict):
     # Source: istio/istio#12602
     injector = m.webhook("istiod", namespaceSelector={"matchLabels": {"istio-injection": "enabled"}})
 
@@ -211,7 +210,7 @@ def test_a_control_plane_of_a_mesh_with_one_pod_and_a_budget_gets_through_only_b
     assert found["istiod"].fate.verdict is verdict
 
 
-def test_a_policy_engine_that_loses_all_its_nodes_and_admits_its_own_pods_is_never_also_with_an_autoscaler():
+def test_a_policy_engine_that_loses_all_its_nodes_and_admits_its_own_pods_is_blocked_even_with_an_autoscaler():
     # Source: kyverno/kyverno#4686
     engine = [*deployment("kyverno", "n1", "n2", cpu="3", strategy="Recreate"), *m.webhook("kyverno")]
     autoscaler = node("n3", labels={"karpenter.sh/nodepool": "default"}, room={"cpu": "1"})
@@ -235,17 +234,17 @@ def test_a_cordoned_node_counts_as_an_empty_place_for_topology_spread():
 
 
 def test_pods_that_move_first_together_get_through_because_the_old_ones_still_count():
-    assert said(drain(NODES[:3], SPREAD, SPREAD_BUDGET)["web"]) == (Verdict.MOVES, "unnoticed: a new pod serves first")
+    assert_fate(drain(NODES[:3], SPREAD, SPREAD_BUDGET)["web"], Verdict.MOVES, "no downtime")
 
 
-def test_they_do_not_if_their_deployment_allows_too_few_at_once():
+def test_spread_blocks_moves_if_max_surge_is_too_small():
     [controller, *pods] = deployment("web", *ALL * 4, topologySpreadConstraints=m.spread("web"))
     controller["spec"]["strategy"]["rollingUpdate"] = {"maxSurge": 1}
 
     assert drain(NODES[:3], controller, pods, budget("web", 11, of=12))["web"].stops
 
 
-def test_a_budget_over_the_pods_of_a_workflow_waits_for_the_workflow():
+def test_a_pdb_over_the_pods_of_a_workflow_waits_for_the_workflow():
     # Source: argoproj/argo-workflows#1728
     workflow = m.owned_by("Workflow", "night", "argoproj.io/v1alpha1")
     step = m.pod("step", "n1", owner=workflow, labels={"app": "night"})

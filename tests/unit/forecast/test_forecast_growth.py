@@ -8,17 +8,17 @@ import pytest
 from lab.bench import planning
 from orchestrator.forecast.lookup import Lookup
 from orchestrator.forecast.plan import stages_of
-from orchestrator.forecast.trials import Way, play
+from orchestrator.forecast.simulations import Removal, simulate
 
 facts_of = cache(planning.facts_of)
 
 
 def calls_for_each_eviction(case, nodes):
-    """Of the plan and of one trial: small clusters get more trials than large ones, which would hide the growth."""
+    """Count only one simulation: small clusters get more of them than large ones, which would hide the growth."""
     facts = facts_of(nodes)
-    ways = {pod.key: Way.EVICTED for pod in facts.pods if pod.controller.kind != "DaemonSet"}
+    removals = {pod.key: Removal.EVICTED for pod in facts.pods if pod.controller.kind != "DaemonSet"}
     with cProfile.Profile() as profile:
-        departures = next(play(Lookup(facts), stages_of(case(facts)), ways, budgets=True))
+        departures = next(simulate(Lookup(facts), stages_of(case(facts)), removals, budgets=True))
     assert all(each.left for each in departures)
     return sum(entry.callcount for entry in profile.getstats()) / len(departures)
 

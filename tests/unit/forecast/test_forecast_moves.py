@@ -61,7 +61,7 @@ def mounting(source, *, read_only=False, on=("n1",)):
         ([deployment("web", "n1", "n2"), budget("web", 2, of=2)], ["n1"], True),
     ],
 )
-def test_a_pod_moves_only_if_no_ready_pod_stays_in_service_or_its_budget_is_closed(objects, nodes, moves):
+def test_a_pod_moves_only_if_no_ready_pod_stays_in_service_or_its_pdb_is_closed(objects, nodes, moves):
     handling, fate = judge(*objects, nodes=nodes)
 
     assert (handling.moves_first, handling.obstacle, fate.verdict) == (moves, None, Verdict.MOVES)
@@ -132,7 +132,7 @@ def test_a_pod_that_cannot_leave_its_node_does_not_move():
         assert not judge(objects)[0].relabels
 
 
-def test_a_pod_is_evicted_at_once_if_only_its_own_place_takes_the_replacement():
+def test_a_pod_is_evicted_immediately_if_only_its_own_place_takes_the_replacement():
     rules = {"affinity": m.away_from("web", ZONE), "nodeSelector": {ZONE: "a"}}
     autoscaled = node("n4", zone="a", labels={"karpenter.sh/nodepool": "default"})
 
@@ -148,7 +148,7 @@ def test_a_pod_without_room_moves_only_with_an_autoscaler(autoscaled, verdict):
     assert (handling.moves_first, handling.has_room, fate.verdict) == (autoscaled, autoscaled, verdict)
 
 
-def test_a_budget_that_needs_all_pods_opens_for_a_move_once_they_are_ready():
+def test_a_pdb_that_needs_all_pods_opens_for_a_move_once_they_are_ready():
     objects = deployment("web", "n1", "n2")
     objects[2]["status"]["conditions"][0]["status"] = "False"
 
@@ -168,7 +168,7 @@ def test_a_pod_does_not_move_if_other_selectors_are_unknown(unread):
     assert judge(deployment("web", "n1"), unread=(unread,))[0].obstacle.refused
 
 
-# ---- dry runs --------------------------------------------------------------------------------------------------------
+# ---- dry runs -------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -194,7 +194,7 @@ def test_a_webhook_that_is_down_refuses_a_label_change_but_an_api_server_that_is
     assert not is_refusal(ApiUnreachable("no answer", remedy="wait"))
 
 
-def test_despite_evicts_a_pod_at_once_whose_replacement_is_known_to_be_refused():
+def test_accept_evicts_a_pod_immediately_whose_replacement_is_known_to_be_refused():
     refused = {WEB: read_refusal("violates PodSecurity")}
 
     assert not judge(deployment("web", "n1"), refused_pods=refused, flags={"despite": ("shop/web",)})[0].moves_first
@@ -207,7 +207,7 @@ def test_a_pod_whose_labels_a_policy_protects_is_evicted():
     assert "immutable" in fate.why
 
 
-# ---- the labels of Services ------------------------------------------------------------------------------------------
+# ---- the labels of Services -----------------------------------------------------------------------------------------
 
 
 def policy(namespace, **labels):
@@ -253,7 +253,7 @@ def test_the_forecast_says_why_requests_can_fail_without_a_hook(spec, facts, why
 
     assert (handling.moves_first, handling.service_labels, hooked.service_labels) == (True, {}, {})
     assert why in fate.why
-    assert hooked_fate.why.startswith("unnoticed")
+    assert "no downtime" in hooked_fate.why
 
 
 def test_a_pod_does_not_move_if_a_policy_uses_its_hash():
@@ -293,7 +293,7 @@ def test_meshes_count_by_their_api_groups_and_other_policies_by_their_kinds():
     assert not is_foreign_policy("kyverno.io", "policies")
 
 
-# ---- data and work that do not come along ----------------------------------------------------------------------------
+# ---- data and work that do not come along ---------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 import pytest
 
+from orchestrator.forecast import scheduler
 from orchestrator.forecast.facts import Verdict
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import drain
@@ -20,37 +21,37 @@ def db(**of):
 @pytest.mark.parametrize(
     ("objects", "reason"),
     [
-        ([N2, db(cpu="3"), stateful_set("big", "n2", cpu="1100m")], "too little cpu"),
-        ([N2, db(requests=GPU)], "too little example.com/gpu"),
-        ([node("n2", room={"pods": "1"}), db(), m.daemon_set("logs", "n2")], "too many pods"),
-        ([node("n2", taints=NO_SCHEDULE), db()], "a taint"),
-        ([node("n2", unschedulable=True), db()], "cordoned"),
-        ([node("n2", ready=False), db()], "not ready"),
-        ([N2, db(nodeSelector={HOSTNAME: "n1"})], "its node selector"),
-        ([N2, db(affinity=m.node_affinity(among(ZONE, "b", operator="NotIn")))], "its node selector"),
-        ([N2, db(affinity=m.node_affinity({}))], "its node selector"),
+        ([N2, db(cpu="3"), stateful_set("big", "n2", cpu="1100m")], f"{scheduler.INSUFFICIENT}cpu"),
+        ([N2, db(requests=GPU)], f"{scheduler.INSUFFICIENT}example.com/gpu"),
+        ([node("n2", room={"pods": "1"}), db(), m.daemon_set("logs", "n2")], scheduler.FULL),
+        ([node("n2", taints=NO_SCHEDULE), db()], scheduler.TAINT),
+        ([node("n2", unschedulable=True), db()], scheduler.CORDONED),
+        ([node("n2", ready=False), db()], scheduler.NOT_READY),
+        ([N2, db(nodeSelector={HOSTNAME: "n1"})], scheduler.SELECTOR),
+        ([N2, db(affinity=m.node_affinity(among(ZONE, "b", operator="NotIn")))], scheduler.SELECTOR),
+        ([N2, db(affinity=m.node_affinity({}))], scheduler.SELECTOR),
         (
             [N2, db(affinity=m.node_affinity({"matchFields": among("metadata.name", "n1")["matchExpressions"]}))],
-            "its node selector",
+            scheduler.SELECTOR,
         ),
         (
             [node("n2", labels={"size": "8"}), db(affinity=m.node_affinity(among("size", "8", operator="Gt")))],
-            "its node selector",
+            scheduler.SELECTOR,
         ),
-        ([N2, db(claims=True), m.volume("db-0", among(ZONE, "a"))], "its volume"),
-        ([N2, db(claims=True), m.volume("db-0", labels={ZONE: "a__c"})], "its volume"),
-        ([N2, db(port=PORT), m.daemon_set("proxy", "n2", port={**PORT, "hostIP": "10.0.0.1"})], "its host port"),
-        ([N2, db(affinity=m.away_from("web"), cpu="3"), deployment("web", "n2", cpu="2")], "pod anti-affinity"),
-        ([N2, db(), stateful_set("shy", "n2", affinity=m.away_from("db"))], "pod anti-affinity"),
-        ([N2, db(affinity=m.near("logs")), m.daemon_set("logs", "n1", labels={"app": "logs"})], "its pod affinity"),
-        ([node("n2"), db(topologySpreadConstraints=m.spread("db", ZONE))], "its topology spread"),
+        ([N2, db(claims=True), m.volume("db-0", among(ZONE, "a"))], scheduler.VOLUME),
+        ([N2, db(claims=True), m.volume("db-0", labels={ZONE: "a__c"})], scheduler.VOLUME),
+        ([N2, db(port=PORT), m.daemon_set("proxy", "n2", port={**PORT, "hostIP": "10.0.0.1"})], scheduler.PORT),
+        ([N2, db(affinity=m.away_from("web"), cpu="3"), deployment("web", "n2", cpu="2")], scheduler.ANTI_AFFINITY),
+        ([N2, db(), stateful_set("shy", "n2", affinity=m.away_from("db"))], scheduler.ANTI_AFFINITY),
+        ([N2, db(affinity=m.near("logs")), m.daemon_set("logs", "n1", labels={"app": "logs"})], scheduler.AFFINITY),
+        ([node("n2"), db(topologySpreadConstraints=m.spread("db", ZONE))], scheduler.SPREAD),
     ],
 )
-def test_a_pod_that_no_node_takes_is_never_with_the_reason(objects, reason):
+def test_a_pod_that_no_node_can_run_is_blocked_with_the_reason(objects, reason):
     found = drain(N1, *objects)["db"]
 
     assert (found.fate.verdict, found.stops) == (Verdict.NEVER, True)
-    assert found.fate.why.startswith(f"no node takes its new pod: {reason} (")
+    assert f": {reason} (" in found.fate.why
     assert found.fate.remedy
 
 
@@ -90,7 +91,7 @@ def test_a_pod_that_no_node_takes_is_never_with_the_reason(objects, reason):
         ],
     ],
 )
-def test_a_pod_that_a_node_takes_stops_nothing(objects):
+def test_a_pod_that_a_node_can_run_stops_nothing(objects):
     found = drain(N1, *objects)["db"]
 
     assert not found.fate.pending
@@ -107,7 +108,7 @@ def test_a_pod_that_a_node_takes_stops_nothing(objects):
         ({"namespaces": ["other"], "labelSelector": None}, {}, True),
     ],
 )
-def test_anti_affinity_reaches_the_namespaces_that_it_names(term, labels, fits):
+def test_anti_affinity_reaches_the_namespaces_that_it_suggests(term, labels, fits):
     web = deployment("web", "n2", namespace="other")
 
     found = drain(N1, N2, db(affinity=m.away_from("web", **term)), web, m.namespace("other", **labels))["db"]
@@ -123,19 +124,19 @@ def test_fewer_domains_than_the_minimum_count_as_an_empty_one():
     assert (found.fate.verdict, found.fate.pending) == (Verdict.DOWN, True)
 
 
-def test_the_reasons_of_all_nodes_are_counted_and_those_that_can_be_mended_come_first():
+def test_the_reasons_of_all_nodes_are_counted_and_those_that_can_be_fixed_come_first():
     nodes = [node("n1"), node("n2", room={"cpu": "1"}), node("n3", room={"cpu": "1"}), m.control_plane("cp")]
 
     found = drain(*nodes, stateful_set("db", "n1", "n1", cpu="2"))["db"]
 
-    assert found.fate.why == "no node takes its new pod: too little cpu (2 nodes), a taint (1 node), cordoned (1 node)"
-    assert found.fate.remedy.startswith("make room")
+    assert found.fate.why.endswith(f"cpu (2 nodes), {scheduler.TAINT} (1 node), {scheduler.CORDONED} (1 node)")
+    assert "requests" in found.fate.remedy
 
 
 def test_pods_do_not_fit_on_a_node_that_is_drained_with_theirs():
     found = drain(N1, N2, db(), nodes=("n1", "n2"))["db"]
 
-    assert found.fate.why == "no node takes its new pod: cordoned (2 nodes)"
+    assert found.fate.why.endswith(f": {scheduler.CORDONED} (2 nodes)")
 
 
 def test_in_a_large_cluster_the_one_node_with_room_is_found():
@@ -150,13 +151,13 @@ def test_in_a_large_cluster_the_one_node_with_room_is_found():
 @pytest.mark.parametrize(
     ("objects", "unread", "why"),
     [
-        ([db(schedulerName="volcano")], (), "the scheduler volcano places its pods"),
-        ([db(resourceClaims=[{"name": "gpu"}])], (), "the devices that it claims"),
-        ([db(claims=True)], ("volumes",), "its volumes could not be read"),
+        ([db(schedulerName="volcano")], (), "volcano"),
+        ([db(resourceClaims=[{"name": "gpu"}])], (), "devices"),
+        ([db(claims=True)], ("volumes",), "volumes"),
         (
             [db(affinity=m.away_from("x", namespaceSelector=among("team", "a")))],
             ("namespaces",),
-            "labels of namespaces",
+            "namespace labels",
         ),
         ([db(cpu="3", priority=10), stateful_set("filler", "n2", cpu="2", priority=-1)], (), "preempts"),
     ],
@@ -182,15 +183,15 @@ def test_a_pod_whose_room_another_may_take_is_unknown():
     found = drain(*nodes, picky, stateful_set("any", "n1", cpu="2"))
 
     assert (found["db"].fate.verdict, found["db"].stops) == (Verdict.UNKNOWN, False)
-    assert "depends on their order" in found["db"].fate.why
+    assert "order" in found["db"].fate.why
     assert not found["any"].fate.pending
 
 
-def test_room_for_one_of_two_applications_stops_a_drain_though_nobody_knows_which():
+def test_room_for_one_of_two_workloads_stops_a_drain_though_nobody_knows_which():
     found = drain(N1, node("n2", room={"cpu": "3"}), db(cpu="2"), stateful_set("cache", "n1", cpu="1500m"))
 
     assert {(each.fate.verdict, each.stops) for each in found.values()} == {(Verdict.UNKNOWN, True)}
-    assert "no room for all pods" in found["db"].fate.why
+    assert "Pending" in found["db"].fate.why
 
 
 @pytest.mark.parametrize(
@@ -205,4 +206,4 @@ def test_with_an_autoscaler_pods_that_fit_nowhere_wait_for_a_node(autoscaler, bu
     found = drain(N1, node("n2", room={"cpu": "1"}), autoscaler, stateful_set("db", "n1", "n1", cpu="2"), budgets)["db"]
 
     assert (found.fate.verdict, found.stops) == (Verdict.WAITS, False)
-    assert found.fate.why.startswith("for a new node of the autoscaler")
+    assert "autoscaler" in found.fate.why

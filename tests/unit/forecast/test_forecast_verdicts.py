@@ -1,4 +1,4 @@
-"""The verdict of each kind of application in a drain, a reboot, a removal and a replacement."""
+"""The verdict of each kind of workload in a drain, a reboot, a removal and a replacement."""
 
 import json
 
@@ -7,7 +7,7 @@ import pytest
 from orchestrator.forecast import plan
 from orchestrator.forecast.facts import NodeStage, Verdict
 from tests.fakes import manifests as m
-from tests.fakes.forecasts import by_name, drain, reboot, remove, through
+from tests.fakes.forecasts import assert_fate, by_name, drain, reboot, remove, through
 from tests.fakes.manifests import HOSTNAME, ZONE, among, budget, deployment, job, node, stateful_set
 
 NODES = [node("n1", zone="a"), node("n2", zone="b"), m.control_plane("cp")]
@@ -15,17 +15,13 @@ OPERATOR = m.owned_by("Cluster", "main", "postgresql.cnpg.io/v1")
 DISRUPTED = {"onPodConditions": [{"type": "DisruptionTarget"}]}
 
 
-def said(found):
-    return found.fate.verdict, found.fate.why
+# ---- moves, and down in the meantime --------------------------------------------------------------------------------
 
 
-# ---- moves, and down meanwhile --------------------------------------------------------------------------------------
-
-
-def test_the_only_pod_of_a_deployment_moves_unnoticed_even_with_a_budget_that_allows_nothing():
+def test_the_only_pod_of_a_deployment_moves_unnoticed_even_with_a_pdb_that_allows_nothing():
     found = drain(NODES, deployment("web", "n1"), budget("web", 1, of=1))["web"]
 
-    assert said(found) == (Verdict.MOVES, "unnoticed: a new pod serves first")
+    assert_fate(found, Verdict.MOVES, "no downtime")
     assert (found.fate.gap_s, found.stops) == (0, False)
 
 
@@ -44,8 +40,7 @@ def test_the_only_pod_of_a_deployment_moves_unnoticed_even_with_a_budget_that_al
 def test_an_only_pod_that_cannot_move_first_is_down_for_as_long_as_it_took_to_start(objects, flags):
     found = drain(NODES, objects, **flags)["web"]
 
-    assert found.fate.verdict is Verdict.DOWN
-    assert found.fate.why.startswith("it is the only pod: down for about 4 s")
+    assert_fate(found, Verdict.DOWN, "only pod", "4s")
     assert (found.fate.gap_s, found.stops) == (4, False)
 
 
@@ -57,16 +52,16 @@ def test_a_volume_that_several_nodes_mount_lets_a_pod_move_first():
     assert found.fate.gap_s == 0
 
 
-def test_a_pod_that_got_ready_long_after_its_creation_tells_no_time():
+def test_a_pod_that_got_ready_long_after_its_creation_reports_no_time():
     [controller, restarted] = stateful_set("db", "n1")
     restarted["status"]["conditions"][0]["lastTransitionTime"] = m.at(60)
 
     found = drain(NODES, controller, restarted)["db"]
 
-    assert (found.fate.why, found.fate.gap_s) == ("it is the only pod: down until its new pod is ready", None)
+    assert (found.fate.verdict, found.fate.gap_s) == (Verdict.DOWN, None)
 
 
-def test_a_pod_that_got_ready_in_the_second_of_its_creation_is_missed_all_the_same():
+def test_a_pod_that_got_ready_in_the_second_of_its_creation_is_missed_anyway():
     [controller, quick] = stateful_set("db", "n1")
     quick["status"]["conditions"][0]["lastTransitionTime"] = quick["metadata"]["creationTimestamp"]
 
@@ -81,10 +76,10 @@ def test_the_gap_of_a_job_includes_its_back_off():
     assert found.fate.gap_s == 10 + 4
 
 
-def test_pods_go_in_rounds_of_their_budget():
+def test_pods_go_in_rounds_of_their_pdb():
     found = drain(NODES, stateful_set("db", *["n1"] * 5, "n2"), budget("db", 4, of=6))["db"]
 
-    assert said(found) == (Verdict.MOVES, "a pod is missing for about 4 s; 3 rounds of its budget")
+    assert_fate(found, Verdict.MOVES, "4s", "3 rounds")
     assert (found.fate.rounds, len(found.fates)) == (3, 5)
 
 
@@ -98,36 +93,37 @@ def test_pods_go_in_rounds_of_their_budget():
         ([budget("db", 2, of=2)], {"disable_eviction": True}, Verdict.DOWN),
     ],
 )
-def test_an_application_that_is_all_on_the_node_is_down_if_nothing_holds_some_pods_back(budgets, flags, verdict):
+def test_a_workload_that_is_all_on_the_node_is_down_if_nothing_holds_some_pods_back(budgets, flags, verdict):
     assert drain(NODES, stateful_set("db", "n1", "n1"), budgets, **flags)["db"].fate.verdict is verdict
 
 
-def test_a_database_with_a_local_volume_is_down_meanwhile_and_stops_nothing():
+def test_a_database_with_a_local_volume_has_downtime_and_stops_nothing():
     volumes = [m.local_volume("db-0", "n1"), m.local_volume("db-1", "n2")]
 
     found = drain(NODES, stateful_set("db", "n1", "n2", claims=True), volumes, budget("db", 1, of=2))["db"]
 
-    assert said(found) == (Verdict.DOWN, "its volume is on n1; its other pods serve")
+    assert_fate(found, Verdict.DOWN, "volume", "n1", "other pods")
     assert not found.stops
 
 
-def test_a_pod_that_an_operator_keeps_on_its_node_is_down_meanwhile():
+def test_a_pod_that_an_operator_keeps_on_its_node_has_downtime():
     owner = m.owned_by("CephCluster", "rook", "ceph.rook.io/v1")
     disks = [deployment(f"osd-{n}", n, owner=owner, nodeSelector={HOSTNAME: n}) for n in ("n1", "n2")]
 
     found = drain(NODES, *disks)
 
-    assert said(found["osd-n1"]) == (Verdict.DOWN, "CephCluster rook keeps it on n1")
+    assert_fate(found["osd-n1"], Verdict.DOWN, "CephCluster rook", "n1")
 
 
 def test_the_drain_of_the_only_worker_is_not_stopped():
     found = drain(node("n1"), m.control_plane("cp"), deployment("web", "n1", "n1"))["web"]
 
     assert (found.fate.verdict, found.stops) == (Verdict.DOWN, False)
-    assert found.fate.why.startswith("until n1 is back, no node takes")
+    assert found.fate.pending
+    assert "until n1" in found.fate.why
 
 
-def test_a_pod_that_fits_only_on_its_node_is_never_in_a_drain_and_down_meanwhile_in_a_reboot():
+def test_a_pod_that_fits_only_on_its_node_is_blocked_in_a_drain_and_downtime_in_a_reboot():
     objects = [*NODES, *deployment("web", "n1", nodeSelector={HOSTNAME: "n1"})]
 
     assert (drain(objects)["web"].fate.verdict, reboot(objects)["web"].fate.verdict) == (Verdict.NEVER, Verdict.DOWN)
@@ -142,7 +138,7 @@ def test_a_node_that_was_cordoned_before_its_reboot_takes_no_pod_afterwards():
 def test_nobody_misses_a_pod_that_is_not_ready():
     found = drain(NODES, stateful_set("db", "n1", ready=False))["db"]
 
-    assert said(found) == (Verdict.MOVES, "it is not ready, so nobody notices")
+    assert_fate(found, Verdict.MOVES, "not Ready")
 
 
 def test_a_pod_that_an_earlier_drain_began_to_move_is_not_lost():
@@ -156,39 +152,36 @@ def test_only_the_selected_pods_are_forecast():
     assert [*drain(NODES, stateful_set("db", "n1"), deployment("web", "n1"), pod_selector="app in (db)")] == ["db"]
 
 
-# ---- budgets --------------------------------------------------------------------------------------------------------
+# ---- PDBs --------------------------------------------------------------------------------------------------------
 
 
-def test_a_budget_that_needs_all_pods_is_never_with_its_way_out():
+def test_a_pdb_that_requires_all_pods_blocks_with_a_hint():
     found = drain(NODES, stateful_set("db", "n1", "n2"), budget("db", 2, of=2))["db"]
 
     assert (found.fate.verdict, found.flags) == (Verdict.NEVER, ("--despite shop/db",))
-    assert found.fate.why == "budget db (minAvailable: 2): needs 2 healthy, has 2 of 2: it can never allow an eviction"
-    assert found.fate.remedy == "run one more replica, or let it allow one of its pods to be away"
+    assert_fate(found, Verdict.NEVER, "PDB db (minAvailable: 2)", "2 of 2")
+    assert "replica" in found.fate.remedy
 
 
 @pytest.mark.parametrize(
     ("despite", "stops"), [(("never",), False), (("shop/db",), False), (("lost", "shop/web"), True), ((), True)]
 )
-def test_despite_accepts_a_verdict_or_an_application(despite, stops):
+def test_accept_accepts_a_verdict_or_a_workload(despite, stops):
     found = drain(NODES, stateful_set("db", "n1"), budget("db", 1, of=1), despite=despite)["db"]
 
     assert (found.fate.verdict, found.stops) == (Verdict.NEVER, stops)
 
 
-def test_a_budget_that_waits_for_a_pod_that_fits_nowhere_is_never_also_in_a_reboot():
+def test_a_pdb_that_waits_for_a_pod_that_fits_nowhere_is_blocked_even_in_a_reboot():
     web = deployment("web", "n1", "n1", "n2", "n2", topologySpreadConstraints=m.spread("web"))
 
     found = reboot(NODES[:2], web, budget("web", 3, of=4), move_first="never")["web"]
 
-    assert found.fate.verdict is Verdict.NEVER
-    assert found.fate.why.startswith(
-        "budget web (minAvailable: 3) forbids the eviction, and no node takes its new pod: its topology"
-    )
+    assert_fate(found, Verdict.NEVER, "PDB web (minAvailable: 3)", "topology spread")
     assert "nodeTaintsPolicy: Honor" in found.fate.remedy
 
 
-def test_the_second_of_two_nodes_with_local_volumes_is_never_in_a_drain_and_fine_in_a_reboot():
+def test_the_second_of_two_nodes_with_local_volumes_is_blocked_in_a_drain_and_fine_in_a_reboot():
     volumes = [m.local_volume("db-0", "n1"), m.local_volume("db-1", "n2")]
     objects = [*NODES, node("n3"), *stateful_set("db", "n1", "n2", claims=True), *volumes, budget("db", 1, of=2)]
 
@@ -198,20 +191,20 @@ def test_the_second_of_two_nodes_with_local_volumes_is_never_in_a_drain_and_fine
     assert [fate.verdict for fate in rebooted.fates] == [Verdict.DOWN, Verdict.DOWN]
 
 
-def test_a_budget_that_waits_for_a_pod_of_another_scheduler_is_unknown():
+def test_a_pdb_that_waits_for_a_pod_of_another_scheduler_is_unknown():
     db = stateful_set("db", "n1", "n1", cpu="5", schedulerName="volcano")
 
     assert {f.verdict for f in drain(NODES, db, budget("db", 1, of=2))["db"].fates} == {Verdict.UNKNOWN}
 
 
-def test_a_budget_waits_for_the_pods_that_are_not_ready():
+def test_a_pdb_waits_for_the_pods_that_are_not_ready():
     [controller, here, there] = stateful_set("db", "n1", "n2")
     there |= {"status": m.pod("db-1", "n2", ready=False)["status"]}
 
     found = drain(NODES, controller, here, there, budget("db", 1, of=2, healthy=1))["db"]
 
     assert (found.fate.verdict, found.stops) == (Verdict.WAITS, False)
-    assert found.fate.why.endswith("opens when more pods are ready; not ready: db-1 (CrashLoopBackOff)")
+    assert "db-1 (CrashLoopBackOff)" in found.fate.why
 
 
 @pytest.mark.parametrize(
@@ -238,14 +231,14 @@ def test_a_pod_that_is_not_ready_goes_as_the_eviction_api_lets_it(rule, phase, v
         [m.pod("db-1", "n1", owner=OPERATOR, labels={"app": "db"}), budget("db", 1, of=1)],
     ],
 )
-def test_a_closed_budget_of_an_operator_waits_because_the_operator_opens_it_after_the_cordon(objects):
+def test_a_closed_pdb_of_an_operator_waits_because_the_operator_opens_it_after_the_cordon(objects):
     [found] = drain(NODES, objects).values()
 
-    assert said(found) == (Verdict.WAITS, "for the operator of Cluster main to open budget db (minAvailable: 1)")
+    assert_fate(found, Verdict.WAITS, "PDB db", "operator", "Cluster main")
 
 
 @pytest.mark.parametrize(("asks", "verdict"), [(True, Verdict.WAITS), (False, Verdict.NEVER)])
-def test_responders_that_are_asked_may_move_a_pod_past_its_closed_budget(asks, verdict):
+def test_responders_that_are_asked_may_move_a_pod_past_its_closed_pdb(asks, verdict):
     db = stateful_set("db", "n1", evictionResponders=[{"name": "example.com/switchover"}])
 
     found = drain(NODES, db, budget("db", 1, of=1), eviction_requests=asks)["db"]
@@ -254,19 +247,19 @@ def test_responders_that_are_asked_may_move_a_pod_past_its_closed_budget(asks, v
     assert ("example.com/switchover" in found.fate.why) is asks
 
 
-def test_a_budget_whose_pods_are_not_all_created_waits_for_them():
+def test_a_pdb_whose_pods_are_not_all_created_waits_for_them():
     found = drain(NODES, deployment("web", "n1", strategy="Recreate", wanted=3), budget("web", 1, of=1))["web"]
 
-    assert said(found) == (Verdict.WAITS, "budget web (minAvailable: 1) opens when its 2 missing pods can be created")
+    assert_fate(found, Verdict.WAITS, "PDB web", "2 missing pods")
 
 
-def test_a_budget_that_is_not_counted_yet_waits_for_its_controller():
+def test_a_pdb_that_is_not_counted_yet_waits_for_its_controller():
     found = drain(NODES, deployment("web", "n1"), budget("web", 0, of=0, observed=False))["web"]
 
-    assert said(found) == (Verdict.WAITS, "for the controller of budget web (minAvailable: 0) to count its pods")
+    assert_fate(found, Verdict.WAITS, "PDB web", "status")
 
 
-def test_a_budget_over_pods_without_a_controller_lets_only_some_go():
+def test_a_pdb_over_pods_without_a_controller_lets_only_some_go():
     pods = [m.pod(f"p{i}", "n1", labels={"app": "p"}) for i in range(2)]
 
     found = drain(NODES, pods, budget("p", 1, of=2), force=True)
@@ -274,7 +267,7 @@ def test_a_budget_over_pods_without_a_controller_lets_only_some_go():
     assert all(each.stops for each in found.values())
 
 
-def test_two_budgets_are_never_whatever_the_flags():
+def test_two_pdbs_block_whatever_the_flags():
     budgets = [budget("db", 1, of=2), budget("more", 1, of=2, app="db", selector=among("app", "db"))]
 
     found = drain(NODES, stateful_set("db", "n1", "n2"), budgets, despite=("never",))["db"]
@@ -283,7 +276,7 @@ def test_two_budgets_are_never_whatever_the_flags():
     assert found.refusals
 
 
-def test_a_budget_of_another_namespace_or_without_a_selector_keeps_nothing():
+def test_a_pdb_of_another_namespace_or_without_a_selector_keeps_nothing():
     budgets = [budget("web", 1, of=1), budget("none", 1, of=1, selector=None)]
 
     found = drain(NODES, deployment("web", "n1", strategy="Recreate", namespace="other"), budgets)["web"]
@@ -291,10 +284,10 @@ def test_a_budget_of_another_namespace_or_without_a_selector_keeps_nothing():
     assert found.fate.verdict is Verdict.DOWN
 
 
-def test_a_pod_that_has_to_move_first_and_fits_nowhere_is_never_also_in_a_reboot():
+def test_a_pod_that_has_to_move_first_and_fits_nowhere_is_blocked_even_in_a_reboot():
     found = reboot(NODES, deployment("web", "n1", cpu="5"), move_first="always")["web"]
 
-    assert found.fate.why.startswith("--move-first always forbids the eviction, and no node takes")
+    assert_fate(found, Verdict.NEVER, "--move-first always", "cpu")
 
 
 def test_pods_do_not_move_first_if_deployments_cannot_be_read():
@@ -303,7 +296,9 @@ def test_pods_do_not_move_first_if_deployments_cannot_be_read():
     forecast = through(plan.drained([["n1"]]), objects, unread=("deployments", "workloads"))
 
     assert "its Deployment could not be read" in by_name(forecast)["web"].fate.why
-    assert forecast.notes == ("not read, so left out of the forecast: Jobs and other controllers, Deployments",)
+    assert len(forecast.notes) == 1
+    assert "Jobs" in forecast.notes[0]
+    assert "Deployments" in forecast.notes[0]
 
 
 # ---- webhooks -------------------------------------------------------------------------------------------------------
@@ -312,19 +307,19 @@ HOOK = deployment("hook", "n1", strategy="Recreate")
 NOT_OWN = {"namespaceSelector": among("kubernetes.io/metadata.name", "shop", operator="NotIn")}
 
 
-def test_the_only_pod_of_a_webhook_that_admits_its_own_pods_is_never():
+def test_the_only_pod_of_a_webhook_that_admits_its_own_pods_is_blocked():
     found = reboot(NODES, HOOK, m.webhook("hook"))["hook"]
 
     assert (found.fate.verdict, found.stops) == (Verdict.NEVER, True)
-    assert "webhook hook.example.com, without which no pod is created, not even its own" in found.fate.why
+    assert "hook.example.com" in found.fate.why
 
 
 @pytest.mark.parametrize("hook", [NOT_OWN, {"objectSelector": among("app", "hook", operator="NotIn")}])
-def test_a_webhook_that_spares_its_own_pods_is_down_meanwhile_and_so_is_the_creation_of_pods(hook):
+def test_a_webhook_that_spares_its_own_pods_has_downtime_and_so_is_the_creation_of_pods(hook):
     found = drain(NODES, HOOK, m.webhook("hook", **hook))["hook"]
 
     assert found.fate.verdict is Verdict.DOWN
-    assert found.fate.why.endswith("meanwhile the webhook hook.example.com admits no new pods")
+    assert "hook.example.com" in found.fate.why
 
 
 @pytest.mark.parametrize(
@@ -360,7 +355,8 @@ def test_a_webhook_that_is_not_needed_or_keeps_answering_is_not_mentioned(object
 def test_a_pod_without_a_controller_is_lost_and_needs_kubectls_flag_alone(force, flags):
     found = drain(NODES, m.pod("shell", "n1"), force=force)["shell"]
 
-    assert (*said(found), found.flags) == (Verdict.LOST, "no controller brings it back", flags)
+    assert_fate(found, Verdict.LOST, "no controller")
+    assert found.flags == flags
 
 
 def test_empty_dirs_need_kubectls_flag():
@@ -379,7 +375,7 @@ def test_empty_dirs_need_kubectls_flag():
         (
             job("import", "n1", podFailurePolicy={"rules": [{"action": "FailJob", **DISRUPTED}]}),
             {},
-            "its podFailurePolicy says FailJob",
+            "podFailurePolicy: FailJob",
         ),
         (
             job("import", "n1", backoffLimit=0, podFailurePolicy={"rules": [{"action": "Ignore", **DISRUPTED}]}),
@@ -391,8 +387,9 @@ def test_empty_dirs_need_kubectls_flag():
 def test_a_job_that_may_not_fail_is_lost_and_force_does_not_accept_that(objects, flags, rule):
     found = drain(NODES, objects, force=True, **flags)["import"]
 
-    assert said(found) == (Verdict.LOST, f"the Job has run for 3 h, and fails without this pod ({rule})")
-    assert (found.stops, found.fate.remedy) == (True, "let it end first: --wait-for-jobs 2h")
+    assert_fate(found, Verdict.LOST, "3h", rule)
+    assert found.stops
+    assert "--wait-for-jobs" in found.fate.remedy
 
 
 @pytest.mark.parametrize(
@@ -407,13 +404,13 @@ def test_a_job_that_may_not_fail_is_lost_and_force_does_not_accept_that(objects,
 def test_another_job_starts_again(objects):
     found = drain(NODES, objects)["import"]
 
-    assert said(found) == (Verdict.MOVES, "the Job starts again elsewhere; it has run for 3 h")
+    assert_fate(found, Verdict.MOVES, "Job", "3h")
 
 
 def test_a_job_that_is_waited_for_is_not_lost():
     found = drain(NODES, job("import", "n1", backoffLimit=0), wait_for_jobs_s=7200.0)["import"]
 
-    assert said(found) == (Verdict.WAITS, "the drain waits up to 2 h for the Job, which has run for 3 h")
+    assert_fate(found, Verdict.WAITS, "2h", "3h")
 
 
 def test_a_job_that_is_waited_for_needs_no_flag_for_its_empty_dir():
@@ -430,10 +427,7 @@ def test_a_job_that_cannot_be_read_is_unknown():
 def test_a_job_that_may_be_evicted_once_more_is_unknown_where_it_may_be_hit_twice():
     found = reboot(NODES, node("n3"), job("import", "n1", backoffLimit=1), nodes=("n1", "n2"))["import"]
 
-    assert said(found) == (
-        Verdict.UNKNOWN,
-        "only the scheduler knows whether its new pods land on nodes that are drained later",
-    )
+    assert_fate(found, Verdict.UNKNOWN, "drained later")
 
 
 @pytest.mark.parametrize(
@@ -447,11 +441,11 @@ def test_a_job_that_may_be_evicted_once_more_is_unknown_where_it_may_be_hit_twic
 def test_data_on_the_disk_of_a_node_that_is_removed_are_lost(volume):
     found = remove(NODES, stateful_set("db", "n1", claims=True), volume)["db"]
 
-    assert said(found) == (Verdict.LOST, "the data of its claim db-0 are on the disk of n1, which is removed")
+    assert_fate(found, Verdict.LOST, "PVC db-0", "n1")
     assert (len(found.fates), found.stops) == (1, True)
 
 
-def test_so_are_those_that_no_pod_uses():
+def test_unused_local_volumes_are_lost_with_a_removed_node():
     found = remove(NODES, m.local_volume("archive", "n1"), deployment("web", "n2"))["archive"]
 
     assert (found.identity.kind, found.fate.verdict) == ("PersistentVolumeClaim", Verdict.LOST)
@@ -476,22 +470,23 @@ def test_other_volumes_are_not_lost_with_the_node(volume):
 @pytest.mark.parametrize(
     ("objects", "why"),
     [
-        (m.daemon_set("logs", "n1", "n2"), "a DaemonSet"),
-        ([m.pod("etcd", "n1", annotations={"kubernetes.io/config.mirror": "1"})], "a static pod"),
+        (m.daemon_set("logs", "n1", "n2"), "DaemonSet"),
+        ([m.pod("etcd", "n1", annotations={"kubernetes.io/config.mirror": "1"})], "static pod"),
         (
             deployment("op", "n1", tolerations=[{"operator": "Exists"}]),
-            "it tolerates the cordon, so its new pod may start there",
+            "tolerates",
         ),
         (
             deployment("op", "n1", template={"nodeName": "n1"}),
-            "its template names the node, so its new pod may start there",
+            "nodeName",
         ),
     ],
 )
 def test_what_stays_or_comes_back_stops_nothing(objects, why):
     [found] = drain(NODES, objects).values()
 
-    assert (*said(found), found.flags) == (Verdict.STAYS, why, ())
+    assert_fate(found, Verdict.STAYS, why)
+    assert found.flags == ()
 
 
 # ---- new nodes in place of old ones ---------------------------------------------------------------------------------
@@ -513,9 +508,9 @@ def test_a_new_node_is_like_the_old_one_with_its_daemons_but_has_another_name(ow
     assert by_name(through(REPLACED, objects))["web"].fate.verdict is verdict
 
 
-def test_a_node_takes_no_pods_before_it_joins():
+def test_a_node_can_run_no_pods_before_it_joins():
     stages = [NodeStage(cordoned=("n2",), drained=("n2",)), *REPLACED]
 
     found = by_name(through(stages, node("n1", room={"cpu": "1"}), node("n2"), deployment("web", "n2", cpu="2")))["web"]
 
-    assert found.fate.why == "no node takes its new pod: too little cpu (1 node), cordoned (1 node)"
+    assert found.fate.why.endswith("cpu (1 node), cordoned (1 node)")

@@ -98,7 +98,7 @@ def test_a_pod_that_should_have_been_gone_is_skipped_after_whole_seconds(skip_s,
     assert found.reasons == ((LEAVING,) if outcome is PodAction.LEAVE else ())
 
 
-def test_a_pod_under_two_budgets_is_refused_before_the_api_refuses_it():
+def test_a_pod_under_two_pdbs_is_refused_before_the_api_refuses_it():
     both = (budget("a", app="web"), budget("b"))
     covered = pod(labels={"app": "web"})
 

@@ -1,4 +1,4 @@
-"""The course of an evacuation for applications that have no budget."""
+"""The course of an evacuation for workloads that have no PDB."""
 
 from dataclasses import replace
 
@@ -51,13 +51,13 @@ def evicted(course, *names, now=0.0):
         course.answered(name, Evicted(), now)
 
 
-def test_none_of_its_pods_goes_before_the_others_were_looked_at():
+def test_none_of_its_pods_goes_before_the_others_were_listed():
     course = start(pods(1, 2))
 
     assert due(course) == []
     assert list(course.namespaces_to_read(0.0)) == ["default"]
     assert list(course.namespaces_to_read(0.0)) == []
-    assert course.progress().waiting[0].why == "a look at the other pods of its application"
+    assert "other pods" in course.progress().waiting[0].why
 
 
 @pytest.mark.parametrize(("count", "first"), [(1, 1), (2, 1), (3, 2), (4, 2), (10, 5)])
@@ -82,7 +82,8 @@ def test_the_others_go_as_their_replacements_become_ready():
 
     assert due(course, 1.0) == ["web-3"]
     (waiting,) = (w for w in course.progress().waiting if w.unready)
-    assert waiting.why == "replacements that are ready: Deployment default/web has no budget and no other ready pods"
+    assert "new web pod" in waiting.why
+    assert waiting.application == "default/Deployment/web"
     assert (waiting.budget, waiting.pods) == ("", ("default/web-4",))
     assert [p.name for p in waiting.unready] == ["web-6"]
 
@@ -117,7 +118,7 @@ def test_a_replacement_that_does_not_stay_ready_does_not_count(end):
     assert due(course, 2.0) == []
 
 
-def test_each_namespace_is_looked_at_by_itself():
+def test_each_namespace_is_listed_by_itself():
     course = start([*pods(1), replace(pod(2), namespace="shop", uid="other")])
     assert list(course.namespaces_to_read(0.0)) == ["default", "shop"]
 
@@ -156,7 +157,7 @@ def test_pods_that_another_drain_asks_to_go_do_not_count():
     assert due(course) == []
 
 
-def test_a_look_that_failed_is_made_again():
+def test_a_failed_pod_list_is_retried():
     course = start(pods(1, 2))
     list(course.namespaces_to_read(0.0))
 
@@ -183,7 +184,7 @@ def test_it_waits_for_each_next_replacement_as_long_again_and_then_no_more():
     assert [a.name for a in course.unreplaced] == ["Deployment default/web"]
 
 
-def test_it_never_waits_beyond_the_end_that_all_have():
+def test_no_workload_waits_past_the_shared_deadline():
     course = start(pods(1, 2), ends_at=50.0)
     look(course, 0.0, *pods(1, 2))
     due(course)
@@ -202,7 +203,7 @@ def test_a_pod_that_was_refused_counts_as_ready_again():
     assert due(course) == ["web-2"]
 
 
-def test_a_pod_that_stops_being_ready_goes_at_once_and_is_not_counted_on():
+def test_a_pod_that_stops_being_ready_goes_immediately_and_is_not_counted_on():
     course = start(pods(1, 2, 3))
     look(course, 0.0, *pods(1, 2, 3))
     course.pod_changed(PodChange(pod(1, ready=False), gone=False), 0.0)
@@ -220,7 +221,7 @@ def test_a_pod_that_is_gone_is_not_counted_on():
     assert due(course) == []
 
 
-def test_an_application_with_a_budget_is_left_to_it():
+def test_a_workload_with_a_pdb_is_left_to_it():
     budget = Budget("default", "web", Selector({"app": "web"}), allowed=2, healthy=2, needed=0, expected=2)
     course = start(pods(1, 2), budget)
 
@@ -228,7 +229,7 @@ def test_an_application_with_a_budget_is_left_to_it():
     assert due(course) == ["web-1", "web-2"]
 
 
-def test_a_budget_that_comes_up_meanwhile_counts_too():
+def test_a_pdb_that_comes_up_in_the_meantime_counts_too():
     course = start(pods(1, 2, 3, 4))
     look(course, 0.0, *pods(1, 2, 3, 4))
 
@@ -258,5 +259,5 @@ def test_a_budget_that_comes_up_meanwhile_counts_too():
         ),
     ],
 )
-def test_an_application_is_known_by_its_pods_alone(owner, labels, identity):
+def test_a_workload_is_known_by_its_pods_alone(owner, labels, identity):
     assert replicated(replace(pod(1, owner=owner), labels=labels)) == identity

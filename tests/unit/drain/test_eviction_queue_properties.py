@@ -17,7 +17,7 @@ ENOUGH = 500
 
 
 class Server:
-    """Pods and budgets as they are, and what its watches have not told yet, in the order in which it happened."""
+    """Pods and PDBs as they are, and what its watches have not told yet, in the order in which it happened."""
 
     def __init__(self, subjects, budgets):
         self.pods = {p.uid: p for p in subjects}
@@ -34,7 +34,7 @@ class Server:
         return [b for b in self.budgets.values() if b.covers(pod) and pod.ready and pod.deleting_since is None]
 
     def left(self, budget):
-        """What it allows, with the requests under way taken off."""
+        """What it allows, with the requests in progress taken off."""
         return budget.allowed - sum(budget in self.over(self.pods[uid]) for uid in self.asked)
 
     def ask(self, uid, now):
@@ -138,7 +138,7 @@ class Course:
         self.take_due()
 
     def finish(self):
-        """From here on everything goes well: budgets get room again, requests are answered, pods go."""
+        """From here on everything goes well: PDBs get room again, requests are answered, pods go."""
         for _ in range(ENOUGH):
             while self.server.news:
                 self.tell()
@@ -186,9 +186,7 @@ STEPS = st.lists(
 
 @settings(max_examples=examples(300), deadline=None)
 @given(pods(), budgets(), st.integers(1, 5), STEPS)
-def test_whatever_the_server_answers_all_pods_are_dealt_with_and_no_budget_is_overdrawn(
-    subjects, rules, parallel, steps
-):
+def test_whatever_the_server_answers_all_pods_are_dealt_with_and_no_pdb_is_overdrawn(subjects, rules, parallel, steps):
     course = Course(subjects, rules, parallel)
 
     course.take_due()

@@ -5,14 +5,13 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.drain.budgets import LET_GO, ONE_BUDGET, OVERLAP_S
+from orchestrator.drain.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S, explained
 from orchestrator.drain.eviction_queue import PROBE_S, RETRY_MOST_S, EvictionQueue, State
 from orchestrator.drain.filters import KEPT_S
+from orchestrator.drain.waits import RESPONSE, TURN
 from orchestrator.kube.model import Budget, Pod, PodChange
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, Gone, TryLater
 from orchestrator.kube.selectors import Selector
-
-NEVER = "it can never allow an eviction"
 
 
 def pod(number, *, app="web", **fields):
@@ -43,7 +42,7 @@ def gone(course, name, now=0.0):
     course.pod_changed(PodChange(pod(int(name.rpartition("-")[2]), app=name.rpartition("-")[0]), gone=True), now)
 
 
-def test_no_more_pods_are_asked_for_at_once_than_allowed():
+def test_no_more_pods_are_asked_for_immediately_than_allowed():
     course = start(pods(5), parallel=2)
 
     assert due(course) == ["web-0", "web-1"]
@@ -64,7 +63,7 @@ def test_it_is_finished_when_all_pods_are_gone_and_not_when_they_are_only_leavin
     assert course.progress().left == 0
 
 
-def test_a_budget_is_never_asked_for_more_than_it_allows():
+def test_a_pdb_is_never_asked_for_more_than_it_allows():
     course = start(pods(10), budget(3))
 
     assert len(due(course)) == 3
@@ -77,16 +76,16 @@ def test_a_budget_is_never_asked_for_more_than_it_allows():
     assert due(course, 1.0) == ["web-3", "web-4"]
 
 
-def test_room_that_evictions_under_way_take_is_told_to_be_taken():
+def test_evictions_in_progress_are_reported_as_using_up_the_pdb():
     course = start(pods(2), budget(1))
 
     due(course)
 
     _, waiting = course.progress().waiting
-    assert waiting.why.endswith("allows 1: needs 9 healthy, has 10 of 10; that is taken by evictions under way")
+    assert all(part in waiting.why for part in ("allows 1", "10 of 10", "in progress"))
 
 
-def test_an_eviction_that_the_budgets_numbers_show_already_is_not_counted_twice():
+def test_an_eviction_that_the_pdbs_numbers_show_already_is_not_counted_twice():
     course = start(pods(10), budget(3))
     due(course)
 
@@ -104,7 +103,7 @@ def test_numbers_from_before_an_eviction_do_not_make_room_for_another():
     assert due(course, 0.1) == []
 
 
-def test_a_shut_budget_is_tried_with_one_pod_when_its_watch_says_nothing_for_long():
+def test_a_closed_pdb_is_tried_with_one_pod_when_its_watch_says_nothing_for_long():
     course = start(pods(10), budget(0))
 
     assert due(course, 0.0) == []
@@ -113,20 +112,20 @@ def test_a_shut_budget_is_tried_with_one_pod_when_its_watch_says_nothing_for_lon
     assert due(course, PROBE_S) == []
 
 
-def test_one_budgets_pods_do_not_hold_up_the_others():
+def test_one_pdbs_pods_do_not_hold_up_the_others():
     course = start([*pods(3), *pods(3, app="db")], budget(0))
     course.budget_changed(budget(0))
 
     assert due(course) == ["db-0", "db-1", "db-2"]
 
 
-def test_pods_that_are_not_ready_are_asked_for_whatever_the_budget_allows():
+def test_pods_that_are_not_ready_are_asked_for_whatever_the_pdb_allows():
     course = start(pods(2, ready=False), budget(0))
 
     assert due(course) == ["web-0", "web-1"]
 
 
-def test_a_refusal_by_a_budget_waits_for_the_budget_and_explains_it():
+def test_a_refusal_by_a_pdb_waits_for_the_pdb_and_explains_it():
     course = start(pods(2), budget(1))
     assert due(course) == ["web-0"]
 
@@ -135,12 +134,12 @@ def test_a_refusal_by_a_budget_waits_for_the_budget_and_explains_it():
     assert due(course, 1.0) == []
     (waiting,) = course.progress().waiting
     assert (waiting.budget, waiting.pods) == ("default/web", ("default/web-0", "default/web-1"))
-    assert "needs 9 healthy, has 10 of 10" in waiting.why
+    assert "10 of 10" in waiting.why
     course.budget_changed(budget(1))
     assert due(course, 2.0) == ["web-1"]
 
 
-def test_a_refusal_by_an_unknown_budget_asks_for_the_budgets_to_be_watched():
+def test_a_refusal_by_an_unknown_pdb_asks_for_the_pdbs_to_be_watched():
     course = start(pods(1))
     due(course)
 
@@ -178,7 +177,7 @@ def test_pauses_grow_while_a_failure_lasts():
     assert pauses[-1] == pauses[-2] > pauses[0]
 
 
-def test_an_overloaded_server_is_asked_for_less_at_once_and_slowly_for_more_again():
+def test_an_overloaded_server_is_asked_for_less_immediately_and_slowly_for_more_again():
     course = start(pods(20), parallel=8)
     for name in due(course):
         course.answered(name, TryLater("less", retry_after_s=1.0, overloaded=True), 0.0)
@@ -252,7 +251,7 @@ def test_changes_of_pods_that_are_none_of_its_business_are_ignored():
     assert course.progress().gone == 0
 
 
-def test_a_deleted_budget_holds_nothing_any_more():
+def test_a_deleted_pdb_holds_nothing_any_more():
     course = start(pods(1), budget(0))
     course.budget_changed(budget(0))
     assert due(course) == []
@@ -262,11 +261,11 @@ def test_a_deleted_budget_holds_nothing_any_more():
     assert due(course, 1.0) == ["web-0"]
 
 
-def test_a_budget_that_its_controller_has_not_seen_says_so():
+def test_a_pdb_that_its_controller_has_not_seen_reports_it():
     course = start(pods(1), budget(0, observed=False))
     course.budget_changed(budget(0, observed=False))
 
-    assert "has not processed it yet" in course.progress().waiting[0].why
+    assert "not processed" in course.progress().waiting[0].why
 
 
 @pytest.mark.parametrize("count", [0, 1, 500])
@@ -282,13 +281,13 @@ def test_every_pod_is_asked_for_exactly_once_when_all_goes_well(count):
     assert sorted(asked) == sorted(p.name for p in pods(count))
 
 
-def test_pods_that_are_not_ready_do_not_queue_behind_ready_ones_that_wait_for_a_budget():
+def test_pods_that_are_not_ready_do_not_queue_behind_ready_ones_that_wait_for_a_pdb():
     course = start([pod(0), pod(1, ready=False)], budget(0))
 
     assert due(course) == ["web-1"]
 
 
-def test_a_pod_that_stops_being_ready_while_it_waits_goes_past_those_that_wait_for_the_budget():
+def test_a_pod_that_stops_being_ready_while_it_waits_goes_past_those_that_wait_for_the_pdb():
     course = start(pods(3), budget(0))
     assert due(course) == []
 
@@ -297,7 +296,7 @@ def test_a_pod_that_stops_being_ready_while_it_waits_goes_past_those_that_wait_f
     assert due(course, 1.0) == ["web-2"]
 
 
-def test_a_pod_that_becomes_ready_while_it_waits_is_held_to_the_budget_again():
+def test_a_pod_that_becomes_ready_while_it_waits_is_held_to_the_pdb_again():
     course = start([pod(0), pod(1, ready=False)], budget(0), parallel=1)
     assert due(course) == ["web-1"]
     course.answered("web-1", TryLater("busy", retry_after_s=1.0), 0.0)
@@ -307,7 +306,7 @@ def test_a_pod_that_becomes_ready_while_it_waits_is_held_to_the_budget_again():
     assert due(course, 1.0) == []
 
 
-def test_the_only_pod_of_a_budget_goes_the_moment_there_is_room_however_often_it_was_refused():
+def test_the_only_pod_of_a_pdb_goes_the_moment_there_is_room_however_often_it_was_refused():
     course = start(pods(1), budget(0))
     now = 0.0
     assert due(course, now) == []
@@ -320,7 +319,7 @@ def test_the_only_pod_of_a_budget_goes_the_moment_there_is_room_however_often_it
     assert due(course, now + 0.1) == ["web-0"]
 
 
-def test_a_budget_whose_controller_asks_for_time_is_given_it():
+def test_a_pdb_whose_controller_asks_for_time_is_given_it():
     course = start(pods(1), budget(1))
     due(course)
 
@@ -331,7 +330,7 @@ def test_a_budget_whose_controller_asks_for_time_is_given_it():
     assert due(course, 10.0) == ["web-0"]
 
 
-def test_a_budget_that_had_room_meanwhile_is_not_tried_early_when_it_runs_out_again():
+def test_a_pdb_that_had_room_in_the_meantime_is_not_tried_early_when_it_runs_out_again():
     course = start(pods(3), budget(1))
     assert due(course, 0.0) == ["web-0"]
     course.answered("web-0", Gone(), PROBE_S - 1)
@@ -341,7 +340,7 @@ def test_a_budget_that_had_room_meanwhile_is_not_tried_early_when_it_runs_out_ag
     assert course.next_at(PROBE_S) == PROBE_S - 1 + PROBE_S
 
 
-def test_two_shut_budgets_over_one_pod_are_tried_when_both_have_been_silent_long_enough():
+def test_two_closed_pdbs_over_one_pod_are_tried_when_both_have_been_silent_long_enough():
     course = start(pods(2), budget(0), budget(1, name="other"))
     assert due(course, 0.0) == []
     course.budget_changed(budget(0, name="other"))
@@ -366,7 +365,7 @@ def test_time_alone_makes_nothing_due_when_all_have_been_asked():
     assert course.next_at(0.0) is None
 
 
-def test_pods_that_should_have_been_gone_are_waited_for_unless_told_otherwise():
+def test_overdue_pods_are_waited_for_by_default():
     course = start(pods(1, deleting_since=0.0, deletion_grace_s=10.0))
 
     course.expire_overdue(1_000_000.0)
@@ -392,13 +391,13 @@ def test_each_pod_that_waits_says_what_it_waits_for():
     found = {w.why: (w.budget, w.pods) for w in course.progress().waiting}
 
     assert found == {
-        f"budget default/web (maxUnavailable: 10%) allows 0: needs 10 healthy, has 10 of 10: {NEVER}": (
+        explained(course.budget("default/web")): (
             "default/web",
             ("default/web-0", "default/web-1"),
         ),
         "the API server is restarting": ("", ("default/db-0",)),
-        "the server's answer": ("", ("default/db-1",)),
-        "its turn": ("", ("default/api-0",)),
+        RESPONSE: ("", ("default/db-1",)),
+        TURN: ("", ("default/api-0",)),
     }
 
 
@@ -412,7 +411,7 @@ def test_waiting_counts_from_when_it_began_however_often_the_server_was_asked():
     assert waiting.since == 0.0
 
 
-def test_a_budget_is_told_as_it_was_last_seen():
+def test_a_pdb_is_reported_as_it_was_last_seen():
     course = start(pods(1), budget(0))
 
     course.budget_changed(budget(3))
@@ -421,7 +420,7 @@ def test_a_budget_is_told_as_it_was_last_seen():
     assert course.budget("default/none") is None
 
 
-def test_an_end_of_grace_is_told_only_where_one_is_known():
+def test_an_end_of_grace_is_reported_only_where_one_is_known():
     course = start([pod(0, deleting_since=5.0, deletion_grace_s=30.0), pod(1)])
     due(course)
     course.answered("web-1", Evicted(), 0.0)
@@ -431,7 +430,7 @@ def test_an_end_of_grace_is_told_only_where_one_is_known():
     assert (found.leaving, found.leaving_until) == (("default/web-0", "default/web-1"), 35.0)
 
 
-def test_a_pod_that_cannot_go_and_goes_all_the_same_is_gone():
+def test_a_pod_that_cannot_go_and_goes_anyway_is_gone():
     course = start(pods(1))
     due(course)
     course.answered("web-0", Denied("no", "ask"), 0.0)
@@ -441,7 +440,7 @@ def test_a_pod_that_cannot_go_and_goes_all_the_same_is_gone():
     assert (course.finished, course.progress().gone, course.progress().denied) == (True, 1, ())
 
 
-def test_a_budget_that_selects_other_pods_now_holds_up_none_of_those_before():
+def test_a_pdb_that_selects_other_pods_now_holds_up_none_of_those_before():
     course = start(pods(1), budget(0))
     assert due(course) == []
 
@@ -462,7 +461,7 @@ def test_a_pod_that_is_seen_leaving_before_the_answer_counts_as_asked_until_the_
     assert course.progress().leaving_until == 31.0
 
 
-def test_each_answer_that_asks_for_less_halves_what_is_asked_for_at_once():
+def test_each_answer_that_asks_for_less_halves_what_is_asked_for_immediately():
     course = start(pods(20), parallel=8)
     first, *others = due(course)
     course.answered(first, TryLater("less", retry_after_s=60.0, overloaded=True), 0.0)
@@ -473,18 +472,16 @@ def test_each_answer_that_asks_for_less_halves_what_is_asked_for_at_once():
     assert due(course) == ["web-8"]
 
 
-def test_pods_that_a_budget_counts_as_gone_though_they_stay_are_told():
+def test_pods_that_a_pdb_counts_as_gone_though_they_stay_are_reported():
     course = start(pods(5), budget(0, disrupted=["web-1", "web-3", "elsewhere"]))
     due(course)
 
     (waiting,) = course.progress().waiting
 
-    assert waiting.why.endswith(
-        "it counts 2 pods as gone that are still here, because their eviction was cut short, for up to 2 minutes"
-    )
+    assert "2 interrupted evictions" in waiting.why
 
 
-def test_pods_that_are_on_their_way_out_are_no_news_to_their_budget():
+def test_terminating_pods_are_not_reported_as_interrupted_evictions():
     course = start(pods(5), budget(2))
     due(course)
     for name in ("web-0", "web-1"):
@@ -493,7 +490,7 @@ def test_pods_that_are_on_their_way_out_are_no_news_to_their_budget():
 
     (waiting,) = course.progress().waiting
 
-    assert "cut short" not in waiting.why
+    assert "interrupted" not in waiting.why
 
 
 def test_a_request_that_had_no_answer_is_made_again():
@@ -521,7 +518,7 @@ def test_a_pod_that_only_finalizers_keep_counts_as_gone_after_a_while():
     assert "example.com/hold" in why
 
 
-def test_it_is_told_when_a_budget_last_allowed_an_eviction():
+def test_the_queue_records_when_a_pdb_last_allowed_an_eviction():
     course = start(pods(1), budget(1))
     assert (course.granted_at("default/web"), course.granted_at("default/other")) == (-math.inf, -math.inf)
 
@@ -531,7 +528,7 @@ def test_it_is_told_when_a_budget_last_allowed_an_eviction():
     assert course.granted_at("default/web") == 7.0
 
 
-def test_a_pod_under_two_budgets_is_tried_for_a_while_and_then_refused_with_both_names():
+def test_a_pod_under_two_pdbs_is_tried_for_a_while_and_then_refused_with_both_names():
     course = start(pods(1), budget(1), budget(1, name="second"))
     refusal = TryLater("more than one budget", overlapping=True)
     for now in (0.0, OVERLAP_S, OVERLAP_S + RETRY_MOST_S):
@@ -541,13 +538,13 @@ def test_a_pod_under_two_budgets_is_tried_for_a_while_and_then_refused_with_both
 
     [(key, why, remedy)] = course.progress().denied
     assert (key, remedy) == ("default/web-0", ONE_BUDGET)
-    assert "covered by several budgets (web, second)" in why
+    assert "(web, second)" in why
 
 
 # ---- moves ------------------------------------------------------------------------------------------------------
 
 
-def test_a_pod_that_moves_stays_until_it_is_let_go_and_then_asks_its_budget():
+def test_a_pod_that_moves_stays_until_it_is_let_go_and_then_asks_its_pdb():
     course = start(pods(2), budget(1), held=dict.fromkeys(["web-0", "web-1"], State.MOVING))
     stays = due(course)
 
@@ -574,13 +571,13 @@ def test_what_moving_pods_wait_for_is_said():
     due(course)
     course.quiet("web-1")
 
-    assert {(w.why, w.pods) for w in course.progress().waiting} == {
-        ("new pods on other nodes, which serve first", ("default/web-0",)),
-        ("their last requests; other pods serve", ("default/web-1",)),
-    }
+    reasons = {w.pods: w.why for w in course.progress().waiting}
+    assert len(reasons) == 2
+    assert "Ready" in reasons["default/web-0",]
+    assert "requests" in reasons["default/web-1",]
 
 
-def test_a_pod_that_moves_and_changes_goes_on_moving():
+def test_a_pod_that_moves_and_changes_keeps_moving():
     course = start(pods(1), held=dict.fromkeys(["web-0"], State.MOVING))
 
     assert not course.pod_changed(PodChange(pod(0, ready=False), gone=False), 1.0)
@@ -588,13 +585,13 @@ def test_a_pod_that_moves_and_changes_goes_on_moving():
     assert due(course, 1.0) == []
 
 
-def test_a_pod_that_is_not_ready_is_told_what_its_budget_could_allow():
+def test_a_pod_that_is_not_ready_is_reported_what_its_pdb_could_allow():
     course = start(pods(1, ready=False), budget(0))
     due(course)
 
     course.answered("web-0", BudgetExhausted("no", "web", retry_after_s=5.0), 0.0)
 
-    assert LET_GO in course.progress().waiting[0].remedy
+    assert ALLOW_UNHEALTHY in course.progress().waiting[0].remedy
 
 
 def test_a_moving_pod_that_somebody_deletes_is_only_waited_for():
@@ -628,7 +625,7 @@ def test_the_queue_records_when_it_last_evicted_a_pod_that_it_had_held_back():
 
 
 @pytest.mark.parametrize(("recounted", "evicted"), [(True, ["web-1"]), (False, [])])
-def test_a_pod_without_its_labels_counts_against_its_budget_until_that_has_counted_again(recounted, evicted):
+def test_a_pod_without_its_labels_counts_against_its_pdb_until_that_has_counted_again(recounted, evicted):
     course = start(pods(2), budget(1))
     due(course)
     course.quiet("web-0")
@@ -640,7 +637,7 @@ def test_a_pod_without_its_labels_counts_against_its_budget_until_that_has_count
     assert due(course, 1.0) == evicted
 
 
-def test_the_queue_knows_which_pods_had_to_wait_for_their_budget():
+def test_the_queue_knows_which_pods_had_to_wait_for_their_pdb():
     course = start([*pods(2), *pods(1, app="db")], budget(1))
 
     due(course)

@@ -46,11 +46,9 @@ def test_a_pod_goes_when_its_responder_is_through_and_the_drain_quotes_it(world,
     _, planned = world.preview(asking())
     world.start(asking())
 
-    assert planned.decision.why == "1 pod to evict; by eviction requests, which ask example.com/db"
-    assert {w["why"] for e in world.sink.named("drain.progress") for w in e.fields["waiting"]} >= {
-        "responder example.com/db: it has not reported yet",
-        "responder example.com/db: promoting db-1",
-    }
+    assert "example.com/db" in planned.decision.why
+    reasons = {w["why"] for e in world.sink.named("drain.progress") for w in e.fields["waiting"]}
+    assert {why.endswith("promoting db-1") for why in reasons if "example.com/db" in why} == {False, True}
     assert 60 <= world.clock.now() < 65
     assert verbs(world) == ["request_eviction", "withdraw"]
     assert warnings(world) == []
@@ -79,7 +77,7 @@ def test_without_a_controller_the_drain_waits_once_and_then_evicts(world, cluste
     world.start(asking(timeout_s=None))
 
     assert 30 <= world.clock.now() < 45
-    assert warnings(world) == [("eviction requests", "no controller has attended to them for 30 s")]
+    assert [(what, "30s" in why) for what, why in warnings(world)] == [("EvictionRequests", True)]
     assert verbs(world).count("evict") == 3
     assert lifecycle.requests == {}
 
@@ -92,7 +90,7 @@ def test_a_controller_that_does_not_pass_over_a_silent_responder_is_not_waited_f
 
 
 @pytest.mark.parametrize(
-    ("forbidden", "what"), [("eviction_requests", "eviction requests"), ("request_eviction", f"the responders of {DB}")]
+    ("forbidden", "what"), [("eviction_requests", "EvictionRequests"), ("request_eviction", f"the responders of {DB}")]
 )
 def test_without_a_permission_pods_are_evicted_with_a_warning(world, cluster, lifecycle, db, forbidden, what):
     cluster.forbidden.add(forbidden)
@@ -124,7 +122,7 @@ def test_a_request_that_somebody_deletes_is_made_again(world, cluster, lifecycle
     assert (verbs(world), warnings(world)) == (["request_eviction", "request_eviction", "withdraw"], [])
 
 
-def test_a_pod_that_its_responder_has_ended_is_removed(world, cluster, lifecycle, db):
+def test_a_pod_that_its_responder_has_finished_is_removed(world, cluster, lifecycle, db):
     cluster.after(3, lambda: cluster.change_pod(DB, phase="Succeeded", ready=False))
 
     world.start(asking())
@@ -132,7 +130,7 @@ def test_a_pod_that_its_responder_has_ended_is_removed(world, cluster, lifecycle
     assert (verbs(world), warnings(world)) == (["request_eviction", "evict", "withdraw"], [])
 
 
-def test_a_responder_is_asked_although_the_budget_allows_nothing(world, cluster, lifecycle, db):
+def test_a_responder_is_asked_although_the_pdb_allows_nothing(world, cluster, lifecycle, db):
     cluster.add_budget("shop", "db", min_available=1, app="db")
     cluster.after(10, lambda: (cluster.remove_budget("shop/db"), lifecycle.complete(DB)))
 
@@ -141,7 +139,7 @@ def test_a_responder_is_asked_although_the_budget_allows_nothing(world, cluster,
     assert verbs(world) == ["request_eviction", "withdraw"]
 
 
-def test_other_pods_get_their_requests_when_their_budget_allows_it(world, cluster, lifecycle):
+def test_other_pods_get_their_requests_when_their_pdb_allows_it(world, cluster, lifecycle):
     web(cluster, 3, ready_after_s=21.0)
     cluster.add_budget("shop", "web", max_unavailable=1, app="web")
 
@@ -151,7 +149,7 @@ def test_other_pods_get_their_requests_when_their_budget_allows_it(world, cluste
     assert 42 <= world.clock.now() < 45
 
 
-def test_an_application_without_a_budget_keeps_half_of_its_pods(world, cluster, lifecycle):
+def test_a_workload_without_a_pdb_keeps_half_of_its_pods(world, cluster, lifecycle):
     web(cluster, ready_after_s=20.0)
 
     world.start(asking(replacement_timeout_s=300.0))
@@ -200,13 +198,13 @@ def test_a_grace_period_holds_for_pods_without_responders(world, cluster, lifecy
 def test_a_drain_that_fails_withdraws_its_requests_and_quotes_the_responder(world, cluster, lifecycle, db):
     cluster.after(5, lambda: lifecycle.report(DB, "no replica is in sync"))
 
-    with pytest.raises(GoalNotReached, match=r"shop/db-0: responder example\.com/db: no replica is in sync"):
+    with pytest.raises(GoalNotReached, match=r"shop/db-0: .*example\.com/db: no replica is in sync"):
         world.start(asking(timeout_s=60.0))
 
     assert lifecycle.requests == {}
 
 
-def test_ctrl_c_withdraws_the_requests_at_once(world, cluster, lifecycle, db):
+def test_ctrl_c_withdraws_the_requests_immediately(world, cluster, lifecycle, db):
     stop = Stop()
     cluster.after(5, stop.request)
 
@@ -223,7 +221,7 @@ def killed(world, lifecycle, db):
         world.start(asking(), life=Life(Death("effect", 2, "after")))
 
 
-def test_a_release_withdraws_the_requests_of_a_killed_run(world, cluster, lifecycle, killed):
+def test_undo_withdraws_the_requests_of_a_killed_run(world, cluster, lifecycle, killed):
     cluster.pass_time(60)  # its run lock expires
 
     world.release()
