@@ -5,6 +5,7 @@ import re
 import pytest
 
 from orchestrator.errors import GoalNotReached
+from orchestrator.kube.durations import parse_duration
 from tests.fakes.world import drain
 
 
@@ -57,7 +58,7 @@ def test_how_long_a_pod_has_not_been_ready_is_reported_as_it_is_by_then(world):
     whys = [
         w["why"] for e in world.sink.named("drain.progress") for w in e.fields["waiting"] if "not Ready" in w["why"]
     ]
-    times = [int(re.search(r"for (\d+) s", why)[1]) for why in whys]
+    times = [parse_duration(re.search(r"for (\d\w+)", why)[1]) for why in whys]
     assert times == sorted(set(times))
     assert times[-1] >= 55
 
