@@ -211,7 +211,7 @@ def test_a_run_that_was_killed_holds_nobody_up_on_its_own_machine(world, orchest
 
     said = orchestrator("uncordon", "n1")
 
-    assert "took the cluster's run lock over from" in said.stderr
+    assert "took over" in said.stderr
     assert not world.cordoned("n1")
 
 
@@ -225,7 +225,7 @@ def test_a_run_whose_lease_is_deleted_stops_before_its_next_effect(world, orches
     code = run.wait(300)
 
     assert code == 21
-    assert "somebody deleted its lease" in orchestrator.stderr
+    assert "deleted the Lease" in orchestrator.stderr
     assert len(world.pods("n1")) == 1
     asked = len(requests.changing())
     world.client.delete(["/apis/policy/v1/namespaces/default/poddisruptionbudgets/db"])

@@ -172,7 +172,7 @@ def test_an_operator_that_wants_time_is_reported_and_holds_nobody_else_up(world,
 
     assert [pod["metadata"]["labels"]["app"] for pod in world.pods("n1")] == ["vm"]
     assert 'webhook "say.example.com" denied the request: vm-a has an eviction strategy' in said.stderr
-    assert "less load" not in said.stderr
+    assert "throttling" not in said.stderr
 
 
 def test_a_policy_that_blocks_evictions_is_reported_with_its_own_words(world, orchestrator, denials):

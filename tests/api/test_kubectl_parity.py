@@ -1,4 +1,4 @@
-"""Verdicts on pods beside the real kubectl's, on the same cluster, over many mixes of pods."""
+"""Our verdicts on pods compared with kubectl's, on the same cluster, over many mixes of pods."""
 
 import re
 import subprocess

@@ -80,7 +80,7 @@ def test_calico_keeps_the_labels_only_with_a_policy_and_cilium_always(world, ser
     service("web")
 
     calico = serve_kind(world, create, "crd.projectcalico.org", "globalnetworkpolicies", "GlobalNetworkPolicy")
-    assert forecast()["why"].startswith("unnoticed")
+    assert forecast()["why"].startswith("no downtime")
 
     create(calico, "all", apiVersion="crd.projectcalico.org/v1", kind="GlobalNetworkPolicy")
     world.until("Calico's policy to count", lambda: "globalnetworkpolicies" in forecast()["why"])

@@ -1,4 +1,4 @@
-"""What others do while pods start anew elsewhere: autoscalers, GitOps controllers, and operators after `kill -9`."""
+"""What others do while pods move first: autoscalers, GitOps controllers, and operators after `kill -9`."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Pods that start anew elsewhere before they end, on a real control plane: what its controllers make of them."""
+"""Moving first on a real control plane, with its controllers."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Drains of real nodes, as the users of a workload see it that has one replica and no preStop hook."""
+"""Drains of real nodes, as seen by the clients of a workload with one replica and no preStop hook."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Drains whose pods start anew elsewhere before they end."""
+"""Drains that start replacements before they evict pods."""
 
 from contextlib import suppress
 
@@ -129,7 +129,7 @@ def test_afterwards_a_pdb_counts_the_pods_that_are_there(world, cluster):
     assert (budget.healthy, budget.allowed) == (4, 1)
 
 
-def test_no_more_pods_start_immediately_than_evictions_are_allowed(world, cluster):
+def test_concurrent_moves_are_limited_like_evictions(world, cluster):
     for number in range(5):
         cluster.add_deployment("shop", f"app-{number}", 1, on=("node-1",), ready_after_s=10.0)
     starting = []
@@ -172,7 +172,9 @@ def test_where_no_pod_may_exist_twice_the_plan_names_who_is_down(world, cluster)
 
 @pytest.mark.parametrize("move_first", ["auto", "always"])
 @pytest.mark.parametrize("replicas", [0, 1, 3])
-def test_pods_of_a_deployment_that_is_scaled_downtime_are_not_waited_for(world, cluster, replicas, move_first):
+def test_pods_of_a_deployment_that_is_scaled_down_during_the_drain_are_not_waited_for(
+    world, cluster, replicas, move_first
+):
     web(cluster, 4, ready_after_s=8.0, max_surge=4)
     cluster.after(4, lambda: cluster.scale("shop", "web", replicas))
 

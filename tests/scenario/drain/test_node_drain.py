@@ -522,7 +522,7 @@ def test_a_pod_that_is_gone_already_when_it_is_asked_for_is_counted_as_gone(worl
     assert on(cluster, "node-1") == []
 
 
-def test_no_more_evictions_are_asked_for_immediately_than_there_may_be(world, cluster):
+def test_parallel_limits_concurrent_evictions(world, cluster):
     web(cluster, 30)
 
     world.start(drain("node-1", parallel=7))
@@ -914,7 +914,7 @@ def test_an_uncordon_leaves_the_cordon_of_another_owner_unless_forced(world, clu
 # ---- two at once ------------------------------------------------------------------------------------------------
 
 
-def test_of_two_runs_immediately_the_second_is_refused_and_changes_nothing(world, cluster):
+def test_of_two_concurrent_runs_the_second_is_refused_and_changes_nothing(world, cluster):
     web(cluster, 4, stops_after_s=10.0)
     refused = []
 

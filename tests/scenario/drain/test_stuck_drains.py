@@ -67,7 +67,7 @@ def test_a_volume_that_another_node_still_has_is_why_a_pdb_stays_closed(world, c
     assert "db-1: Multi-Attach error for volume" in str(stuck(world))
 
 
-def test_a_database_with_one_replica_and_a_pdb_reports_it_before_and_after(world, cluster):
+def test_a_single_replica_with_a_pdb_is_explained_in_the_plan_and_in_the_error(world, cluster):
     # Source: replicatedhq/kURL#817
     cluster.add_controller("StatefulSet", "shop", "postgres", 1, on=("node-1",))
     cluster.add_budget("shop", "postgres", min_available=1, app="postgres")

@@ -51,7 +51,7 @@ def test_flags_that_are_not_given_leave_no_trace_in_a_plan():
         (["DiskSpace"], None, ()),
     ],
 )
-def test_accept_and_accept_store_the_released_values(accept, despite, stored):
+def test_accept_and_despite_store_the_released_values(accept, despite, stored):
     assert drain_params(DrainFlags(accept=accept, despite=despite)).despite == stored
 
 

@@ -1,4 +1,4 @@
-"""An evacuation against a server that answers in any order, and tells of what happened late."""
+"""The eviction queue against a server that responds in any order, and reports changes late."""
 
 from collections import Counter, deque
 from dataclasses import replace
@@ -93,25 +93,25 @@ class Server:
 
 
 class Course:
-    """The evacuation and its server, a step at a time."""
+    """The queue and its server, a step at a time."""
 
     def __init__(self, subjects, budgets, parallel):
         self.now = 0.0
         self.parallel = parallel
         self.server = Server(subjects, budgets)
-        self.evacuation = EvictionQueue(subjects, budgets=budgets, parallel=parallel, now=0.0)
+        self.queue = EvictionQueue(subjects, budgets=budgets, parallel=parallel, now=0.0)
 
     def take_due(self):
-        for pod in self.evacuation.next_evictions(self.now):
+        for pod in self.queue.next_evictions(self.now):
             self.server.ask(pod.uid, self.now)
         assert len(self.server.asked) <= self.parallel
 
     def tell(self):
         news = self.server.news.popleft()
         if isinstance(news, PodChange):
-            self.evacuation.pod_changed(news, self.now)
+            self.queue.pod_changed(news, self.now)
         else:
-            self.evacuation.budget_changed(news)
+            self.queue.budget_changed(news)
 
     def step(self, what, choice):
         server = self.server
@@ -119,14 +119,14 @@ class Course:
         match what:
             case "answer" if server.asked:
                 uid = pick(server.asked)
-                self.evacuation.answered(uid, server.answer(uid), self.now)
+                self.queue.answered(uid, server.answer(uid), self.now)
             case "busy" if server.asked:
                 uid = pick(server.asked)
                 answer = server.busy(uid, (None, 3.0)[choice % 2], overloaded=choice % 3 == 0)
-                self.evacuation.answered(uid, answer, self.now)
+                self.queue.answered(uid, answer, self.now)
             case "deny" if server.asked:
                 uid = pick(server.asked)
-                self.evacuation.answered(uid, server.deny(uid), self.now)
+                self.queue.answered(uid, server.deny(uid), self.now)
             case "go" if server.leaving:
                 server.let_go(pick(server.leaving))
             case "tell" if server.news:
@@ -143,7 +143,7 @@ class Course:
             while self.server.news:
                 self.tell()
             self.take_due()
-            if self.evacuation.finished:
+            if self.queue.finished:
                 return
             for what in ("answer", "go", "replace"):
                 self.step(what, 0)
@@ -187,17 +187,17 @@ STEPS = st.lists(
 @settings(max_examples=examples(300), deadline=None)
 @given(pods(), budgets(), st.integers(1, 5), STEPS)
 def test_whatever_the_server_answers_all_pods_are_dealt_with_and_no_pdb_is_overdrawn(subjects, rules, parallel, steps):
-    course = Course(subjects, rules, parallel)
+    simulation = Course(subjects, rules, parallel)
 
-    course.take_due()
+    simulation.take_due()
     for what, choice in steps:
-        course.step(what, choice)
-    course.finish()
+        simulation.step(what, choice)
+    simulation.finish()
 
-    assert course.evacuation.finished
-    assert {key for key, _, _ in course.evacuation.progress().denied} <= {
-        f"default/{uid}" for uid in course.server.closed
+    assert simulation.queue.finished
+    assert {key for key, _, _ in simulation.queue.progress().denied} <= {
+        f"default/{uid}" for uid in simulation.server.closed
     }
-    assert course.server.closed == set(course.server.pods)
-    for uid, asks in course.server.asks.items():
-        assert asks <= 1 + course.server.put_off[uid]
+    assert simulation.server.closed == set(simulation.server.pods)
+    for uid, asks in simulation.server.asks.items():
+        assert asks <= 1 + simulation.server.put_off[uid]

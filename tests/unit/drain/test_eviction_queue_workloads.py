@@ -1,4 +1,4 @@
-"""The course of an evacuation for workloads that have no PDB."""
+"""The eviction queue, for workloads that have no PDB."""
 
 from dataclasses import replace
 
@@ -30,58 +30,58 @@ def start(subjects, *budgets, **how):
     return EvictionQueue(subjects, budgets=budgets, parallel=16, replacing=replacing, now=0.0)
 
 
-def due(course, now=0.0):
-    return [p.name for p in course.next_evictions(now)]
+def due(queue, now=0.0):
+    return [p.name for p in queue.next_evictions(now)]
 
 
-def look(course, now, *all_pods):
+def look(queue, now, *all_pods):
     """The look that is due, and what it saw."""
-    assert list(course.namespaces_to_read(now)) == ["default"]
-    course.namespace_read("default", all_pods, now)
+    assert list(queue.namespaces_to_read(now)) == ["default"]
+    queue.namespace_read("default", all_pods, now)
 
 
-def seen(course, now, *others, gone=False):
+def seen(queue, now, *others, gone=False):
     """The watch told of pods that are not on the node."""
     for other in others:
-        assert not course.pod_changed(PodChange(other, gone=gone), now)
+        assert not queue.pod_changed(PodChange(other, gone=gone), now)
 
 
-def evicted(course, *names, now=0.0):
+def evicted(queue, *names, now=0.0):
     for name in names:
-        course.answered(name, Evicted(), now)
+        queue.answered(name, Evicted(), now)
 
 
 def test_none_of_its_pods_goes_before_the_others_were_listed():
-    course = start(pods(1, 2))
+    queue = start(pods(1, 2))
 
-    assert due(course) == []
-    assert list(course.namespaces_to_read(0.0)) == ["default"]
-    assert list(course.namespaces_to_read(0.0)) == []
-    assert "other pods" in course.progress().waiting[0].why
+    assert due(queue) == []
+    assert list(queue.namespaces_to_read(0.0)) == ["default"]
+    assert list(queue.namespaces_to_read(0.0)) == []
+    assert "other pods" in queue.progress().waiting[0].why
 
 
 @pytest.mark.parametrize(("count", "first"), [(1, 1), (2, 1), (3, 2), (4, 2), (10, 5)])
 def test_where_all_that_are_ready_are_on_the_node_half_of_them_go_first(count, first):
     subjects = pods(*range(count))
-    course = start(subjects)
+    queue = start(subjects)
 
-    look(course, 0.0, *subjects)
+    look(queue, 0.0, *subjects)
 
-    assert len(due(course)) == first
+    assert len(due(queue)) == first
 
 
 def test_the_others_go_as_their_replacements_become_ready():
-    course = start(pods(1, 2, 3, 4))
-    look(course, 0.0, *pods(1, 2, 3, 4))
-    assert due(course) == ["web-1", "web-2"]
-    evicted(course, "web-1", "web-2")
-    assert due(course) == []
-    assert course.wants_replacements
+    queue = start(pods(1, 2, 3, 4))
+    look(queue, 0.0, *pods(1, 2, 3, 4))
+    assert due(queue) == ["web-1", "web-2"]
+    evicted(queue, "web-1", "web-2")
+    assert due(queue) == []
+    assert queue.wants_replacements
 
-    seen(course, 1.0, pod(5, node="n2", ready=False), pod(6, node="n2", ready=False), pod(5, node="n2"))
+    seen(queue, 1.0, pod(5, node="n2", ready=False), pod(6, node="n2", ready=False), pod(5, node="n2"))
 
-    assert due(course, 1.0) == ["web-3"]
-    (waiting,) = (w for w in course.progress().waiting if w.unready)
+    assert due(queue, 1.0) == ["web-3"]
+    (waiting,) = (w for w in queue.progress().waiting if w.unready)
     assert "new web pod" in waiting.why
     assert waiting.application == "default/Deployment/web"
     assert (waiting.budget, waiting.pods) == ("", ("default/web-4",))
@@ -89,153 +89,153 @@ def test_the_others_go_as_their_replacements_become_ready():
 
 
 def test_all_go_at_once_where_others_are_ready_elsewhere():
-    course = start(pods(1, 2, 3))
+    queue = start(pods(1, 2, 3))
 
-    look(course, 0.0, *pods(1, 2, 3), pod(4, node="n2"))
+    look(queue, 0.0, *pods(1, 2, 3), pod(4, node="n2"))
 
-    assert due(course) == ["web-1", "web-2", "web-3"]
-    assert (course.next_at(0.0), course.wants_replacements) == (None, False)
+    assert due(queue) == ["web-1", "web-2", "web-3"]
+    assert (queue.next_at(0.0), queue.wants_replacements) == (None, False)
 
 
 def test_the_only_ready_pod_waits_for_one_that_is_starting():
-    course = start(pods(1))
+    queue = start(pods(1))
 
-    look(course, 0.0, pod(1), pod(2, node="n2", ready=False))
-    assert due(course) == []
-    seen(course, 1.0, pod(2, node="n2"))
+    look(queue, 0.0, pod(1), pod(2, node="n2", ready=False))
+    assert due(queue) == []
+    seen(queue, 1.0, pod(2, node="n2"))
 
-    assert due(course, 1.0) == ["web-1"]
+    assert due(queue, 1.0) == ["web-1"]
 
 
 @pytest.mark.parametrize("end", [{"gone": True}, {"deleting_since": 1.0}, {"ready": False}])
 def test_a_replacement_that_does_not_stay_ready_does_not_count(end):
-    course = start(pods(1))
-    look(course, 0.0, pod(1), pod(2, node="n2", ready=False))
-    seen(course, 1.0, pod(2, node="n2"))
+    queue = start(pods(1))
+    look(queue, 0.0, pod(1), pod(2, node="n2", ready=False))
+    seen(queue, 1.0, pod(2, node="n2"))
 
-    seen(course, 2.0, pod(2, node="n2", **{k: v for k, v in end.items() if k != "gone"}), gone="gone" in end)
+    seen(queue, 2.0, pod(2, node="n2", **{k: v for k, v in end.items() if k != "gone"}), gone="gone" in end)
 
-    assert due(course, 2.0) == []
+    assert due(queue, 2.0) == []
 
 
 def test_each_namespace_is_listed_by_itself():
-    course = start([*pods(1), replace(pod(2), namespace="shop", uid="other")])
-    assert list(course.namespaces_to_read(0.0)) == ["default", "shop"]
+    queue = start([*pods(1), replace(pod(2), namespace="shop", uid="other")])
+    assert list(queue.namespaces_to_read(0.0)) == ["default", "shop"]
 
-    course.namespace_read("shop", pods(3, node="n2"), 0.0)
+    queue.namespace_read("shop", pods(3, node="n2"), 0.0)
 
-    assert len(due(course)) == 1
+    assert len(due(queue)) == 1
 
 
 def test_a_pod_whose_replacement_serves_already_waits_for_no_other():
-    course = EvictionQueue(
+    queue = EvictionQueue(
         pods(1, 2), budgets=(), parallel=16, replacing=Replacing({"web-1", "web-2"}, patience_s=PATIENCE_S),
         held={"web-1": State.MOVING}, now=0.0,
     )  # fmt: skip
 
-    course.let_go("web-1", 0.0, waits=False)
+    queue.let_go("web-1", 0.0, waits=False)
 
-    assert due(course) == ["web-1"]
+    assert due(queue) == ["web-1"]
 
 
 def test_pods_of_others_and_those_that_come_before_the_look_are_passed_over():
-    course = start(pods(1, 2))
-    seen(course, 0.0, pod(3, node="n2"))
-    look(course, 0.0, *pods(1, 2))
-    seen(course, 0.0, pod(4, node="n2", owner=OwnerRef("ReplicaSet", "db-1", "apps/v1")))
+    queue = start(pods(1, 2))
+    seen(queue, 0.0, pod(3, node="n2"))
+    look(queue, 0.0, *pods(1, 2))
+    seen(queue, 0.0, pod(4, node="n2", owner=OwnerRef("ReplicaSet", "db-1", "apps/v1")))
 
-    assert due(course) == ["web-1"]
+    assert due(queue) == ["web-1"]
 
 
 def test_pods_that_another_drain_asks_to_go_do_not_count():
     taken = set()
-    course = start(pods(1), taken=taken)
-    look(course, 0.0, pod(1), pod(2, node="n2"))
+    queue = start(pods(1), taken=taken)
+    look(queue, 0.0, pod(1), pod(2, node="n2"))
 
     taken.add("web-2")
 
-    assert due(course) == []
+    assert due(queue) == []
 
 
 def test_a_failed_pod_list_is_retried():
-    course = start(pods(1, 2))
-    list(course.namespaces_to_read(0.0))
+    queue = start(pods(1, 2))
+    list(queue.namespaces_to_read(0.0))
 
-    course.namespace_read("default", None, 0.0)
+    queue.namespace_read("default", None, 0.0)
 
-    assert due(course) == []
-    assert course.next_at(0.0) == RETRY_MOST_S
-    look(course, RETRY_MOST_S, *pods(1, 2))
-    assert due(course, RETRY_MOST_S) == ["web-1"]
+    assert due(queue) == []
+    assert queue.next_at(0.0) == RETRY_MOST_S
+    look(queue, RETRY_MOST_S, *pods(1, 2))
+    assert due(queue, RETRY_MOST_S) == ["web-1"]
 
 
 def test_it_waits_for_each_next_replacement_as_long_again_and_then_no_more():
-    course = start(pods(1, 2, 3, 4))
-    look(course, 0.0, *pods(1, 2, 3, 4))
-    evicted(course, *due(course))
-    due(course)
-    seen(course, 200.0, pod(5, node="n2"))
-    seen(course, 250.0, pod(5, node="n2"))
-    evicted(course, *due(course, 250.0))
+    queue = start(pods(1, 2, 3, 4))
+    look(queue, 0.0, *pods(1, 2, 3, 4))
+    evicted(queue, *due(queue))
+    due(queue)
+    seen(queue, 200.0, pod(5, node="n2"))
+    seen(queue, 250.0, pod(5, node="n2"))
+    evicted(queue, *due(queue, 250.0))
 
-    assert due(course, 200.0 + PATIENCE_S - 1) == []
-    assert course.unreplaced == []
-    assert due(course, 200.0 + PATIENCE_S) == ["web-4"]
-    assert [a.name for a in course.unreplaced] == ["Deployment default/web"]
+    assert due(queue, 200.0 + PATIENCE_S - 1) == []
+    assert queue.unreplaced == []
+    assert due(queue, 200.0 + PATIENCE_S) == ["web-4"]
+    assert [a.name for a in queue.unreplaced] == ["Deployment default/web"]
 
 
 def test_no_workload_waits_past_the_shared_deadline():
-    course = start(pods(1, 2), ends_at=50.0)
-    look(course, 0.0, *pods(1, 2))
-    due(course)
+    queue = start(pods(1, 2), ends_at=50.0)
+    look(queue, 0.0, *pods(1, 2))
+    due(queue)
 
-    assert due(course, 49.0) == []
-    assert due(course, 50.0) == ["web-2"]
+    assert due(queue, 49.0) == []
+    assert due(queue, 50.0) == ["web-2"]
 
 
 def test_a_pod_that_was_refused_counts_as_ready_again():
-    course = start(pods(1, 2))
-    look(course, 0.0, *pods(1, 2))
-    assert due(course) == ["web-1"]
+    queue = start(pods(1, 2))
+    look(queue, 0.0, *pods(1, 2))
+    assert due(queue) == ["web-1"]
 
-    course.answered("web-1", TryLater("busy", retry_after_s=5.0), 0.0)
+    queue.answered("web-1", TryLater("busy", retry_after_s=5.0), 0.0)
 
-    assert due(course) == ["web-2"]
+    assert due(queue) == ["web-2"]
 
 
 def test_a_pod_that_stops_being_ready_goes_immediately_and_is_not_counted_on():
-    course = start(pods(1, 2, 3))
-    look(course, 0.0, *pods(1, 2, 3))
-    course.pod_changed(PodChange(pod(1, ready=False), gone=False), 0.0)
+    queue = start(pods(1, 2, 3))
+    look(queue, 0.0, *pods(1, 2, 3))
+    queue.pod_changed(PodChange(pod(1, ready=False), gone=False), 0.0)
 
-    assert due(course) == ["web-2", "web-1"]
+    assert due(queue) == ["web-2", "web-1"]
 
 
 def test_a_pod_that_is_gone_is_not_counted_on():
-    course = start(pods(1, 2))
-    look(course, 0.0, *pods(1, 2))
-    assert due(course) == ["web-1"]
+    queue = start(pods(1, 2))
+    look(queue, 0.0, *pods(1, 2))
+    assert due(queue) == ["web-1"]
 
-    course.answered("web-1", Gone(), 0.0)
+    queue.answered("web-1", Gone(), 0.0)
 
-    assert due(course) == []
+    assert due(queue) == []
 
 
 def test_a_workload_with_a_pdb_is_left_to_it():
     budget = Budget("default", "web", Selector({"app": "web"}), allowed=2, healthy=2, needed=0, expected=2)
-    course = start(pods(1, 2), budget)
+    queue = start(pods(1, 2), budget)
 
-    assert list(course.namespaces_to_read(0.0)) == []
-    assert due(course) == ["web-1", "web-2"]
+    assert list(queue.namespaces_to_read(0.0)) == []
+    assert due(queue) == ["web-1", "web-2"]
 
 
 def test_a_pdb_that_comes_up_in_the_meantime_counts_too():
-    course = start(pods(1, 2, 3, 4))
-    look(course, 0.0, *pods(1, 2, 3, 4))
+    queue = start(pods(1, 2, 3, 4))
+    look(queue, 0.0, *pods(1, 2, 3, 4))
 
-    course.budget_changed(Budget("default", "web", Selector({"app": "web"}), 1, healthy=4, needed=3, expected=4))
+    queue.budget_changed(Budget("default", "web", Selector({"app": "web"}), 1, healthy=4, needed=3, expected=4))
 
-    assert due(course) == ["web-1"]
+    assert due(queue) == ["web-1"]
 
 
 @pytest.mark.parametrize(

@@ -49,7 +49,7 @@ def replaced(queue, now):
     return [old.name for old in queue.replaced(now)]
 
 
-def test_as_many_pods_move_immediately_as_the_surge_allows_and_the_next_when_one_is_gone():
+def test_max_surge_limits_concurrent_moves():
     queue = moves([pod("a"), pod("b"), pod("c")], surge=2)
 
     first = begin(queue)

@@ -123,7 +123,7 @@ def test_the_drain_of_the_only_worker_is_not_stopped():
     assert "until n1" in found.fate.why
 
 
-def test_a_pod_that_fits_only_on_its_node_is_blocked_in_a_drain_and_downtime_in_a_reboot():
+def test_a_pod_that_fits_only_on_its_node_is_blocked_in_a_drain_and_has_downtime_in_a_reboot():
     objects = [*NODES, *deployment("web", "n1", nodeSelector={HOSTNAME: "n1"})]
 
     assert (drain(objects)["web"].fate.verdict, reboot(objects)["web"].fate.verdict) == (Verdict.NEVER, Verdict.DOWN)
@@ -166,7 +166,7 @@ def test_a_pdb_that_requires_all_pods_blocks_with_a_hint():
 @pytest.mark.parametrize(
     ("despite", "stops"), [(("never",), False), (("shop/db",), False), (("lost", "shop/web"), True), ((), True)]
 )
-def test_accept_accepts_a_verdict_or_a_workload(despite, stops):
+def test_a_verdict_or_a_workload_can_be_accepted(despite, stops):
     found = drain(NODES, stateful_set("db", "n1"), budget("db", 1, of=1), despite=despite)["db"]
 
     assert (found.fate.verdict, found.stops) == (Verdict.NEVER, stops)
@@ -315,7 +315,7 @@ def test_the_only_pod_of_a_webhook_that_admits_its_own_pods_is_blocked():
 
 
 @pytest.mark.parametrize("hook", [NOT_OWN, {"objectSelector": among("app", "hook", operator="NotIn")}])
-def test_a_webhook_that_spares_its_own_pods_has_downtime_and_so_is_the_creation_of_pods(hook):
+def test_a_webhook_that_spares_its_own_pods_has_downtime_that_also_stops_pod_creation(hook):
     found = drain(NODES, HOOK, m.webhook("hook", **hook))["hook"]
 
     assert found.fate.verdict is Verdict.DOWN
