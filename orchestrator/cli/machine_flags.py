@@ -1,4 +1,4 @@
-"""The options of strategies, and about the machines of the strategy `replace`."""
+"""The options for strategies, and for the machines of the `replace` strategy."""
 
 from __future__ import annotations
 
@@ -14,29 +14,47 @@ from orchestrator.kube.durations import duration
 from orchestrator.node.replace.machines import COMMAND_S, Machines, parse_hosts
 from orchestrator.text import decode_text
 
+#: The heading of the options that decide how workers are handled.
+STRATEGY = "Strategy"
+
 NewMachines = Annotated[
     str,
-    typer.Option("--machines", metavar="FILE|HOST,…", help="Replace workers by these bare hosts, as ssh takes them."),
-]
+    typer.Option(
+        "--machines", metavar="FILE|HOST,…", rich_help_panel=STRATEGY,
+        help="Replace workers with these fresh hosts, written as for ssh.",
+    ),
+]  # fmt: skip
 Create = Annotated[
-    str, typer.Option("--create-machine", metavar="COMMAND", help="Replace workers by machines that this creates.")
-]
+    str,
+    typer.Option(
+        "--create-machine", metavar="COMMAND", rich_help_panel=STRATEGY,
+        help="Replace workers with machines that this command creates.",
+    ),
+]  # fmt: skip
 Destroy = Annotated[
-    str, typer.Option("--destroy-machine", metavar="COMMAND", help="Run this for each old machine afterwards.")
-]
+    str,
+    typer.Option(
+        "--destroy-machine", metavar="COMMAND", rich_help_panel=STRATEGY,
+        help="Run this command for each replaced machine.",
+    ),
+]  # fmt: skip
 Strategy = Annotated[
     str,
-    typer.Option("--strategy", help="For workers: rolling, all-at-once (ignores disruption budgets), replace or auto."),
-]
+    typer.Option(
+        "--strategy", metavar="NAME", rich_help_panel=STRATEGY,
+        help="How to handle workers: rolling, all-at-once (ignores PDBs), replace or auto.",
+    ),
+]  # fmt: skip
 Files = Annotated[
     list[str] | None,
     typer.Option(
-        "--files",
-        metavar="LOCATION",
-        help="For hosts without packages: a directory, archive or URL with the programs, or image:NODE-IMAGE.",
+        "--files", metavar="LOCATION", rich_help_panel="Advanced",
+        help="Install binaries instead of packages: a directory, archive, URL or image:NODE-IMAGE. Can be repeated.",
     ),
+]  # fmt: skip
+HookTimeout = Annotated[
+    str, typer.Option("--hook-timeout", metavar="DURATION", rich_help_panel="Hooks", help="Timeout for each hook.")
 ]
-HookTimeout = Annotated[str, typer.Option("--hook-timeout", metavar="DURATION", help="Time for each command.")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,7 +67,7 @@ class MachineFlags:
 
 
 def read_machines(flags: MachineFlags, timeout: str) -> Machines:
-    """Return the machines, read from a file if `--machines` names one."""
+    """Return the machines, read from a file if `--machines` is one."""
     return Machines(
         parse_hosts(_hosts(flags.machines)),
         _argv("--create-machine", flags.create_machine),
@@ -65,9 +83,9 @@ def _hosts(text: str) -> str:
     try:
         return decode_text(path.read_bytes())
     except OSError as err:
-        raise BadUsage(f"--machines {text}: {err.strerror}", remedy="name a file, or hosts with commas") from err
+        raise BadUsage(f"--machines {text}: {err.strerror}", remedy="pass a file, or a comma-separated list of hosts") from err
     except UnicodeDecodeError as err:
-        raise BadUsage(f"--machines {text}: not a text file", remedy="write one host a line") from err
+        raise BadUsage(f"--machines {text}: not a text file", remedy="list one host per line") from err
 
 
 def _argv(option: str, text: str) -> tuple[str, ...]:

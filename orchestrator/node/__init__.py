@@ -1,1 +1,1 @@
-"""`node`: nodes that join, leave or die."""
+"""`node`: add and remove nodes, and handle lost ones."""

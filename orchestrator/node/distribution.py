@@ -1,4 +1,4 @@
-"""Nodes join and leave by kubeadm, so other distributions are refused."""
+"""Nodes are added and removed with kubeadm, so other distributions are refused."""
 
 from collections.abc import Iterable
 
@@ -8,6 +8,6 @@ from orchestrator.kube.model import Node
 
 
 def refuse_rancher(nodes: Iterable[Node]) -> None:
-    """Refuse a cluster of k3s or RKE2, and tell how its nodes join and leave."""
+    """Refuse a k3s or RKE2 cluster, and explain how its nodes join and leave."""
     if found := rancher.distribution(nodes):
-        raise Refused(f"{found.name} runs this cluster, and kubeadm does not", remedy=found.joining_and_leaving)
+        raise Refused(f"this cluster runs {found.name}, not kubeadm", remedy=found.joining_and_leaving)

@@ -4,7 +4,7 @@ from orchestrator.features import Command, Feature
 from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
-    commands=(Command("node", "Add and remove nodes, give up lost ones", group=True),),
+    commands=(Command("node", "Add and remove nodes, and handle lost ones", group=True),),
     permissions={
         "node": need.with_forecast(
             *need.FINDING,

@@ -24,7 +24,7 @@ ACCEPT = "undecryptable-data"
 class ServerKeys:
     """What an API server will be able to decrypt at its next start."""
 
-    path: str  # of its EncryptionConfiguration on the host; "" if it has none
+    path: str  # the EncryptionConfiguration on the host; "" if there is none
     digest: str  # equal for equal files, within one call of `read_server_keys`
     problems: tuple[DecryptionProblem, ...]
 
@@ -37,11 +37,11 @@ def stored_in_snapshot(path: Path, *, trailer: bool = True, prefix: str = "") ->
 
 
 def stored_in_etcd(reader: ClusterReader, node: str, *, prefix: str = "") -> tuple[StoredObjects, ...]:
-    """Read the same from the running etcd that this node has or uses. Raise FactUnreadable if it does not answer."""
+    """Read how the objects in a node's running etcd are encrypted. Raise FactUnreadable if etcd does not respond."""
     prefix = _normalize(prefix)
     parts = sections(reader.ask(node, facts.LIST_STORED, prefix))
     if "end" not in parts:
-        raise FactUnreadable(f"{node}: etcd did not list its keys", remedy="orchestrator etcd status")
+        raise FactUnreadable(f"{node}: etcd did not list its keys", remedy=SO("etcd status"))
     lines = (line.partition(" ") for line in parts.text("keys").splitlines())
     starts = {key.encode(): start.encode() for start, _, key in lines}  # a page repeats the last key of the one before
     return facts.group_stored(starts.items(), prefix)
@@ -57,7 +57,7 @@ def read_server_keys(
 ) -> dict[str, ServerKeys]:
     """Compare the data with the keys of these nodes' API servers. This needs neither the API nor a running server.
 
-    `manifests` has, by node, the text of a manifest that the server will start with instead of its present one.
+    `manifests` contains, by node, the manifest that the server will start with instead of its current one.
     A host is left out if it has no API server, or if a script starts it and it is not running.
     """
     salt, words = secrets.token_hex(16), facts.visible_words(stored)
@@ -91,7 +91,7 @@ def require_keys(
     manifests: Mapping[str, str] = {},
     more_remedies: Sequence[str] = (),
 ) -> dict[str, ServerKeys]:
-    """Raise Refused unless each API server has a key of the right name for all objects. `what` names the data."""
+    """Raise Refused unless each API server has a key with the right name for all objects. `what` describes the data."""
     servers = read_server_keys(reader, stored, nodes, manifests)
     refuse_problems({node: keys.problems for node, keys in servers.items()}, what, more_remedies)
     return servers

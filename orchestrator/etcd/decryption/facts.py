@@ -15,11 +15,11 @@ from orchestrator.etcd.backup.snapshot.contents import OTHER, ROOT, Cipher, Key,
 from orchestrator.shell import script
 from orchestrator.text import names
 
-#: How the host's API server starts next. Takes no words.
+#: How the host's API server will start next. No arguments.
 FIND_CONFIGURATION = define("find-encryption", script(__file__, "find_configuration.sh"), 60.0)
-#: An EncryptionConfiguration without its secrets. Takes its path, a salt, and `visible_words`.
+#: An EncryptionConfiguration without its secrets. Arguments: its path, a salt, and `visible_words`.
 READ_CONFIGURATION = define("read-encryption", script(__file__, "read_configuration.sh"), 30.0)
-#: The keys of the running etcd, and how each value is encrypted. Takes the API server's `--etcd-prefix`.
+#: The keys of the running etcd, and how each value is encrypted. Argument: the API server's `--etcd-prefix`.
 LIST_STORED = define("list-stored", script(__file__, "list_stored.sh"), 900.0)
 
 DEFAULT_PREFIX = ROOT.rstrip("/")
@@ -170,12 +170,12 @@ def parse_configuration(text: str | bytes) -> EncryptionConfiguration | None:
 
 
 def visible_words(stored: Iterable[StoredObjects]) -> list[str]:
-    """Return the words of an EncryptionConfiguration that are needed to judge these objects. None is a secret."""
+    """Return the words of an EncryptionConfiguration that are needed to check these objects. They contain no secret."""
     texts = [_SCHEMA_WORDS, *(f"{o.resource} {o.cipher.key if o.cipher else ''}" for o in stored)]
     return sorted({word for text in texts for word in _WORD.findall(text)})
 
 
-# ---- in words ---------------------------------------------------------------------------------------------------
+# ---- messages ---------------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,7 +189,7 @@ class DecryptionProblem:
 def find_problems(
     configuration: EncryptionConfiguration | None, path: str, stored: Sequence[StoredObjects]
 ) -> list[DecryptionProblem]:
-    """Return a problem for each missing key. `path` is that of the file; "" if the API server has none."""
+    """Return a problem for each missing key. `path` is the configuration file; "" if the API server has none."""
     if configuration is None:
         return [DecryptionProblem(f"{path} is missing or is not a valid EncryptionConfiguration", f"repair {path}")]
     by_cipher: dict[Cipher | None, list[StoredObjects]] = {}
@@ -222,9 +222,9 @@ def wrong_secret(objects: StoredObjects, path: str, error: str = "") -> Decrypti
     key = describe_cipher(cipher)
     text = f"{key} in {path} does not decrypt {objects.resource}" + (f" ({error})" if error else "")
     if cipher.provider == "kms":
-        return DecryptionProblem(text, f'check that the plugin of "{cipher.key}" runs and still has the old key')
+        return DecryptionProblem(text, f'check that the plugin for "{cipher.key}" is running and still has the old key')
     return DecryptionProblem(
-        text, f'copy {path}, which the present data needs, and then put the old secret of "{cipher.key}" back'
+        text, f'back up {path}, which the current data needs, then put the old secret of "{cipher.key}" back'
     )
 
 

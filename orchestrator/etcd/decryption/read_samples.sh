@@ -1,7 +1,7 @@
 # Let a temporary API server read some objects. $1 the path of the EncryptionConfiguration on this host.
 # Standard input has a line `RESOURCE NAME [NAMESPACE]` for each object. Only errors are printed, and the first object
-# that cannot be read ends the script. The server need not become ready: it does not if Secrets are unreadable.
-# The file on the disk counts, not the one that the running server loaded: the next server reads that.
+# that cannot be read stops the script. The server need not become ready: it does not if Secrets are unreadable.
+# The file on disk counts, not the one that the running server loaded, because the next server reads it.
 . ./etcd/drill/serve_etcd.sh
 cp -- "$1" encryption.yaml || exit 0
 . ./etcd/drill/api_server.sh

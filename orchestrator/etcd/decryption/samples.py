@@ -1,4 +1,4 @@
-"""Decrypt objects in this process, with an EncryptionConfiguration that is here anyway: that of a recovery set."""
+"""Decrypt objects in this process, with the EncryptionConfiguration from a recovery set."""
 
 from __future__ import annotations
 

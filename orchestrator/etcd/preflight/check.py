@@ -1,4 +1,4 @@
-"""Ask the hosts, and refuse a run whose later steps cannot work."""
+"""Check the hosts, and refuse a run whose later steps cannot work."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ ACCEPT = "failed-preflight"
 def require_prerequisites(
     reader: ClusterReader, hosts: Mapping[str, EtcdHost], *, restarted: Collection[str], members: int, now: float
 ) -> None:
-    """Raise Refused with all obstacles. That an API server or etcd is down is not one.
+    """Raise Refused with all obstacles. An API server or etcd that is down is not an obstacle.
 
-    The run checks the API servers of all `hosts`, and restarts components on those that are `restarted`. etcd will
-    have so many `members` afterwards. `now` is in seconds since the epoch.
+    The run checks the API servers of all `hosts`, and restarts components on those that are `restarted`. `members` is
+    the size of the etcd cluster afterwards. `now` is in seconds since the epoch.
     """
 
     def find_obstacles(node: str) -> list[facts.PreflightFailure]:
@@ -39,6 +39,7 @@ def require_prerequisites(
         lines = [f"  {obstacle.name}: {obstacle.text}" for obstacle in found]
         remedies = dict.fromkeys(obstacle.remedy for obstacle in found)
         raise Refused(
-            "\n".join(("the run would fail after it has stopped etcd; nothing was changed", *lines)),
-            remedy="\n".join((*remedies, f"to continue anyway, add --accept {ACCEPT}")),
+            "\n".join(("the run would fail after stopping etcd; nothing was changed", *lines)),
+            remedy="\n".join((*remedies, "to continue anyway, run:")),
+            with_flags=[accept_flag(ACCEPT)],
         )

@@ -13,12 +13,12 @@ from orchestrator.kube.failures import RENEWAL
 from orchestrator.shell import script
 from orchestrator.text import shorten
 
-#: The kubelet, the container runtime, and the certificates that the API server's health check uses. Takes `BINARIES`.
+#: The kubelet, the container runtime, and the certificates for the API server's health check. Arguments: `BINARIES`.
 PREREQUISITES = define("etcd-prerequisites", script(__file__, "describe_prerequisites.sh"), 60.0)
 
-#: What the scripts call that stop components and move etcd's data, apart from the shell's most basic tools.
+#: The binaries that the scripts need to stop components and move etcd's data, apart from the most basic ones.
 _FOR_DATA = ("awk", "chown", "df", "find", "flock", "mountpoint", "nice", "stat", "sync", "systemctl")
-#: The health check of an API server takes either.
+#: The health check of an API server needs one of these.
 _API_CLIENTS = ("kubectl", "curl")
 BINARIES = (*_FOR_DATA, *_API_CLIENTS)
 
@@ -41,7 +41,7 @@ class PreflightFailure:
 
 
 def host_obstacles(host: EtcdHost, answer: str, *, members: int, now: float) -> Iterator[PreflightFailure]:
-    """Yield what keeps a run from restarting this host's components. etcd will have so many `members` afterwards."""
+    """Yield what prevents a run from restarting this host's components. `members` is etcd's size afterwards."""
     node, parts = host.node, sections(answer)
     if missing := [name for name in _FOR_DATA if name in _missing(parts)]:
         yield PreflightFailure(
@@ -52,7 +52,7 @@ def host_obstacles(host: EtcdHost, answer: str, *, members: int, now: float) -> 
         yield from _static_pod_obstacles(node, parts)
     if host.certificate_end is not None and host.certificate_end <= now and host.how:
         yield PreflightFailure("ExpiredCertificate", f"etcd's certificate on {node} has expired", host.renewal)
-    # A single member is asked on loopback.
+    # A single member is reached on loopback.
     if host.certificate_mismatch and members > 1:
         yield PreflightFailure("CertificateAddress", host.certificate_mismatch, host.renewal)
 
@@ -85,11 +85,11 @@ def api_check_obstacles(node: str, answer: str, error: str, *, now: float) -> It
         yield PreflightFailure("NoKubeconfig", f"{cannot_check}: {path} is missing", remedy)
     elif expired:
         yield PreflightFailure(
-            "ExpiredCertificate", f"certificates on {node} have expired: {', '.join(expired)}", RENEWAL
+            "ExpiredCertificate", f"certificates on {node} have expired: {', '.join(expired)}", str(SO("certificates renew"))
         )
     elif _CLIENT_ERROR.search(error):
         yield PreflightFailure(
-            "ApiCheck", f"{cannot_check}: {shorten(error, _ERROR_CHARACTERS)}", "orchestrator certificates"
+            "ApiCheck", f"{cannot_check}: {shorten(error, _ERROR_CHARACTERS)}", str(SO("certificates"))
         )
 
 

@@ -1,1 +1,1 @@
-"""`etcd restore --onto`: lost control planes made anew from a recovery set."""
+"""`etcd restore --onto`: rebuild lost control plane nodes from a recovery set."""

@@ -4,8 +4,8 @@
 mkdir -p -m 700 "$here"
 [ ! -e "$mark/own" ] || exit 0
 found=$(occupied "$data" | tr '\n' ' ')
-[ -z "$found" ] || { echo "not fresh, it has $found" >&2; exit 6; }
-for name in $programs; do ! runs "$name" || { echo "not fresh, $name runs" >&2; exit 6; }; done
+[ -z "$found" ] || { echo "the machine is in use: found $found" >&2; exit 6; }
+for name in $programs; do ! runs "$name" || { echo "the machine is in use: $name is running" >&2; exit 6; }; done
 rm -rf -- "$mark.new"; mkdir -m 700 "$mark.new"
 systemctl is-enabled kubelet > "$mark.new/enabled" 2> /dev/null || true
 systemctl is-active kubelet > "$mark.new/active" 2> /dev/null || true

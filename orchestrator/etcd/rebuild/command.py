@@ -1,4 +1,4 @@
-"""Prepare a rebuild: read the snapshot and the recovery set, check the new machines, and make the plan."""
+"""Prepare a rebuild: read the snapshot and the recovery set, check the new machines, and build the plan."""
 
 from __future__ import annotations
 
@@ -31,15 +31,16 @@ from orchestrator.etcd.rebuild import plan as planner
 from orchestrator.etcd.rebuild.encryption import require_keys_in_set
 from orchestrator.etcd.rebuild.facts import REBUILD, machine_problems, parse_machine
 from orchestrator.etcd.rebuild.steps import BringParams, MemberDataParams, is_plain
-from orchestrator.etcd.restore.command import PreparedPlan, cleared_after_error, refuse_unknown
+from orchestrator.etcd.restore.command import PreparedPlan, cleared_after_error
+from orchestrator.etcd.restore.summary import rebuild_summary
 from orchestrator.etcd.restore.plan import RAISED, initial_cluster
 from orchestrator.kube.model import Node
 from orchestrator.output.text import count
 from orchestrator.steps.static_pod_steps import ControlPlane
 
 _OTHER_CA = (
-    "the recovery set has another CA than your kubeconfig. If it is from before a CA replacement, the rebuild brings "
-    "the old CA back: workers have to join again, and you need the set's admin.conf"
+    "the recovery set has a different CA than your kubeconfig. If it predates a CA replacement, the rebuild brings "
+    "the old CA back: workers will have to join again, and you will need the set's admin.conf"
 )
 
 
@@ -63,16 +64,15 @@ def prepare(
     *,
     accept: Collection[str] = (),
 ) -> PreparedPlan:
-    """Check everything that can forbid the rebuild, and make the plan. No decrypted file is written to a disk here.
+    """Run all safety checks, and build the plan. No decrypted file is written to this machine's disk.
 
-    `onto` are the new machines, by the names of their nodes. Without a file, the recovery set is the one beside the
-    recorded snapshot.
+    `onto` are the node names of the new machines. Without `recovery_set`, the set next to the snapshot is used.
     """
-    refuse_unknown(accept, (decryption.ACCEPT,), "restore")
+    accept = accepted_names(accept, (decryption.ACCEPT,))
     name = runs.new_id(planner.KIND, app.clock.wall())
     with cleared_after_error(name):
         _refuse_if_cluster_answers(app, say)
-        say("reading the snapshot and the recovery set")
+        say("Verifying the snapshot and the recovery set")
         identities = tuple(path.expanduser().absolute() for path in library.identities)
         source = _read_snapshot(library, snapshot, name, identities)
         file, recovery = _read_recovery_set(library, recovery_set, source, name, identities)
@@ -91,7 +91,7 @@ def prepare(
         for member in members:  # raises if a file cannot be rewritten for this node
             recovery_archive.pack_for_node(recovery, member, members, "/tmp")  # noqa: S108
         app.machines.add_nodes([Node.at(p.name, p.address, p.provider) for p in planes])
-        say(f"asking {count(len(members), 'machine')}")
+        say(f"Checking {count(len(members), 'machine')}")
         _check_machines(app, recovery, source, members, name)
         upload = BringParams(
             plan=name,
@@ -105,23 +105,27 @@ def prepare(
         token = f"rebuilt-{secrets.token_hex(8)}"
         data = MemberDataParams(cluster=initial_cluster(planes), token=token, bump=RAISED, trailer=library.trailer)
         plan = planner.rebuild(planes, upload, data, snapshot=source.shown, revision=source.snapshot.revision + RAISED)
-        return PreparedPlan(name, plan, warnings)
+        summary = rebuild_summary(
+            plan, source.shown, source.record, cluster=app.cluster_label, accepted=accept, now=app.clock.wall()
+        )
+        return PreparedPlan(name, plan, warnings, summary)
 
 
 def _refuse_if_cluster_answers(app: Connection, say: Callable[[str], None]) -> None:
-    say("checking that the API is down")
+    say("Checking that the API is down")
     try:
         nodes = app.read_only.nodes()
     except ApiUnreachable:
         return
     except ApiError as err:
         raise Refused(
-            f"an API server answers ({err}): the cluster is not gone", remedy="orchestrator etcd status"
+            f"an API server responds ({err}), and --onto is only for a control plane that is gone",
+            remedy=SO("etcd status"),
         ) from err
     raise Refused(
-        f"the API answers, with {count(len(nodes), 'node')}: the cluster is not gone",
-        remedy="replace a lost control plane of a running cluster with `kubeadm join --control-plane`; restore the "
-        "cluster's state with `orchestrator etcd restore`, without --onto",
+        f"the API is up and lists {count(len(nodes), 'node')}, and --onto is only for a control plane that is gone",
+        remedy="to restore the cluster's state, remove --onto\n"
+        f"to replace a lost control plane node: {SO('node add HOST --role control-plane')}",
     )
 
 
@@ -133,13 +137,13 @@ def _read_snapshot(library: Repository, wanted: str, name: str, identities: Sequ
     path = Path(wanted)
     if "/" in wanted or path.is_file():
         if not path.is_file():
-            raise BadUsage(f"no such file: {wanted}", remedy="name a file, or one of `orchestrator etcd list`")
+            raise BadUsage(f"no such file: {wanted}", remedy=f"pass a file, or a name from `{SO('etcd list')}`")
         record, stored, shown = read_record(path), path.absolute(), path.name
         file = str(stored)
     else:
         held = library.find(wanted)
         if held.wrong:
-            raise SnapshotInvalid(f"{held.url}: {held.wrong}", remedy="use another snapshot: orchestrator etcd list")
+            raise SnapshotInvalid(f"{held.url}: {held.wrong}", remedy=f"use another snapshot: {SO('etcd list')}")
         record, shown = held.record, held.record.name
         file = f"{STAGING}/{name}{records.DATA}{record.data.file.partition(records.DATA)[2]}"
         stored = default_directory() / file
@@ -154,7 +158,7 @@ def _read_snapshot(library: Repository, wanted: str, name: str, identities: Sequ
 
 @contextmanager
 def _opened(stored: Path, record: Record | None, identities: Sequence[Path]) -> Iterator[Path]:
-    """Give the path of a stored snapshot, or of a decrypted copy in memory."""
+    """Yield the path of a stored snapshot, or of a decrypted copy in memory."""
     if is_plain(stored):
         yield stored
         return
@@ -170,16 +174,16 @@ def _read_recovery_set(
     record = source.record
     if record and record.hosts:
         raise Refused(
-            f"--onto rebuilds only kubeadm's etcd, and {source.shown} is of a service, or of other machines",
-            remedy="set the hosts up with their old addresses, certificates and units; then restore without --onto",
+            f"--onto only rebuilds kubeadm's etcd, but {source.shown} is from a service or an external etcd",
+            remedy="set up the hosts with their old addresses, certificates and units; then restore without --onto",
         )
     if given is not None:
         stored = given.expanduser().absolute()
         file = str(stored)
     elif record is None or record.recovery is None:
         raise BadUsage(
-            f"there is no recovery set beside {source.shown}",
-            remedy="name its file: --recovery-set FILE; `etcd backup` stores one if it has a --recipient",
+            f"there is no recovery set next to {source.shown}",
+            remedy="pass one with --recovery-set FILE. `etcd backup` only stores one if you give it a --recipient",
         )
     elif Path(source.file).is_absolute():
         stored = Path(source.file).with_name(record.recovery.file)
@@ -189,7 +193,7 @@ def _read_recovery_set(
         stored = default_directory() / file
         library.fetch(library.find(record.name).url, record.recovery, stored)
     if not stored.is_file():
-        raise BadUsage(f"no such file: {stored}", remedy="--recovery-set NAME.recovery.tar.zst.age")
+        raise BadUsage(f"no such file: {stored}", remedy="pass the set with --recovery-set NAME.recovery.tar.zst.age")
     with decrypt_to_memory(stored, identities, recovery_archive.LIMIT_BYTES) as memory:
         return file, recovery_archive.read(memory, stored.name)
 
@@ -200,7 +204,7 @@ def _members(source: _Source, onto: Sequence[str]) -> tuple[NewMember, ...]:
     for name in onto:
         if name not in known:
             raise BadUsage(
-                f'invalid --onto "{name}": no etcd member in the snapshot',
+                f'invalid --onto "{name}": the snapshot has no etcd member with that name',
                 remedy=f"new machines need the old names: {', '.join(sorted(known))}",
             )
     return tuple(
@@ -209,7 +213,7 @@ def _members(source: _Source, onto: Sequence[str]) -> tuple[NewMember, ...]:
     )
 
 
-# ---- what forbids a rebuild -------------------------------------------------------------------------------------
+# ---- safety checks ----------------------------------------------------------------------------------------------
 
 
 def _ca_digest(recovery: RecoverySet) -> str:
@@ -217,18 +221,18 @@ def _ca_digest(recovery: RecoverySet) -> str:
 
 
 def _refuse_two_clusters(recovery: RecoverySet, record: Record | None) -> None:
-    authority = _ca_digest(recovery)
-    if record and record.authority and record.authority != authority:
+    ca = _ca_digest(recovery)
+    if record and record.authority and record.authority != ca:
         raise Refused(
-            f"snapshot and recovery set are of two clusters: authority {record.authority[:16]}… and {authority[:16]}…",
-            remedy="use the recovery set that is stored beside the snapshot",
+            f"the snapshot and the recovery set have different CAs: {record.authority[:16]}… and {ca[:16]}…",
+            remedy="use the recovery set that is stored next to the snapshot",
         )
 
 
 def _check_machines(
     app: Connection, recovery: RecoverySet, source: _Source, members: Sequence[NewMember], plan: str
 ) -> None:
-    """Refuse if a machine is not fresh, or does not fit the recovery set."""
+    """Refuse if a machine is in use, or does not match the recovery set."""
     data, reader = recovery.info.data, app.reader
     machines = run_all(
         [m.name for m in members], lambda node: parse_machine(node, reader.ask(node, REBUILD, plan, data))
@@ -241,8 +245,8 @@ def _check_machines(
     if problems:
         raise Refused(
             "\n".join(problems),
-            remedy="use fresh machines with the old names, addresses and versions; `kubeadm reset` removes another "
-            "node, `orchestrator release RUN` an earlier rebuild",
+            remedy="use fresh machines with the old names, addresses and versions\n"
+            f"to clean a former node, run `kubeadm reset` on it; to undo an earlier rebuild: {SO('undo RUN')}",
         )
     if not recovery.info.restore_tool:
         image = recovery.info.manifests["etcd"].image
@@ -251,20 +255,17 @@ def _check_machines(
 
 def _warnings(source: _Source, recovery: RecoverySet, members: Sequence[NewMember]) -> tuple[str, ...]:
     names = {m.name for m in members}
-    warnings = [
-        f"the cluster gets the state of revision {source.snapshot.revision}: everything written since is lost",
-        f"the recovery set was taken on {recovery.info.node}: all control planes get its manifests and settings",
-    ]
+    warnings = [f"all control plane nodes get the manifests and settings of {recovery.info.node}"]
     warnings += [
-        f"{m.name} is not rebuilt, but has a node object: join it later, or kubectl delete node {m.name}"
+        f"{m.name} is not rebuilt, but has a Node object: join it later, or run `{SK('delete node', m.name)}`"
         for m in source.snapshot.members
         if m.name not in names
     ]
     if recovery.info.kubelet_config != KUBELET[0]:
         warnings.append(kubelet_unit_warning(recovery.info))
     if source.record is None:
-        warnings.append("the snapshot has no record beside it: nothing proves that the recovery set is of this cluster")
-    warnings += [f"the snapshot has the alarm {alarm}; it is cleared" for alarm in source.snapshot.alarms]
+        warnings.append("the snapshot has no record (.json) next to it, so it may not match the recovery set")
+    warnings += [f"the snapshot contains an alarm, which the rebuild clears: {a}" for a in source.snapshot.alarms]
     return tuple(warnings)
 
 
@@ -272,7 +273,7 @@ def _warnings(source: _Source, recovery: RecoverySet, members: Sequence[NewMembe
 
 
 def describe_progress(app: Connection, plan: Plan) -> tuple[str, ...]:
-    """Say for each machine what is done there. A machine that cannot be asked is in the error itself."""
+    """Describe the progress on each machine. An unreachable machine is left out, because the error reports it."""
     lines = []
     for step in plan.steps_of(BringParams):
         with suppress(OrchestratorError):

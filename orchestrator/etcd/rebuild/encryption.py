@@ -12,7 +12,7 @@ from orchestrator.etcd.decryption.samples import find_wrong_secrets
 
 
 def require_keys_in_set(recovery: RecoverySet, snapshot: Path, *, trailer: bool) -> tuple[str, ...]:
-    """Raise Refused if a key is missing or has another secret. Return a warning for each KMS provider."""
+    """Raise Refused if a key is missing or has a different secret. Return a warning for each KMS provider."""
     server = recovery.info.manifests["kube-apiserver"]
     stored = check.stored_in_snapshot(snapshot, trailer=trailer, prefix=server.flag("etcd-prefix"))
     path = encryption_config_path(server.text)
@@ -24,8 +24,8 @@ def require_keys_in_set(recovery: RecoverySet, snapshot: Path, *, trailer: bool)
         lines = [f"  {problem.text}" for problem in problems]
         raise Refused(
             "\n".join(("the keys in the recovery set cannot decrypt the snapshot; nothing was changed", *lines)),
-            remedy="use the set that was stored with the snapshot: --recovery-set FILE\n"
-            f"to rebuild anyway, add --accept {check.ACCEPT}",
+            remedy="pass the set that was stored with the snapshot, with --recovery-set FILE\nto rebuild anyway, run:",
+            with_flags=[accept_flag(check.ACCEPT)],
         )
     plugins = {objects.cipher for objects in stored if objects.cipher and objects.cipher.provider == "kms"}
     return tuple(

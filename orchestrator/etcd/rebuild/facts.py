@@ -1,4 +1,4 @@
-"""Queries about a machine on which a control plane is rebuilt, and the parsers of the answers. Pure."""
+"""Queries about a machine on which a control plane node is rebuilt, and their parsers. Pure."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from orchestrator.etcd.backup.recovery_set import NewMember, RecoverySetInfo
 from orchestrator.kube.versions import Skew, kubelet_skew, parse
 from orchestrator.shell import script
 
-#: The state of a machine, and how far a rebuild came there. Takes the plan's name and etcd's data directory.
+#: The state of a machine, and a rebuild's progress on it. Arguments: the plan's name and etcd's data directory.
 REBUILD = define("rebuild", script(__file__, "describe_machine.sh"), 30.0)
 
 #: Node objects with their condition, and how long ago each kubelet renewed its lease, from this host's own API server.
-#: Takes no words.
+#: No arguments.
 KUBELETS = define("kubelets", script(__file__, "list_kubelets.sh"), 30.0)
 
 
@@ -30,24 +30,24 @@ class MachineState:
     kubelet: str
     runtime: bool
     kubectl: bool
-    occupied: tuple[str, ...]  # what a fresh machine does not have, in words
-    processes: tuple[str, ...]  # running programs of a control plane
+    occupied: tuple[str, ...]  # files and ports that show that the machine is in use
+    processes: tuple[str, ...]  # running control plane components
     manifests: tuple[str, ...]  # static pods in the kubelet's directory
-    aside: tuple[str, ...]  # static pods of this plan beside it
+    aside: tuple[str, ...]  # this plan's static pods, next to that directory
     own: bool  # this plan has begun there
     set: bool  # this plan has uploaded the recovery set
     snapshot: bool  # this plan has uploaded the snapshot
     placed: bool  # this plan has installed the files
-    member: bool  # there is a data directory of etcd
-    ended: bool  # this plan has ended there
+    member: bool  # etcd's data directory contains a member
+    ended: bool  # this plan has finished there
     kubelet_runs: bool
-    others: tuple[str, ...]  # other rebuild plans that have begun here and not ended
+    others: tuple[str, ...]  # other rebuilds that started here and did not finish
 
 
 def parse_machine(node: str, answer: str) -> MachineState:
     parts = sections(answer)
     if "end" not in parts:
-        raise FactUnreadable(f"{node}: its answer is not whole", remedy=f"look at {node}, then repeat")
+        raise FactUnreadable(f"{node}: the output is incomplete", remedy=f"check {node}, then try again")
 
     text = parts.text
 
@@ -72,15 +72,15 @@ def parse_machine(node: str, answer: str) -> MachineState:
 
 
 def machine_problems(host: MachineState, info: RecoverySetInfo, node: NewMember, storage: str) -> tuple[str, ...]:
-    problems = [f"it has {item}: it is not fresh" for item in host.occupied]
-    problems += [f"{program} runs" for program in host.processes]
+    problems = [f"the machine is in use: found {item}" for item in host.occupied]
+    problems += [f"{program} is running" for program in host.processes]
     if host.others:
-        problems.append(f"{', '.join(host.others)} began there: resume it, or release it")
+        problems.append(f"{', '.join(host.others)} did not finish there: resume or undo it")
     if node.address not in host.addresses:
         known = ", ".join(host.addresses) or "none"
-        problems.append(f"it has not the address {node.address} of {node.name}, but {known}")
+        problems.append(f"it needs {node.name}'s address {node.address}, but has {known}")
     if host.name.partition(".")[0] != node.name.partition(".")[0] and not info.hostname_override:
-        problems.append(f"its host name is {host.name or 'not known'}, not {node.name}")
+        problems.append(f"its hostname is {host.name or 'unknown'}, not {node.name}")
     return (*problems, *_version_problems(host, info, storage))
 
 
@@ -89,18 +89,18 @@ def _version_problems(host: MachineState, info: RecoverySetInfo, storage: str) -
     wanted = server.version
     kubeadm, stored = parse(host.kubeadm), parse(storage or "3.5.0")
     if wanted is None:
-        yield f"the set's API server is {server.image}: its version cannot be told"
+        yield f"cannot determine the version of the recovery set's API server, {server.image}"
         return
     if kubeadm is None or kubeadm.line != wanted.line:
-        yield f"kubeadm is {host.kubeadm or 'not installed'}, the set is of {wanted}"
+        yield f"kubeadm is {host.kubeadm or 'not installed'}, but the recovery set is from {wanted}"
     if parse(host.kubelet) is None or kubelet_skew(host.kubelet, str(wanted)) is not Skew.WITHIN:
-        yield f"the kubelet is {host.kubelet or 'not installed'}, the set's API server {wanted}"
+        yield f"the kubelet is {host.kubelet or 'not installed'}, but the recovery set is from {wanted}"
     if not host.kubectl:
         yield "kubectl is not installed"
     if not host.runtime:
-        yield "neither containerd nor CRI-O runs"
+        yield "neither containerd nor CRI-O is running"
     if etcd is not None and stored is not None and etcd.line < stored.line:
-        yield f"the set's etcd is {etcd}, which cannot read data of {storage}"
+        yield f"the recovery set's etcd {etcd} cannot read a snapshot with storage version {storage}"
 
 
 # ---- kubelets ---------------------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""`etcd restore --onto`: rebuild lost control planes on new machines."""
+"""`etcd restore --onto`: rebuild lost control plane nodes on new machines."""
 
 from orchestrator.features import Actions, Feature, Run, Tools
 
@@ -19,13 +19,13 @@ def _actions(tools: Tools) -> Actions:
 
 FEATURE = Feature(
     steps={
-        "rebuild.bring": "bring the recovery set and the snapshot",
-        "rebuild.place": "files, certificates, kubeconfigs",
+        "rebuild.bring": "upload the recovery set and snapshot",
+        "rebuild.place": "install files and certificates",
         "rebuild.data": "restore etcd's data",
         "rebuild.kubelet": "start the kubelet",
-        "rebuild.finish": "the kubelet's own certificate",
+        "rebuild.finish": "enable kubelet certificate rotation",
         "rebuild.nodes": "wait for kubelets",
-        "rebuild.undo": "take away what was put there",
+        "rebuild.undo": "remove what the rebuild installed",
     },
     actions=_actions,
     runs={"rebuild": Run(undo="etcd.rebuild.plan:undo")},

@@ -1,8 +1,8 @@
-# $1 … files that kubeadm makes anew
-# Source: kubeadm's documentation, "kubeadm init phase": with the certificate authorities in place it makes the
-# certificates that they sign. It refuses half of a pair, which a killed kubeadm leaves. A kubelet without its settings
-# restarts again and again, and must not start with half of them. It runs every manifest in its directory, so the
-# manifests wait beside it.
+# $1 … files that kubeadm recreates
+# Source: kubeadm's documentation, "kubeadm init phase": with the CAs in place, it creates the certificates that they
+# sign. It rejects half of a key pair, which a killed kubeadm leaves behind. A kubelet without its settings restarts in a
+# loop, and must not start with only some of them. It runs every manifest in its directory, so the manifests are kept
+# next to it for now.
 . ./at_exit.sh; . ./etcd/rebuild/machine.sh
 own "$mark"
 at_exit 'rm -rf -- "$here/files/host"'

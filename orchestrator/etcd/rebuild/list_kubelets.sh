@@ -1,4 +1,4 @@
-# Restored node objects read Ready, as in the snapshot; a lease that is renewed has a kubelet behind it. Ages are by the
+# Restored Node objects show as Ready, as in the snapshot; only a renewed lease proves a running kubelet. Ages use the
 # host's own clock. Source: a kubelet renews its lease every 10 s, and counts as gone after 40 to 50 s.
 . ./cluster/facts/frame.sh; . ./cluster/facts/own_api.sh
 api() { own_api --request-timeout=10s "$@"; }

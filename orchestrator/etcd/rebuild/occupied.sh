@@ -1,7 +1,7 @@
-# `occupied DATA PORT…` prints what shows that a machine is or was a node: manifests, certificates, a member of etcd in
-# the directory DATA, processes that listen on these ports or on those of a control plane. Source: the packages of
-# kubeadm and kubelet leave empty directories, and `kubeadm reset` empties these. proc(5), `/proc/net/tcp`: ports in
-# hex; 0A is a socket that listens, such as an application's etcd.
+# `occupied DATA PORT…` prints evidence that a machine is or was a node: manifests, certificates, an etcd member in the
+# directory DATA, and processes that listen on these ports or on control plane ports. Source: the kubeadm and kubelet
+# packages leave empty directories, and `kubeadm reset` empties them. proc(5), `/proc/net/tcp`: ports are in hex; 0A is a
+# listening socket, such as an application's etcd.
 . ./cluster/facts/places.sh
 occupied() {
   for file in "$pods"/*.yaml /etc/kubernetes/*.conf; do [ ! -e "$file" ] || echo "$file"; done

@@ -1,4 +1,4 @@
-"""Plans that rebuild control planes on new machines, and undo that."""
+"""Plans that rebuild control plane nodes on new machines, and undo the rebuild."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from orchestrator.steps.hooks import TidyParams
 from orchestrator.steps.static_pod_steps import ControlPlane, StartParams
 
 KIND = "rebuild"
-#: Seconds to send a large snapshot over a slow line; to pull images; to restore.
+#: Seconds to send a large snapshot over a slow link, to pull images, and to restore.
 UPLOAD_S = 3600.0
 INSTALL_S = 1200.0
 DATA_S = 1800.0
@@ -30,9 +30,9 @@ def rebuild(
     snapshot: str,
     revision: int,
 ) -> Plan:
-    """Prepare each machine by itself; then start etcd everywhere, then the API servers, then their clients.
+    """Prepare each machine independently; then start etcd everywhere, then the API servers, then their clients.
 
-    `snapshot` is the name for people, `revision` the one that members have to reach afterwards.
+    `snapshot` is the name to display. `revision` is what the members must reach afterwards.
     """
     build = ControlPlaneBuilder(upload.plan, planes)
 
@@ -47,11 +47,11 @@ def rebuild(
     build.on_members(steps.FinishRebuildParams(), KUBELET_S)
     build.on_first(steps.WaitForNodesParams(planes=tuple(plane.name for plane in planes)), NODES_S)
     build.clean_up()
-    return build.plan(KIND, f"rebuild {upload.cluster_name} of {snapshot} on new machines")
+    return build.plan(KIND, f"rebuild {upload.cluster_name} from {snapshot} on new machines")
 
 
 def undo(run: str, plan: Plan, previous: Past) -> Plan:
-    """Remove what a rebuild installed. Data that etcd ran on are moved aside: later writes are in no backup."""
+    """Remove what a rebuild installed. Data that etcd ran on is moved aside, because no backup has the later writes."""
     uploads = list(plan.steps_of(steps.BringParams))
     if not any(step.id in previous for step in uploads):
         return Plan("release", f"release {run}", ())

@@ -1,4 +1,4 @@
-"""Steps that make a fresh machine a control plane, from a recovery set and a snapshot, and that undo it."""
+"""Steps that turn a fresh machine into a control plane node, from a recovery set and a snapshot, and undo that."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from orchestrator.shell import script
 from orchestrator.steps.static_pod_steps import HostParams, HostStep
 
 SEND_S = 1800.0
-#: A kubelet whose lease is older does not run. Source: it renews its lease every 10 s.
+#: A kubelet with an older lease is not running. Source: it renews its lease every 10 s.
 HEARTBEAT_S = 40
 #: How long surviving workers may take to find the API server. Source: client-go's pauses grow to 30 s; seen: 55 s.
 WORKERS_S = 75.0
@@ -39,7 +39,7 @@ class MachineParams(HostParams, frozen=True):
 class MachineStep(HostStep):
     """A step that runs a script on one new machine; the script needs machine.sh."""
 
-    release = "; or release, which removes what was installed there"
+    release = "; or undo the run, which removes what it installed"
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
         host = parse_machine(step.node, reader.ask(step.node, REBUILD, step.params.plan, step.params.data))
@@ -77,11 +77,11 @@ class BringFiles(MachineStep):
         if facts["own"]:
             complete = (facts["set"] or facts["placed"]) and (facts["snapshot"] or facts["member"])
             return Done("sent") if complete else Needed("send the recovery set and the snapshot")
-        used = [*facts["occupied"], *(f"{name}, which is running" for name in facts["processes"])]
+        used = [*facts["occupied"], *(f"a running {name}" for name in facts["processes"])]
         if used:
             return Blocked(
-                f"{step.node} is not fresh: it has {', '.join(used)}",
-                f"check that it is the right machine; `kubeadm reset` on {step.node} removes that",
+                f"{step.node} is in use: found {', '.join(used)}",
+                f"check that it is the right machine; to clean it, run `kubeadm reset` on {step.node}",
             )
         return Needed("send the recovery set and the snapshot to a fresh machine")
 
@@ -127,7 +127,7 @@ class BringFiles(MachineStep):
 
 
 def is_plain(stored: Path) -> bool:
-    """Whether a file is neither compressed nor encrypted, by its name."""
+    """Return whether a file is neither compressed nor encrypted, judging by its name."""
     return not {".zst", ".age"} & set(stored.suffixes[-2:])
 
 
@@ -143,13 +143,13 @@ class PlaceParams(MachineParams, frozen=True):
 
 
 class PlaceFiles(MachineStep):
-    """Install the files of the recovery set, and let kubeadm make the node's own. Nothing runs yet."""
+    """Install the files of the recovery set, and let kubeadm create the node's own. Nothing runs yet."""
 
     params = PlaceParams
     shell = script(__file__, "install_files.sh")
 
     def decide(self, facts: Facts, step: Step[PlaceParams], previous: Past) -> Decision:
-        return Done("installed") if facts["placed"] else Needed("install files; new certificates and kubeconfigs")
+        return Done("installed") if facts["placed"] else Needed("also creates new certificates and kubeconfigs")
 
     def words(self, step: Step[PlaceParams], facts: Facts) -> Sequence[str]:
         return SIGNED
@@ -167,7 +167,7 @@ class RestoreMemberData(MachineStep):
     shell = script(__file__, "restore_data.sh")
 
     def decide(self, facts: Facts, step: Step[MemberDataParams], previous: Past) -> Decision:
-        """Done when there are data: the machine had none before."""
+        """Done when there is data, because the machine had none before."""
         return Done("restored") if facts["own"] and facts["member"] else Needed(f"restore into {step.params.data}")
 
     def words(self, step: Step[MemberDataParams], facts: Facts) -> Sequence[str]:
@@ -200,13 +200,13 @@ class FinishRebuild(MachineStep):
     shell = script(__file__, "finish.sh")
 
     def decide(self, facts: Facts, step: Step[FinishRebuildParams], previous: Past) -> Decision:
-        return Done("in use") if facts["ended"] else Needed("have the kubelet use the certificate that it renews")
+        return Done("enabled") if facts["ended"] else Needed("switch to the certificate that the kubelet renews")
 
 
 class UndoRebuildParams(MachineParams, frozen=True, kw_only=True):
     ACTION = "rebuild.undo"
 
-    keep: bool  # etcd ran on the data, so they are moved aside
+    keep: bool  # etcd ran on the data, so it is moved aside
 
 
 class UndoRebuild(MachineStep):
@@ -217,8 +217,8 @@ class UndoRebuild(MachineStep):
 
     def decide(self, facts: Facts, step: Step[UndoRebuildParams], previous: Past) -> Decision:
         if not facts["own"]:
-            return Done("nothing is left of it")
-        kept = f"; etcd's data stay at {step.params.data}.rebuilt-…" if step.params.keep else ""
+            return Done("nothing is left to remove")
+        kept = f"; etcd's data is kept in {step.params.data}.rebuilt-…" if step.params.keep else ""
         return Needed(f"remove what the rebuild installed{kept}")
 
     def words(self, step: Step[UndoRebuildParams], facts: Facts) -> Sequence[str]:
@@ -228,11 +228,11 @@ class UndoRebuild(MachineStep):
 class WaitForNodesParams(MachineParams, frozen=True, kw_only=True):
     ACTION = "rebuild.nodes"
 
-    planes: tuple[str, ...]  # the names of the control planes
+    planes: tuple[str, ...]  # the names of the control plane nodes
 
 
 class WaitForNodes:
-    """Wait until all control planes are Ready, and for the kubelets of surviving workers."""
+    """Wait until all control plane nodes are Ready, and for the kubelets of surviving workers."""
 
     params = WaitForNodesParams
 
@@ -247,10 +247,10 @@ class WaitForNodes:
         if heartbeats is None:
             return {"wrong": ["the API server does not list nodes yet"], "silent": [], "heard": 0}
         planes = step.params.planes
-        # Restored node objects read Ready, so each kubelet has to renew its lease.
+        # Restored Node objects show as Ready, so each kubelet has to renew its lease.
         silent = [h.name for h in heartbeats if h.age_s is None or h.age_s > HEARTBEAT_S]
-        wrong = [f"{name} has no node object" for name in planes if name not in {h.name for h in heartbeats}]
-        wrong += [f"no heartbeat of {name} yet" for name in silent if name in planes]
+        wrong = [f"{name} has no Node object" for name in planes if name not in {h.name for h in heartbeats}]
+        wrong += [f"no heartbeat from {name} yet" for name in silent if name in planes]
         wrong += [
             f"{h.name} is not Ready: {h.why}"
             for h in heartbeats
@@ -261,16 +261,16 @@ class WaitForNodes:
 
     def decide(self, facts: Facts, step: Step[WaitForNodesParams], previous: Past) -> Decision:
         if not previous:
-            return Needed("waits for kubelets, also those of surviving workers")
+            return Needed("including those of surviving workers")
         if facts["wrong"]:
             return Needed("; ".join(facts["wrong"]), again=True)
         if facts["silent"] and step.id not in self._waited:
-            return Needed(f"no heartbeat of {', '.join(facts['silent'])} yet", again=True)
-        return Done(_without_heartbeat(facts["silent"]) or f"{facts['heard']} kubelets run")
+            return Needed(f"no heartbeat from {', '.join(facts['silent'])} yet", again=True)
+        return Done(_without_heartbeat(facts["silent"]) or f"{facts['heard']} kubelets are running")
 
-    def apply(self, writer: ClusterWriter, step: Step[WaitForNodesParams], now: Facts, run: StepContext) -> None:
-        start, silent = self._clock.now(), now["silent"]
-        if now["wrong"] or not silent:
+    def apply(self, writer: ClusterWriter, step: Step[WaitForNodesParams], facts: Facts, run: StepContext) -> None:
+        start, silent = self._clock.now(), facts["silent"]
+        if facts["wrong"] or not silent:
             return
         while silent and self._clock.now() - start < WORKERS_S:
             run.guard()
@@ -283,5 +283,6 @@ class WaitForNodes:
 
 
 def _without_heartbeat(silent: Sequence[str]) -> str:
-    names = " ".join(silent)
-    return f"no heartbeat of {names}; if the machine is gone, too: kubectl delete node {names}" if names else ""
+    if not silent:
+        return ""
+    return f"no heartbeat from {', '.join(silent)}; if permanently gone, run: {SK('delete node', *silent)}"

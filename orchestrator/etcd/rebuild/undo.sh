@@ -1,13 +1,13 @@
-# $1 whether etcd ran on the data, which are kept then: yes or no
+# $1 whether etcd ran on the data, which is then kept: yes or no
 # `kubeadm reset` removes containers, mounts and its files. It must not look for etcd, which is gone. Files that were
-# there before are put back. The mark goes last, so that a killed script begins again.
+# there before are put back. The mark is removed last, so that a killed script starts over.
 . ./etcd/rebuild/machine.sh
 own "$mark"
 systemctl stop kubelet 2> /dev/null || true
 n=0
 for name in $programs; do
   while runs "$name"; do
-    n=$((n + 1)); [ "$n" -lt 120 ] || { echo "$name does not end" >&2; exit 6; }
+    n=$((n + 1)); [ "$n" -lt 120 ] || { echo "$name does not stop" >&2; exit 6; }
     for process in $(pids_of "$name"); do kill -KILL "$process" 2> /dev/null || true; done
     sleep 0.5
   done

@@ -14,38 +14,49 @@ from orchestrator.cli.output import say, warn
 from orchestrator.errors import BadUsage
 from orchestrator.etcd.replace_member import command as replacements
 from orchestrator.etcd.replace_member import plan as planner
-from orchestrator.etcd.restore.command import cleanup_plan
+from orchestrator.etcd.replace_member.output import result_text
+from orchestrator.etcd.restore.cli import announce, delete_old_data
 
 
-@command("orchestrator etcd replace-member cp-2 --dry-run", ssh=True, changes=True)
+@command(
+    "orchestrator etcd replace-member cp-2 --dry-run",
+    "orchestrator etcd replace-member cp-2",
+    ssh=True,
+    changes=True,
+)
 def replace_member(
-    node: Annotated[str, typer.Argument(metavar="NODE", help="The control plane whose member is lost.")] = "",
+    node: Annotated[str, typer.Argument(metavar="NODE", help="The node whose etcd member is lost or damaged.")] = "",
     accept: Annotated[
         list[str] | None,
-        typer.Option("--accept", metavar="WHAT", help="Do not refuse: healthy-member, no-spare, failed-preflight."),
+        typer.Option(
+            "--accept",
+            metavar="NAME",
+            help="Override a safety check: HealthyMember, NoSpare or FailedPreflight. Can be repeated.",
+        ),
     ] = None,
     confirm: Annotated[
-        str, typer.Option("--confirm", metavar="RUN", help="Delete the old data of a successful replacement.")
+        str, typer.Option("--confirm", metavar="RUN", hidden=True, help="The old name of `etcd cleanup RUN`.")
     ] = "",
     *,
     common: Common,
 ) -> None:
-    """Replace a lost or damaged etcd member, while the other members serve.
+    """Replace a lost or damaged etcd member while the other members keep serving.
 
-    First a snapshot of a healthy member is taken. Then etcd stops on the control plane, and its data are moved aside.
-    The old member is removed, and a new one is added as a learner, which becomes a voter once it is in sync.
+    The command backs up a healthy member, stops etcd on the node, and moves its data aside. Then it removes the old
+    member, and adds a new one as a learner, which is promoted once it is in sync.
 
-    Until the old member is removed, `orchestrator release RUN` starts it again; after that, `orchestrator resume RUN`
-    completes the replacement. --confirm RUN deletes the old data.
+    `orchestrator undo RUN` works until the old member is removed. After that, only `orchestrator resume RUN` does.
+    `orchestrator etcd cleanup RUN` deletes the old data.
     """
     app = application(common, patience_s=PATIENCE_S)
     if bool(node) == bool(confirm):
-        raise BadUsage("name a control plane, or a run with --confirm", remedy="kubectl get nodes; orchestrator runs")
+        problem = "a node cannot be combined with --confirm" if confirm else "no node was given"
+        raise BadUsage(problem, remedy=f"pass the node of the lost member. To find it: {SO('etcd status')}")
     if confirm:
-        plan = cleanup_plan(app, confirm, planner.KIND, planner.confirm)
-        perform.carry_out(app, plan, common.output, "confirmed")
+        delete_old_data(app, confirm, common.output, kinds=[planner.KIND])
         return
     prepared = replacements.prepare(app, node.removeprefix("node/").removeprefix("nodes/"), tuple(accept or ()), say)
-    for warning in prepared.warnings:
-        warn(warning)
-    perform.carry_out(app, prepared.plan, common.output, "cared for")
+    announce(app, prepared)
+    outcome = perform.run_plan(app, prepared.plan, summary=prepared.summary)
+    text = result_text(prepared.plan, outcome.run, outcome.took_s) if outcome.run else ""
+    perform.finish(app, outcome, common.output, "cared for", shown="repaired", table=text)

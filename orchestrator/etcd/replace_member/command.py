@@ -1,4 +1,4 @@
-"""Prepare the replacement of a lost etcd member: check the other members and the host, and make the plan."""
+"""Prepare the replacement of a lost etcd member: check the other members and the host, and build the plan."""
 
 from __future__ import annotations
 
@@ -23,8 +23,9 @@ from orchestrator.etcd.members import NOSPACE, EtcdFacts, Member, MemberHash, Me
 from orchestrator.etcd.preflight import check as preflight
 from orchestrator.etcd.quorum import ask_members
 from orchestrator.etcd.replace_member import plan as planner
+from orchestrator.etcd.replace_member.output import summary
 from orchestrator.etcd.replace_member.steps import MEMBER_HOST, MemberParams
-from orchestrator.etcd.restore.command import PreparedPlan, refuse_unknown
+from orchestrator.etcd.restore.command import PreparedPlan
 from orchestrator.etcd.status import hashes, read_hosts
 from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.kube.versions import parse
@@ -33,28 +34,17 @@ from orchestrator.text import size
 
 HEALTHY, NO_SPARE = "healthy-member", "no-spare"
 ACCEPTABLE = (HEALTHY, NO_SPARE, preflight.ACCEPT)
-#: The size of an empty log of etcd: two files of 64 MB.
+#: The size of etcd's empty write-ahead log: two files of 64 MB.
 _LOG_BYTES = 134_217_728
-#: For a machine that is gone. Source: kubeadm's documentation, "Creating Highly Available Clusters".
-_JOIN_AGAIN = (
-    "repair the machine or the connection. If it is gone for good, join a new one: on another control plane `etcdctl "
-    "member remove` with the id of {node} in `etcdctl member list`, `kubectl delete node {node}`, `kubeadm init phase "
-    "upload-certs --upload-certs`, `kubeadm token create --print-join-command --certificate-key KEY`; on the machine "
-    "`kubeadm reset --force`, then the command that was printed"
-)
 #: Source: kubeadm's documentation, `kubeadm init phase certs`: it keeps files that exist.
 _CERTIFICATES = (
-    "on {node}: copy {pki}/etcd/ca.crt and ca.key from another control plane if they are missing, then "
-    "`kubeadm init phase certs etcd-server`, `… etcd-peer`, `… apiserver-etcd-client` (with --config if the cluster "
-    "has its own names for them)"
+    "on {node}: copy {pki}/etcd/ca.crt and ca.key from another control plane node if they are missing. Then run "
+    "`kubeadm init phase certs etcd-server`, and the same for etcd-peer and apiserver-etcd-client (with --config if "
+    "the certificates need extra names)"
 )
 _SET_UP_AGAIN = (
-    "repair the machine or the connection. If it is gone for good, give a new machine its address, and etcd's "
-    "programs, certificates and unit; then repeat this command"
-)
-_SET_ASIDE = (
-    "an earlier run may have moved it; resume or release that run: orchestrator runs; "
-    "ls /etc/kubernetes/orchestrator-* on {node}"
+    "fix the machine or the connection. If it is permanently gone, set up a new machine with the same address and "
+    "etcd's binaries, certificates and unit; then run this command again"
 )
 
 
@@ -74,12 +64,12 @@ class ClusterState:
 
     @property
     def living(self) -> tuple[str, ...]:
-        """Nodes of the other members that answer."""
+        """The nodes of the other members that respond."""
         return tuple(name for name, host in self.hosts.items() if host.status)
 
     @property
     def lost(self) -> tuple[str, ...]:
-        """Ids, in hex, of other members that do not answer either."""
+        """The hex IDs of other members that do not respond either."""
         others = (m for m in self.facts.members if m not in self.own)
         return tuple(f"{m.id:x}" for m in others if m.id not in self.facts.answered)
 
@@ -89,14 +79,14 @@ class ClusterState:
 
 
 def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[str], None]) -> PreparedPlan:
-    """Check everything that can forbid the replacement, and make the plan."""
-    refuse_unknown(accept, ACCEPTABLE, "replace-member")
+    """Run all safety checks, and build the plan."""
+    accept = accepted_names(accept, ACCEPTABLE)
     reader = app.reader
     nodes = reader.nodes()
     etcds.refuse_embedded(nodes)
     app.machines.add_nodes(nodes)
     planes = [n.name for n in nodes if n.control_plane]
-    say(f"asking {', '.join(planes) or 'the hosts of the API servers and of etcd'}")
+    say(f"Checking {', '.join(planes) or 'the API server and etcd hosts'}")
     hosts, failed = etcds.add_service_hosts(Topology(app, nodes), *read_hosts(reader, planes, all_may_be_off=True))
     node = _find_host(node, hosts, failed)
     refuse_unfinished(reader, "etcd replace-member", [node])
@@ -128,9 +118,9 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     )
     _refuse_missing_files(reader, node, member, stops)
     if state.facts.alarms:
-        with contextlib.suppress(ApiError):  # etcd takes no writes, so no other run can go on either
+        with contextlib.suppress(ApiError):  # etcd rejects writes, so no other run can continue either
             app.check_not_locked()
-    # An API server whose only member is lost, too, does not answer.
+    # An API server does not respond if its only member is lost as well.
     servers = tuple(n for n, h in hosts.items() if h.servers and (n in (node, *state.living) or not _depends(h)))
     if preflight.ACCEPT not in accept:
         checked = {name: hosts[name] for name in (node, *servers)}
@@ -146,25 +136,24 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         servers=None if stacked else servers,
         hosts=etcds.recorded_hosts(app, hosts, failed),
     )
-    if joined:
-        return PreparedPlan(name, plan, (f"the member on {node} is a learner in sync: it is only promoted",))
-    return PreparedPlan(name, plan, _warnings(state, member, cluster_name(reader.kubeadm_configuration()), stops))
+    warnings = (f"the member on {node} is a learner that only needs promoting",) if joined else _warnings(state)
+    return PreparedPlan(name, plan, warnings, summary(plan, app.cluster_label, accept))
 
 
 def _depends(host: EtcdHost) -> bool:
-    """Whether the host's API server uses no other member than the host's own."""
+    """Return whether the host's API server uses only the host's own member."""
     return bool(host.how and host.servers) and "," not in host.servers
 
 
 def _dependent_servers(host: EtcdHost) -> tuple[str, ...]:
-    """Return the components that have to stop with the host's member. An API server that knows others goes on."""
+    """Return the components that have to stop with the host's member. An API server that uses others keeps running."""
     # Source: systemd.unit(5): with `Requires=`, a unit stops with etcd, and does not start with it.
     down = SERVERS[0] in host.units and host.kubernetes is None
     if not _depends(host) and not down:
         return ()
     if host.loose:
         raise Refused(
-            f"{host.node}: {host.loose[0]} is neither a static pod nor a service of systemd",
+            f"{host.node}: {host.loose[0]} is neither a static pod nor a systemd service",
             remedy="replace the member by hand",
         )
     return tuple(name for name in SERVERS if name in host.units) if SERVERS[0] in host.units else SERVERS
@@ -181,18 +170,38 @@ def _find_host(name: str, hosts: Mapping[str, EtcdHost], failed: Mapping[str, st
         if host.service and host.name == name:
             return host.node
     close = difflib.get_close_matches(name, planes, n=1)
-    hint = f"did you mean {close[0]}?" if close else f"one of: {', '.join(planes) or 'there is none'}"
-    raise BadUsage(f'no control plane "{name}"', remedy=hint)
+    hint = f"did you mean {close[0]}?" if close else f"use one of: {', '.join(planes)}"
+    raise BadUsage(f'control plane node "{name}" not found', remedy=hint)
 
 
 def refuse_own_api_server(app: Connection, node: Node, why: str) -> None:
-    """Raise Refused if this machine reaches the cluster only by the API server of `node`."""
+    """Raise Refused if this machine reaches the cluster only through the API server on `node`."""
     server = urlsplit(app.session.server).hostname
     if server in (node.name, *(a.address for a in node.addresses)):
         raise Refused(
             f"this kubeconfig uses the API server of {node.name}, {why}",
-            remedy="use another control plane's, or the load balancer: --kubeconfig, --context",
+            remedy="use --kubeconfig or --context to connect to the load balancer, or to another control plane node",
         )
+
+
+def _replace_machine_hint(node: str) -> str:
+    return (
+        "fix the machine or the connection. If it is permanently gone, replace it\n"
+        f"turn its power off, then: {SO('node lost', node, '--fenced')}\n"
+        f"remove it: {SO('node remove', node, '--accept', 'NodeUnreachable')}\n"
+        f"add a new one: {SO('node add HOST --role control-plane')}"
+    )
+
+
+def _moved_manifest_hint(node: str) -> str:
+    return (
+        f"an earlier run may have moved it to /etc/kubernetes/orchestrator-* on {node}. "
+        f"Resume or undo that run: {SO('runs')}"
+    )
+
+
+def _status_or_restore_hint() -> str:
+    return f"check the members: {SO('etcd status')}\nif quorum is lost: {SO('etcd restore last')}"
 
 
 def _read_state(
@@ -200,21 +209,21 @@ def _read_state(
 ) -> ClusterState:
     services = any(host.service for host in found.values())
     if node in failed:
-        remedy = _SET_UP_AGAIN if services else _JOIN_AGAIN
-        raise Refused(f"{node} cannot be reached: {failed[node]}", remedy=remedy.format(node=node))
+        remedy = _SET_UP_AGAIN if services else _replace_machine_hint(node)
+        raise Refused(f"{node} is unreachable: {failed[node]}", remedy=remedy)
     hosts = dict(found)
     host = hosts.pop(node)
     refuse_services(host)
     if services and not host.managed:
         others = ", ".join(name for name, other in hosts.items() if other.managed)
-        what = "no unit of systemd starts its etcd" if host.how else "it has no member of etcd"
-        raise Refused(f"{node}: {what}", remedy=f"members are on {others}: orchestrator etcd status")
+        what = "its etcd is not a systemd service" if host.how else "it has no etcd member"
+        raise Refused(f"{node}: {what}", remedy=f"the members are on {others}: {SO('etcd status')}")
     if not host.managed:
-        where = f"on other machines ({host.servers})" if host.external else f"no static pod on {node}"
-        raise Refused(f"etcd is {where}: there is no etcd.yaml", remedy=_SET_ASIDE.format(node=node))
+        where = f"runs on other machines ({host.servers})" if host.external else "is not a static pod there"
+        raise Refused(f"{node} has no etcd.yaml: etcd {where}", remedy=_moved_manifest_hint(node))
     if not host.name or not host.peer_urls or not _data_directory(host):
         raise Refused(
-            f"{node}: etcd's name, peer URL or data directory is unknown", remedy=f"see {host.settings} on {node}"
+            f"{node}: etcd's name, peer URL or data directory is unknown", remedy=f"check {host.settings} on {node}"
         )
     hosts = {name: other for name, other in hosts.items() if other.how}
     for other in (host, *hosts.values()):
@@ -222,18 +231,21 @@ def _read_state(
             raise Refused(f"{other.node} has no etcdctl, which a replacement needs", remedy=other.install("etcdctl"))
     _, facts = ask_members(reader, tuple(hosts))
     gone = {m.name for m in facts.members if m.started and m.id not in facts.answered}
-    # A host that does not answer cannot tell the name of its member. So every living member has to have a host.
+    # An unreachable host cannot report the name of its member, so every responding member must have a known host.
     urls = {url for other in (host, *hosts.values()) for url in other.peer_urls}
     complete = services and all(urls & set(m.peer_urls) for m in facts.members if m.id in facts.answered)
     for name, error in failed.items():
         if name not in gone and not complete:
-            raise Refused(f"{name} cannot be reached: {error}", remedy="every other living member has to be asked")
+            raise Refused(
+                f"{name} is unreachable: {error}",
+                remedy=f"the hosts of all working members must be reachable: {SO('hosts check', name)}",
+            )
     if not facts.members:
         raise Refused(
-            "cannot list etcd members: no other member answers, or quorum is lost",
-            remedy="orchestrator etcd status; with quorum lost: orchestrator etcd restore last",
+            "cannot list the etcd members: no other member responds, or quorum is lost",
+            remedy=_status_or_restore_hint(),
         )
-    # A control plane whose member was removed, and has no new one yet, does not count.
+    # A control plane node whose member was removed, and not yet replaced, does not count.
     hosts = {name: h for name, h in hosts.items() if membership.members_of_node(facts.members, h.name, h.peer_urls)}
     return ClusterState(node, host, hosts, facts, membership.members_of_node(facts.members, host.name, host.peer_urls))
 
@@ -249,7 +261,7 @@ def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
         for member in state.own:
             if member.name == host.name or set(member.peer_urls) & set(host.peer_urls):
                 raise Refused(
-                    f"member {member.id:x} has the name or an address of {name}, too",
+                    f"member {member.id:x} has the same name or address as {name}",
                     remedy=f"compare --name and --initial-advertise-peer-urls in {host.settings} on "
                     f"{state.node} and {name}",
                 )
@@ -257,20 +269,21 @@ def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
     unhealthy = membership.unhealthy_members(facts, state.ids)
     if unhealthy:
         raise Refused(
-            f"each of the other members is needed, and not all are healthy: {'; '.join(unhealthy)}",
-            remedy="orchestrator etcd status; correct that first. With quorum lost: orchestrator etcd restore last",
+            f"the replacement needs all other members, but not all are healthy: {'; '.join(unhealthy)}",
+            remedy=_status_or_restore_hint(),
         )
     for alarm in facts.alarms:
         if alarm.startswith(NOSPACE):
-            raise Refused(f"etcd raised the alarm {alarm}", remedy="orchestrator etcd disarm")
+            raise Refused(f"etcd has an active alarm: {alarm}", remedy=SO("etcd disarm"))
         # Source: etcd, `corrupt.go`: if no majority has equal hashes, the alarm is on member 0.
         if alarm.rpartition(" ")[2] not in ("0", *state.ids):
-            raise Refused(f"etcd raised the alarm {alarm}: that is another member", remedy="replace that one first")
+            raise Refused(f"another member has an active alarm: {alarm}", remedy="replace that member first")
     voters = len(facts.members) - len(state.own)
     if not membership.tolerates_new_member(voters) and NO_SPARE not in accept:
         raise Refused(
-            f"{voters} other member is left: with a new one both are needed, and if one fails, the API is down",
-            remedy="take a backup (orchestrator etcd backup), then --accept no-spare; add a third member soon",
+            f"only {voters} other member is left: once the new one votes, the API goes down if either of them fails",
+            remedy=f"take a backup, and add a third member soon: {SO('etcd backup')}\nthen run:",
+            with_flags=[accept_flag(NO_SPARE)],
         )
 
 
@@ -281,7 +294,7 @@ def _refuse_different_keys(reader: ClusterReader, state: ClusterState) -> None:
         listed = ", ".join(f"{name} {f'{h.hash:x}' if h else 'unknown'}" for name, h in sorted(known.items()))
         raise Refused(
             f"the other members do not have the same keys: {listed}",
-            remedy="orchestrator etcd status; without a quorum of equal members: orchestrator etcd restore last",
+            remedy=f"check the members: {SO('etcd status')}\nif no majority has the same keys: {SO('etcd restore last')}",
         )
 
 
@@ -291,7 +304,7 @@ def _equal(known: Iterable[MemberHash | None]) -> bool:
 
 
 def _status(state: ClusterState) -> MemberStatus | None:
-    """Return the status of the node's member if it is in this cluster: a wiped member may have made its own cluster."""
+    """Return the status of the node's member if it is in this cluster: a wiped member may have formed its own."""
     status = state.host.status
     ours = status and f"{status.id:x}" in state.ids and status.cluster in {s.cluster for s in state.others}
     return status if ours else None
@@ -308,8 +321,9 @@ def _refuse_needless(reader: ClusterReader, state: ClusterState, accept: Sequenc
     if unhealthy or not _equal(hashes(reader, (state.node, *state.living), revision).values()):
         return
     raise Refused(
-        f"the member on {state.node} is healthy: it answers, votes, and has the same keys as the others",
-        remedy=f"orchestrator etcd status; to replace it anyway: --accept {HEALTHY}",
+        f"the member on {state.node} is healthy: it responds, votes, and has the same keys as the others",
+        remedy=f"to find the broken member: {SO('etcd status')}\nto replace this one anyway, run:",
+        with_flags=[accept_flag(HEALTHY)],
     )
 
 
@@ -330,41 +344,40 @@ def _check_host(state: ClusterState) -> None:
     program = host.manifest.version if host.manifest else host.program
     for storage in [parse(s.storage_version or "3.5.0") for s in state.others]:
         if storage and program and program.line < storage.line:
-            where, remedy = "its manifest", f"in etcd.yaml on {node}, use the image of the other control planes"
+            where, remedy = "its manifest", f"in etcd.yaml on {node}, use the same image as the other members"
             if host.service:
                 where, remedy = host.service.home, f"install the version of the other members on {node}"
             raise Refused(
-                f"{node}: etcd {program} in {where} cannot read the data of the others ({storage})", remedy=remedy
+                f"{node}: etcd {program} in {where} cannot read the other members' data ({storage})", remedy=remedy
             )
     needed = 2 * max(s.db_size_bytes for s in state.others) + _LOG_BYTES
     if host.place and host.place.disk.free_bytes < needed:
         raise Refused(
-            f"{node}: {host.place.path} has {size(host.place.disk.free_bytes)} free; the new data need {size(needed)} "
-            "beside the old ones",
+            f"{node}: {host.place.path} has {size(host.place.disk.free_bytes)} free, but the new data needs {size(needed)}",
             remedy=f"free some space on {node}",
         )
 
 
 def _check_service(host: EtcdHost, service: EtcdService) -> None:
-    """Refuse a service that a drop-in cannot tell which members to join."""
+    """Refuse a service whose --initial-cluster cannot be set by a drop-in."""
     if service.wrapped:
         raise Refused(
-            f"{host.node}: a shell or a script gives etcd its --initial-cluster, so the member cannot be told to join",
-            remedy=f"in {service.unit}, start etcd itself, or set ETCD_INITIAL_CLUSTER and ETCD_INITIAL_CLUSTER_STATE "
-            "in place of the flags",
+            f"{host.node}: a shell or script passes --initial-cluster to etcd, so a drop-in cannot override it",
+            remedy=f"in {service.unit}, start etcd directly, or replace the flags with ETCD_INITIAL_CLUSTER and "
+            "ETCD_INITIAL_CLUSTER_STATE",
         )
     # Source: etcd, `ErrConflictBootstrapFlags`.
     for name in (n for n in ("discovery", "discovery-srv") if host.flags.get(n)):
         raise Refused(
-            f"{host.node}: etcd has --{name}, which it does not take together with a list of members",
-            remedy=f"remove that setting on {host.node}: systemctl cat {service.unit} shows its files",
+            f"{host.node}: etcd has --{name}, which cannot be combined with a list of members",
+            remedy=f"remove that setting on {host.node}; `systemctl cat {service.unit}` shows the unit's files",
         )
 
 
 def _refuse_missing_files(reader: ClusterReader, node: str, member: MemberParams, stops: Sequence[str]) -> None:
     answer = sections(reader.ask(node, MEMBER_HOST, *query_words(member)))
     if stops and SERVERS[0] not in parse_static_pods(answer)["manifests"]:
-        raise Refused(f"{node} has no manifest of {SERVERS[0]}", remedy=_SET_ASIDE.format(node=node))
+        raise Refused(f"{node} has no {SERVERS[0]}.yaml", remedy=_moved_manifest_hint(node))
     missing = [section.words[0] for section in answer.get("lacks", ())]
     if missing:
         raise Refused(
@@ -374,7 +387,7 @@ def _refuse_missing_files(reader: ClusterReader, node: str, member: MemberParams
 
 
 def _snapshot_source(state: ClusterState) -> str:
-    """Return the node whose member gives the snapshot: a follower if possible."""
+    """Return the node to take the snapshot from: a follower if possible."""
     leaders = {s.leader for s in state.others} & {s.id for s in state.others}
 
     def leads(node: str) -> bool:
@@ -384,20 +397,17 @@ def _snapshot_source(state: ClusterState) -> str:
     return min(state.living, key=lambda node: (leads(node), node))
 
 
-def _warnings(state: ClusterState, member: MemberParams, cluster: str, stops: Sequence[str]) -> tuple[str, ...]:
-    node = state.node
-    beside = f"{member.data}.before-{member.plan}"
-    down = "its API server is down until the new member votes; " if stops else ""
-    warnings = [f"{node} of {cluster}: {down}the old data stay in {beside}"]
+def _warnings(state: ClusterState) -> tuple[str, ...]:
+    node, warnings = state.node, []
     voters = [m.name for m in state.facts.members if m not in state.own]
     if state.lost:
         gone = ", ".join(m.name or f"{m.id:x}" for m in state.facts.members if f"{m.id:x}" in state.lost)
-        warnings.append(f"{gone} does not answer either: until both are replaced, no other member may fail")
+        warnings.append(f"{gone} does not respond either: until both are replaced, no other member may fail")
     elif not membership.tolerates_new_member(len(voters)):
-        warnings.append(f"from now on both members are needed: {voters[0]} and that on {node}")
+        warnings.append(f"from now on, etcd needs both members: {voters[0]} and {node}")
     elif len(voters) % 2 == 0:
         warnings.append(f"until the new member votes, none of {', '.join(voters)} may fail")
     if not state.own:
-        warnings.append(f"{node} has no member in the list: a new one is added")
-    warnings += [f"the alarm {alarm} is cleared once the old member is removed" for alarm in state.facts.alarms]
+        warnings.append(f"{node} is not in the member list: a new member is added")
+    warnings += [f"an alarm is cleared once the old member is removed: {alarm}" for alarm in state.facts.alarms]
     return tuple(warnings)

@@ -1,11 +1,11 @@
 # $1 all members, as for --initial-cluster
 # A drop-in makes etcd's service join them. The unit and its settings stay as they are: configuration management may own
 # them, and etcd reads these two settings only while it has no data.
-# Source: etcd, "Configuration options": with --config-file it ignores flags and variables; it ends if a flag has a
+# Source: etcd, "Configuration options": with --config-file it ignores flags and variables; it exits if a flag has a
 # variable, too; of two equal flags the last counts. systemd.exec(5): a later EnvironmentFile wins over all before.
 . ./steps/etcd_data.sh; . ./etcd/member.sh; . ./etcd/replace_member/join_files.sh
 cluster=$1
-[ "$service" = "$(unit_of etcd)" ] || { echo "$(unit_of etcd) does not start the cluster's etcd any more" >&2; exit 8; }
+[ "$service" = "$(unit_of etcd)" ] || { echo "$(unit_of etcd) no longer starts the cluster's etcd" >&2; exit 8; }
 rm -f -- "$join.members" "$join.conf"; systemctl daemon-reload
 arguments=$(unit_words "$service" | sed -n 's/^arg //p')
 quoted=$(printf '%s' "$cluster" | sed 's/[\\"]/\\&/g')

@@ -1,3 +1,3 @@
-# The files by which etcd's service joins begin with `$join`. systemd reads drop-ins in the order of their names.
+# The files that make etcd's service join begin with `$join`. systemd reads drop-ins in the order of their names.
 # `.members` is written last and removed last.
 join=$(drop_ins etcd)/zz-orchestrator-join

@@ -1,4 +1,4 @@
-"""Plans that replace a control plane's etcd member, undo that while it is possible, and delete the old data."""
+"""Plans that replace an etcd member, undo the replacement while that is possible, and delete the old data."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from orchestrator.steps.static_pod_steps import SERVERS
 KIND = "replace-member"
 #: Seconds. etcd changes its members only after the others have been connected for five seconds.
 CHANGE_S = 120.0
-#: Seconds for the leader to send a new member all data: some GB, over a slow line.
+#: Seconds for the leader to send all data to a new member: several GB, over a slow link.
 SYNC_S = 3600.0
 
 
@@ -34,10 +34,10 @@ def replace(
 ) -> Plan:
     """Replace the member. Members change only after etcd has stopped on the node, so no two have the same address.
 
-    The snapshot is taken on the node `source`. A member that has `joined` is a learner that only has to be promoted.
-    `lost` are the ids, in hex, of other members that do not answer either, and are not waited for. `stops` are the
-    node's components that stop with its member. `servers` are the hosts with an API server, if these are not the hosts
-    of the members, and `hosts` are for the snapshot's record.
+    The snapshot is taken on the node `source`. A member that has `joined` is a learner that only needs promoting.
+    `lost` are the hex IDs of other members that do not respond either, and are not waited for. `stops` are the node's
+    components that stop with its member. `servers` are the API server hosts, if they differ from the etcd hosts.
+    `hosts` go into the snapshot's record.
     """
     # Source: etcd's documentation, "Runtime reconfiguration": remove the old member first, then add the new one;
     # "Learner": a learner counts for no quorum until it is promoted.
@@ -58,7 +58,7 @@ def replace(
         stopped = build.add(node, steps.StopMemberParams(names=("etcd",)), STOP_S)
         aside = build.add(node, steps.SetDataAsideParams(stopped=stopped), SWAP_S)
         removed = build.add(node, steps.RemoveMemberParams(stopped=stopped), CHANGE_S)
-        if member.without_api:  # until the alarm of the old member is cleared, the API server takes no writes
+        if member.without_api:  # until the old member's alarm is cleared, the API server rejects writes
             build.add(source, DisarmParams(members=member.others, after=removed), CHANGE_S)
         added = build.add(node, steps.AddLearnerParams(removed=removed), CHANGE_S)
         if service:
@@ -78,13 +78,13 @@ def replace(
     for last in (gate(servers, "api"),) if lost else last_gates(servers, everyone):
         build.add(node, last, GATE_S)
     build.add(source, TidyParams(), FILE_S)
-    return build.plan(KIND, f"replace the member of etcd on {node}")
+    return build.plan(KIND, f"replace the etcd member on {node}")
 
 
 def undo(run: str, plan: Plan, previous: Past) -> Plan:
     """Start the old member again. Raise Refused if the journal shows that the list of members has changed.
 
-    If the journal cannot tell, the first step asks etcd.
+    If the journal does not show it, the first step asks etcd.
     """
     stopped = [step for step in plan.steps_of(steps.StopMemberParams) if step.id in previous]
     names = tuple(dict.fromkeys(name for step in stopped for name in step.params.names))
@@ -93,8 +93,8 @@ def undo(run: str, plan: Plan, previous: Past) -> Plan:
     node, member = _member(plan)
     if _has_changed_members(plan, previous):
         raise Refused(
-            f"the old files of {node} belong to a member that was removed, so they cannot be used again",
-            remedy=f"complete the run: orchestrator resume {run}",
+            f"the old data on {node} belongs to a member that was removed, so it cannot be used again",
+            remedy=f"complete the run: {SO('resume', run)}",
         )
     build = _Build(member, of_run=run)
     build.add(node, steps.ListedMemberParams(), FILE_S)
@@ -106,13 +106,13 @@ def undo(run: str, plan: Plan, previous: Past) -> Plan:
 
 
 def _has_changed_members(plan: Plan, previous: Past) -> bool:
-    """Whether a step has begun that follows the removal of the old member, or the addition of the new one."""
+    """Return whether a step has started that follows the removal of the old member, or the addition of the new one."""
     was_removed = any(step.id in previous and step.params.old for step in plan.steps_of(steps.AddLearnerParams))
     return was_removed or any(step.id in previous for step in plan.steps_of(steps.StartMemberParams))
 
 
 def confirm(run: str, plan: Plan) -> Plan:
-    """Delete the old data, once an operator says that the new member is good."""
+    """Delete the old data, once the operator is satisfied with the new member."""
     node, member = _member(plan)
     build = _Build(member)
     if any(plan.steps_of(steps.SetDataAsideParams)):

@@ -1,4 +1,4 @@
-# Data that were set aside once stay there; data that came in their place since go beside them. The new directory is
+# Data that was moved aside once stays there; data that appeared since then goes next to it. The new directory is
 # empty, with the owner, mode and label of the old one.
 . ./steps/etcd_data.sh; . ./etcd/flush_moves.sh
 none etcd

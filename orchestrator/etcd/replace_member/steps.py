@@ -1,7 +1,7 @@
-"""Steps that remove a control plane's etcd member from the cluster and add a new one.
+"""Steps that remove a node's etcd member from the cluster and add a new one.
 
-Nothing is deleted: manifests are moved beside the kubelet's directory, data beside the data directory. The list of
-members comes from the other members: the old one may answer as a cluster of its own.
+Nothing is deleted: manifests are moved next to the kubelet's directory, and data next to the data directory. The member
+list comes from the other members, because the old one may respond as a cluster of its own.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from orchestrator.shell import script
 from orchestrator.steps import static_pod_steps as static_pods
 from orchestrator.text import size
 
-#: As `RESTORE`; also whether the data directory exists, etcd's manifest, and which of its certificates and keys are
-#: missing; of a service, which members it is to join. Takes the same words.
+#: Like `RESTORE`, with the same arguments. Also reports whether the data directory exists, etcd's manifest, its missing
+#: certificates and keys, and, for a service, which members it will join.
 MEMBER_HOST = define("member", script(__file__, "describe_member.sh"), 30.0)
 #: Seconds to read or write a small file on a host.
 FILE_S = 30.0
@@ -39,7 +39,7 @@ class MemberHostStep(static_pods.HostStep):
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
         answer = sections(reader.ask(step.node, MEMBER_HOST, *static_pods.query_words(step.params)))
         if "whole" not in answer:
-            raise FactUnreadable(f"{step.node}: the answer is incomplete", remedy=f"check {step.node}, then resume")
+            raise FactUnreadable(f"{step.node}: the output is incomplete", remedy=f"check {step.node}, then resume")
         manifest = answer.get("etcd", [])
         return {
             **static_pods.parse_static_pods(answer),
@@ -80,8 +80,8 @@ class MemberParams(static_pods.HostParams, frozen=True, kw_only=True):
 
     member: str = ""
     peers: tuple[str, ...] = ()
-    others: tuple[str, ...] = ()  # nodes of all other members that answer
-    old: tuple[str, ...] = ()  # ids, in hex, of members that are listed as the node's
+    others: tuple[str, ...] = ()  # the nodes of all other members that respond
+    old: tuple[str, ...] = ()  # the hex IDs of the members that are listed for this node
 
 
 class MemberQuorumParams(QuorumParams, frozen=True):
@@ -90,7 +90,7 @@ class MemberQuorumParams(QuorumParams, frozen=True):
 
 
 class WaitForMemberQuorum(WaitForQuorum):
-    """Wait until every member answers, except those that are lost."""
+    """Wait until every member responds, except those that are lost."""
 
     params = MemberQuorumParams
 
@@ -115,16 +115,16 @@ class SetDataAsideParams(MemberParams, frozen=True):
 
 
 class SetDataAside(MemberHostStep):
-    """Move the old member's data aside, and leave an empty directory in their place."""
+    """Move the old member's data aside, and leave an empty directory in its place."""
 
     params = SetDataAsideParams
     shell = script(__file__, "set_data_aside.sh")
 
     def decide(self, facts: Facts, step: Step[SetDataAsideParams], previous: Past) -> Decision:
         if facts["there"] and not facts["member"] and (facts["before"] or previous):
-            return Done("the old data are beside" if facts["before"] else "there are no old data")
+            return Done("the old data was moved aside" if facts["before"] else "there is no old data")
         return static_pods.needed_unless_running(
-            facts, step, f"set {step.params.data} aside", "etcd", stopped=step.params.stopped
+            facts, step, f"move {step.params.data} aside", "etcd", stopped=step.params.stopped
         )
 
 
@@ -144,16 +144,16 @@ class RemoveMember(MemberListStep):
         return {**super().probe(reader, step), "runs": "etcd" in host["processes"] or "etcd" in host["manifests"]}
 
     def decide(self, facts: Facts, step: Step[RemoveMemberParams], previous: Past) -> Decision:
-        """Blocked while another member is unhealthy, or the old one may run: it would go on as a cluster of its own."""
+        """Blocked while another member is unhealthy, or the old one may run: it would continue as its own cluster."""
         if blocked := without_quorum(facts):
             return blocked
         if not facts["old"]:
             return Done("already removed from the etcd cluster")
         if facts["lacking"]:
-            return Blocked("; ".join(facts["lacking"]), "orchestrator etcd status")
+            return Blocked("; ".join(facts["lacking"]), str(SO("etcd status")))
         then = f"remove member {', '.join(facts['old'])}"
         if facts["runs"]:
-            return Blocked(f"{step.node}: etcd is running", "resume", until=step.params.stopped, then=then)
+            return Blocked(f"{step.node}: etcd is running", "resume the run", until=step.params.stopped, then=then)
         return Needed(then, again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[RemoveMemberParams], facts: Facts, run: StepContext) -> None:
@@ -187,7 +187,7 @@ class AddLearner(MemberListStep):
         then = f"add a learner for {step.node}"
         if facts["old"]:
             why = f"member {', '.join(facts['old'])} is still listed"
-            return Blocked(why, "resume", until=step.params.removed, then=then)
+            return Blocked(why, "resume the run", until=step.params.removed, then=then)
         return Needed(then, again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[AddLearnerParams], facts: Facts, run: StepContext) -> None:
@@ -203,7 +203,7 @@ class UpdateManifestParams(MemberParams, frozen=True):
 
 
 class UpdateManifest(MemberHostStep):
-    """Change etcd.yaml so that the member joins the others. A copy of the old one stays beside it."""
+    """Change etcd.yaml so that the member joins the others. A copy of the old manifest is kept next to it."""
 
     params = UpdateManifestParams
     shell = script(__file__, "copy_manifest.sh")
@@ -215,16 +215,16 @@ class UpdateManifest(MemberHostStep):
         if blocked := without_quorum(facts):
             return blocked
         if not facts["manifest"]:
-            return Blocked(f"{step.node} has no etcd.yaml", f"ls /etc/kubernetes/orchestrator-* on {step.node}")
+            return Blocked(f"{step.node} has no etcd.yaml", f"look in /etc/kubernetes/orchestrator-* on {step.node}")
         then = "--initial-cluster with all members, --initial-cluster-state=existing"
         if not facts["new"]:
-            why = f"no member of {step.node} is listed"
-            return Blocked(why, "resume, which adds it first", until=step.params.added, then=then)
+            why = f"{step.node} is not in the member list"
+            return Blocked(why, "resume the run, which adds it first", until=step.params.added, then=then)
         if previous and joins(facts["manifest"], facts["cluster"]):
-            return Done("etcd.yaml names all members")
+            return Done("etcd.yaml lists all members")
         if "etcd" in facts["manifests"]:
             why = f"{step.node}: etcd.yaml is in the kubelet's directory"
-            return Blocked(why, "resume, which stops it first", until=step.params.stopped, then=then)
+            return Blocked(why, "resume the run, which stops etcd first", until=step.params.stopped, then=then)
         return Needed(then)
 
     def apply(self, writer: ClusterWriter, step: Step[UpdateManifestParams], facts: Facts, run: StepContext) -> None:
@@ -254,11 +254,11 @@ class JoinByUnit(MemberHostStep):
     def decide(self, facts: Facts, step: Step[JoinByUnitParams], previous: Past) -> Decision:
         if blocked := without_quorum(facts):
             return blocked
-        then = "a drop-in with all members, and the state existing"
+        then = "--initial-cluster with all members, --initial-cluster-state=existing"
         if not facts["new"]:
-            why = f"no member of {step.node} is listed"
-            return Blocked(why, "resume, which adds it first", until=step.params.added, then=then)
-        return Done("a drop-in names all members") if previous and facts["joins"] == facts["cluster"] else Needed(then)
+            why = f"{step.node} is not in the member list"
+            return Blocked(why, "resume the run, which adds it first", until=step.params.added, then=then)
+        return Done("a drop-in lists all members") if previous and facts["joins"] == facts["cluster"] else Needed(then)
 
     def words(self, step: Step[JoinByUnitParams], facts: Facts) -> Sequence[str]:
         return [facts["cluster"]]
@@ -275,7 +275,7 @@ class RemoveJoinFiles(MemberHostStep):
     shell = script(__file__, "remove_join_files.sh")
 
     def decide(self, facts: Facts, step: Step[RemoveJoinFilesParams], previous: Past) -> Decision:
-        return Needed("the unit is as before then") if facts["joins"] or not previous else Done("the unit is as before")
+        return Needed("the member no longer needs it") if facts["joins"] or not previous else Done("no drop-in is left")
 
 
 class StartMemberParams(MemberParams, frozen=True):
@@ -291,8 +291,8 @@ class StartMember(MemberHostStep, static_pods.StartStaticPods):
     def decide(self, facts: Facts, step: Step[Any], previous: Past) -> Decision:
         """Blocked if the new member would find data."""
         if previous and step.params.aside and facts["member"] and "etcd" not in facts["manifests"]:
-            why = f"{step.node}: {step.params.data} has data again: somebody started etcd there"
-            return Blocked(why, "resume, which sets them aside, too", until=step.params.aside)
+            why = f"{step.node}: {step.params.data} contains data again, because somebody started etcd there"
+            return Blocked(why, "resume the run, which also moves that data aside", until=step.params.aside)
         return super().decide(facts, step, previous)
 
 
@@ -303,8 +303,8 @@ class PromoteLearnerParams(MemberParams, frozen=True):
 class PromoteLearner(MemberListStep):
     """Promote the new member to a voter."""
 
-    # Source: etcd's documentation, "Learner": etcd allows it once the learner has nine tenths of the leader's log. Of a
-    # long log, the rest is a lot. So this step waits until the learner is as close as a healthy follower.
+    # Source: etcd's documentation, "Learner": etcd allows it once the learner has 90 % of the leader's log. With a long
+    # log, the rest is a lot, so this step waits until the learner is as close as a healthy follower.
 
     params = PromoteLearnerParams
 
@@ -314,14 +314,14 @@ class PromoteLearner(MemberListStep):
         if facts["votes"]:
             return Done(f"member {facts['new']} votes")
         if not previous:
-            return Needed("waits until the new member is in sync, then promotes it to a voter")
+            return Needed("once the new member is in sync")
         if not facts["new"]:
-            return Blocked(f"no member of {step.node} is listed", "somebody removed it: release, and start again")
+            return Blocked(f"{step.node} is not in the member list", "somebody removed it: undo the run, and start again")
         why = "promote it to a voter"
         if facts["behind"] is None:
             unit = dict(word.split("=", 1) for word in step.params.units).get("etcd")
-            log = f"journalctl -u {unit}" if unit else "crictl logs of etcd"
-            why = f"the new member does not answer: {log} on {step.node}"
+            log = f"`journalctl -u {unit}`" if unit else "etcd's log with `crictl logs`"
+            why = f"the new member does not respond: check {log} on {step.node}"
         elif facts["behind"] > RAFT_LAG:
             why = f"the new member is {facts['behind']} entries behind"
         return Needed(why, again=True)
@@ -349,8 +349,8 @@ class RequireListedMember(MemberListStep):
         if removed or facts["new"]:
             change = f"member {', '.join(removed)} was removed" if removed else f"member {facts['new']} was added"
             return Blocked(
-                f"{change}: the old data of {step.node} belong to no member any more, so they cannot be used again",
-                f"orchestrator resume {step.params.of_run}: this run can only be completed",
+                f"{change}: the old data on {step.node} no longer belongs to a member, so it cannot be used again",
+                f"this run can only be completed: {SO('resume', step.params.of_run)}",
             )
         return Done("the list of members has not changed")
 
@@ -368,7 +368,7 @@ class PutMemberDataBack(MemberHostStep):
 
     def decide(self, facts: Facts, step: Step[MemberDataBackParams], previous: Past) -> Decision:
         if not facts["before"]:
-            return Done("the old data are in place")
+            return Done("the old data is in place")
         return static_pods.needed_unless_running(facts, step, "put the old data back", "etcd")
 
 
@@ -386,7 +386,7 @@ class ReturnStaticPods(MemberHostStep):
 
     def decide(self, facts: Facts, step: Step[ReturnStaticPodsParams], previous: Past) -> Decision:
         waiting = [name for name in step.params.names if name in facts["aside"]]
-        returned = "nothing is held down" if step.params.units else "static pods are in their directory"
+        returned = "no unit is kept stopped" if step.params.units else "the manifests are in place"
         if not waiting and facts["halted"]:
             return Needed("start the kubelet")
         return Needed(f"start {', '.join(waiting)}") if waiting else Done(returned)
@@ -401,26 +401,26 @@ class ForgetMemberDataParams(MemberParams, frozen=True):
 
 
 class ForgetMemberData(MemberHostStep):
-    """Delete the old data, after an operator has confirmed the replacement."""
+    """Delete the old data, for `etcd cleanup`."""
 
     params = ForgetMemberDataParams
     shell = script(__file__, "delete_old_data.sh")
 
     def decide(self, facts: Facts, step: Step[ForgetMemberDataParams], previous: Past) -> Decision:
         if not facts["before"]:
-            return Done("there are no old data")
+            return Done("there is no old data")
         if "etcd" not in facts["processes"]:
-            return Blocked(f"{step.node}: etcd is not running", "orchestrator etcd status")
+            return Blocked(f"{step.node}: etcd is not running", str(SO("etcd status")))
         return Needed(f"delete the old data ({size(facts['before_bytes'])})")
 
 
 def without_quorum(facts: Facts) -> Blocked | None:
-    """Return why members cannot change: none of the others lists them."""
+    """Return Blocked if none of the other members can list the members."""
     if facts["speaker"]:
         return None
     return Blocked(
-        "cannot list the members of etcd: quorum is lost",
-        "orchestrator etcd status; then orchestrator etcd restore last",
+        "cannot list the etcd members: quorum is lost",
+        f"check the members: {SO('etcd status')}\nif quorum does not return: {SO('etcd restore last')}",
     )
 
 
@@ -433,6 +433,6 @@ def change_members(writer: ClusterWriter, step: Step[Any], facts: Facts, run: St
     if done.rc and any(text in error for text in _RETRY_LATER):
         run.emit("etcd.waiting", why=error.strip()[-256:])
     else:
-        check_result(host, done, remedy=f"orchestrator etcd status; see etcd's log on {host.name}; then resume")
+        check_result(host, done, remedy=f"check `{SO('etcd status')}` and etcd's log on {host.name}, then resume")
     for name in (step.node, *step.params.others):
         writer.host(name)

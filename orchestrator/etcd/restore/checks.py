@@ -1,8 +1,8 @@
-"""Find what is wrong in a restored cluster, and what of that passes by itself. Pure.
+"""Find the problems in a restored cluster, and which of them resolve themselves. Pure.
 
-No finding asks for a restart. The restore raises the revision and marks older ones as compacted, so clients that watch
-list again. For some seconds the API returns the state of the snapshot: pods without containers read Running until their
-kubelets update them. So `verify` waits first, and reports what stays wrong.
+No finding asks for a restart. The restore raises the revision and marks older ones as compacted, so watching clients
+list again. For a few seconds the API returns the snapshot's state: pods without containers show as Running until their
+kubelets update them. That is why `verify` waits first, and only reports the problems that remain.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ class RestoreFinding:
 
     check: str
     text: str  # what is wrong, with names
-    remedy: str  # what to do, or what happens by itself
-    passes: bool = False  # it may pass by itself within a minute
+    remedy: str  # what to do, or what happens automatically
+    passes: bool = False  # the problem may resolve itself within a minute
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,11 +33,11 @@ class RestoredCluster:
     pods: tuple[Pod, ...]
     workloads: tuple[Workload, ...]  # all controllers, read after the pods
     silent: frozenset[str] = frozenset()  # names of nodes whose kubelet has not renewed its lease since the restore
-    still: tuple[str, ...] = ()  # components without a leader since the restore: their lease is the one in the snapshot
-    dead: tuple[str, ...] = ()  # control planes that the operator declared gone for good
-    nodes_lost: tuple[str, ...] = ()  # nodes that existed before the restore and do not now; `nodes_back`: the reverse
+    still: tuple[str, ...] = ()  # components without a leader since the restore: their lease is the snapshot's
+    dead: tuple[str, ...] = ()  # control plane nodes that the operator declared permanently gone
+    nodes_lost: tuple[str, ...] = ()  # nodes that the restore removed; `nodes_back`: those that it brought back
     nodes_back: tuple[str, ...] = ()
-    #: PersistentVolumes that existed before and do not now; `volumes_back`: the reverse.
+    #: PersistentVolumes that the restore removed; `volumes_back`: those that it brought back.
     volumes_lost: tuple[str, ...] = ()
     volumes_back: tuple[str, ...] = ()
 
@@ -56,42 +56,36 @@ def _nodes(world: RestoredCluster) -> Iterator[RestoreFinding]:
         yield RestoreFinding(
             "NoLeader",
             f"no leader elected yet: {names(world.still)}",
-            "the lease in the snapshot names the old leader; it expires by itself",
+            "the restored Lease still belongs to the old leader, and will expire",
             passes=True,
         )
     for name in (n for n in world.dead if n in world.known):
         yield RestoreFinding(
             "NodeDead",
-            f"{name} is in the API, but was declared gone for good",
-            f"kubectl delete node {name}; before its machine joins again, run kubeadm reset there: its etcd has the "
-            "old data, and the members here do not talk to it",
+            f"{name} was skipped as permanently gone, but its Node object still exists",
+            f"delete it with `{SK('delete node', name)}`. Before the machine joins again, run `kubeadm reset` on it to remove its old etcd data",
         )
     for node in world.nodes:
         if node.name in world.dead:
             continue
         back = node.name in world.nodes_back
         if node.name in world.silent:
-            text = f"{node.name} is in the API, but its kubelet has sent no heartbeat since the restore"
+            text = f"the kubelet on {node.name} has sent no heartbeat since the restore"
+            delete = f"if the machine is gone: {SK('delete node', node.name)}"
             if back:
-                yield RestoreFinding(
-                    "NodeBack",
-                    f"{text}; it was not in the API before the restore",
-                    f"if its machine is gone: kubectl delete node {node.name}",
-                    passes=True,
-                )
+                yield RestoreFinding("NodeBack", f"{text}; the node had been deleted", delete, passes=True)
             else:
-                remedy = f"check its machine and its kubelet; if the machine is gone: kubectl delete node {node.name}"
-                yield RestoreFinding("NodeSilent", text, remedy, passes=True)
+                yield RestoreFinding("NodeSilent", text, f"check the machine and its kubelet; {delete}", passes=True)
         elif not node.ready:
             why = f" ({node.ready_reason})" if node.ready_reason else ""
-            remedy = f"kubectl describe node {node.name}"
+            remedy = str(SK("describe node", node.name))
             yield RestoreFinding("NodeNotReady", f"{node.name} is not Ready{why}", remedy, passes=True)
     for name in (n for n in world.nodes_lost if n not in world.known):
         # Source: kubelet, `registerWithAPIServer`: a kubelet registers its node only when it starts.
         yield RestoreFinding(
             "NodeUnknown",
-            f"{name} was in the cluster before the restore, and is not in the restored API: its pods run unmanaged",
-            f"to keep it, on {name}: systemctl restart kubelet, which registers it again; else stop the kubelet there",
+            f"{name} joined after the snapshot, so the API does not know it, and its pods run unmanaged",
+            f"to register it again, run `systemctl restart kubelet` on {name}; otherwise stop its kubelet",
         )
 
 
@@ -100,7 +94,7 @@ def _volumes(world: RestoredCluster) -> Iterator[RestoreFinding]:
         yield RestoreFinding(
             "VolumesBack",
             f"deleted PersistentVolumes came back: {names(world.volumes_back)}",
-            "their disks did not: check that each disk exists before a pod uses it",
+            "their disks may be gone: check each one before a pod uses it",
         )
     if world.volumes_lost:
         yield RestoreFinding(
@@ -117,7 +111,7 @@ def _pods(world: RestoredCluster) -> Iterator[RestoreFinding]:
         # Source: kube-controller-manager, `podgc`, gcOrphaned: after 40 s they are deleted.
         yield RestoreFinding(
             "PodsOfUnknownNodes",
-            f"pods are bound to nodes that are not in the API: {names([p.key for p in strays])}",
+            f"pods are bound to nodes that do not exist: {names([p.key for p in strays])}",
             "the controller manager deletes them within two minutes; their controllers create new ones",
         )
     quiet = world.silent.union(world.dead)
@@ -126,8 +120,8 @@ def _pods(world: RestoredCluster) -> Iterator[RestoreFinding]:
     if short:
         yield RestoreFinding(
             "NotBack",
-            f"fewer ready pods than wanted: {names([_number(a, quiet) for a in short])}",
-            "that may have been so before the restore; kubectl get pods -A shows why",
+            f"workloads are missing ready pods: {names([_number(a, quiet) for a in short])}",
+            f"they may have been missing before the restore. To see why: {SK('get pods -A')}",
             passes=any(a.ready + _on(a, quiet) < (a.wanted or 0) for a in short),
         )
     named = {a.identity for a in short}
@@ -145,7 +139,7 @@ def _pods(world: RestoredCluster) -> Iterator[RestoreFinding]:
         yield RestoreFinding(
             "PodsNotReady",
             f"pods are not ready: {names([f'{p.key} ({p.waiting_why})' if p.waiting_why else p.key for p in rest])}",
-            "kubectl describe pod shows why; their kubelets restart them",
+            f"their kubelets restart them. To see why: {SK('describe pod', rest[0].name, '-n', rest[0].namespace)}",
             passes=any(p.node not in quiet for p in rest),
         )
 
@@ -157,11 +151,11 @@ def _on(application: Application, quiet: frozenset[str]) -> int:
 
 def _number(application: Application, quiet: frozenset[str]) -> str:
     identity = application.identity
-    unheard = f", {count} on silent nodes" if (count := _on(application, quiet)) else ""
+    unheard = f", {count} on unresponsive nodes" if (count := _on(application, quiet)) else ""
     where = f"{identity.kind} {identity.namespace}/{identity.name}"
     return f"{where} ({application.ready} of {application.wanted}{unheard})"
 
 
 def renewed_leases(first: Mapping[str, float | None], now: Mapping[str, float | None]) -> frozenset[str]:
-    """Return the names whose lease has changed between two readings, whatever clock wrote it."""
+    """Return the names whose lease changed between two readings. This does not depend on any clock."""
     return frozenset(name for name, at in now.items() if at is not None and at != first.get(name, at))

@@ -1,9 +1,9 @@
-"""`orchestrator etcd restore`."""
+"""`orchestrator etcd restore` and `orchestrator etcd cleanup`."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from enum import StrEnum
 from functools import partial
@@ -15,11 +15,13 @@ import typer
 from orchestrator.cli import perform
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
-from orchestrator.cli.options import PATIENCE_S, Common, DryRunChoice, From, Identity, Output, Snapshot, Trailer
+from orchestrator.cli.options import PATIENCE_S, Common, DryRunChoice, From, Identity, Output, RunId, Snapshot, Trailer
 from orchestrator.cli.output import discard, say, warn
+from orchestrator.cluster.connection import DryRun
 from orchestrator.errors import BadUsage, Interrupted, Locked, OrchestratorError
 from orchestrator.etcd.backup.repository import Repository
 from orchestrator.etcd.rebuild import command as rebuilds
+from orchestrator.etcd.restore import cleanup as cleanups
 from orchestrator.etcd.restore import command as restores
 from orchestrator.etcd.restore import output as report
 from orchestrator.etcd.restore import plan as planner
@@ -27,159 +29,225 @@ from orchestrator.etcd.restore import verify
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output import bodies
 
-#: The end of a remedy that resumes the run.
-_RESUME = re.compile(r"[,;]?\s*(?:then\s+|or\s+|go on:\s+)*`?(?:orchestrator )?resume\b.*", re.DOTALL)
+#: The part of a hint from the first clause that mentions `resume`.
+_RESUME = re.compile(r"(?:^|[,;\n])[^,;\n]*\bresume\b.*", re.DOTALL)
+_REBUILD, _ADVANCED = "Rebuild on new machines", "Advanced"
 
 
 class DataDirMode(StrEnum):
-    """Where the restored data go."""
+    """Where the restored data goes."""
 
     SWAP = "swap"
     NEW_PATH = "new-path"
 
 
-@command("orchestrator etcd restore last --dry-run", ssh=True, changes=True)
+@command(
+    "orchestrator etcd restore last --dry-run",
+    "orchestrator etcd restore last --from s3://backups/prod -i key.txt",
+    "orchestrator etcd restore cp-1:/opt/snapshot.db",
+    "orchestrator etcd restore last -i key.txt --onto cp-1 --onto cp-2 --onto cp-3",
+    ssh=True,
+    changes=True,
+    exits={40: "The snapshot is missing, damaged, or cannot be decrypted"},
+)
 def restore(
     snapshot: Snapshot = "",
     source: From = None,
     identity: Identity = None,
-    dead: Annotated[
-        list[str] | None, typer.Option("--dead", metavar="NODE", help="A control plane that is gone for good.")
+    skip_nodes: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--skip-node", "--dead", metavar="NODE",
+            help="Restore without this control plane node, which is permanently gone. Can be repeated.",
+        ),
     ] = None,
     accept: Annotated[
         list[str] | None,
         typer.Option(
-            "--accept",
-            metavar="WHAT",
-            help="Do not refuse: other-cluster, one-member-lost, undecryptable-data, failed-preflight.",
+            "--accept", metavar="NAME",
+            help="Override a safety check: OtherCluster, OneMemberLost, UndecryptableData or FailedPreflight. Can be repeated.",
         ),
     ] = None,
     onto: Annotated[
         list[str] | None,
         typer.Option(
-            "--onto", metavar="NODE", help="Rebuild a lost control plane on this new machine. Can be repeated."
+            "--onto", metavar="NODE", rich_help_panel=_REBUILD,
+            help="Rebuild this control plane node on a new machine. Can be repeated.",
         ),
     ] = None,
     recovery_set: Annotated[
-        Path | None, typer.Option("--recovery-set", metavar="FILE", help="With --onto: use this recovery set.")
+        Path | None,
+        typer.Option(
+            "--recovery-set", metavar="FILE", rich_help_panel=_REBUILD, show_default="the one next to the snapshot",
+            help="The recovery set for --onto.",
+        ),
     ] = None,
     trailer: Trailer = True,
     mode: Annotated[
         DataDirMode,
         typer.Option(
-            "--data-dir-mode",
-            help="`swap`: replace the data directory and keep the old one. `new-path`: restore into a new directory.",
+            "--data-dir-mode", metavar="MODE", rich_help_panel=_ADVANCED,
+            help="swap: replace the data directory, and keep the old one. new-path: restore into a new directory.",
         ),
     ] = DataDirMode.SWAP,
     data_dir: Annotated[
         str,
         typer.Option(
-            "--data-dir", metavar="PATH", help="The new directory, with `--data-dir-mode new-path`.", show_default=False
+            "--data-dir", metavar="PATH", rich_help_panel=_ADVANCED, show_default=restores.NEW_PATH,
+            help="The directory for --data-dir-mode new-path.",
         ),
     ] = "",
     confirm: Annotated[
-        str, typer.Option("--confirm", metavar="RUN", help="Delete the old data of a successful restore.")
+        str, typer.Option("--confirm", metavar="RUN", hidden=True, help="The old name of `etcd cleanup RUN`.")
     ] = "",
     *,
     common: Common,
 ) -> None:
-    """Restore etcd from a snapshot, on all control planes at once, and keep the old data.
+    """Restore etcd from a snapshot, on all control plane nodes at once.
 
-    The API is down for about half a minute. Pods keep running.
+    Everything written after the snapshot is lost. The API is down during the restore, usually less than a minute. Pods
+    keep running.
 
-    First the snapshot is verified, rehearsed, and restored beside the live data, while the cluster serves. Then the API
-    servers stop on all control planes, then etcd; the data are swapped, and everything starts again. If a step fails
-    before etcd has started, the restore is undone at once. Later, `orchestrator release RUN` undoes it, until
-    --confirm RUN deletes the old data.
+    The snapshot is verified and tested before anything stops. If a step fails before etcd has started again, the
+    restore is undone automatically. The old data is kept, so `orchestrator undo RUN` works until you run
+    `orchestrator etcd cleanup RUN`.
 
-    If all control planes are gone, --onto rebuilds them on new machines with the same names and addresses, from the
-    recovery set that is stored beside the snapshot.
+    If all control plane nodes are gone, --onto rebuilds them from the recovery set, on new machines with the same names
+    and addresses.
     """
     app = application(common, patience_s=PATIENCE_S)
     if bool(snapshot) == bool(confirm):
-        raise BadUsage("name a snapshot, or a run with --confirm", remedy="orchestrator etcd list; orchestrator runs")
+        problem = "a snapshot cannot be combined with --confirm" if confirm else "no snapshot was given"
+        raise BadUsage(problem, remedy=f"pass `last`, a file, or a name from `{SO('etcd list')}`")
     if confirm:
-        plan = restores.cleanup_plan(app, confirm, planner.KIND, planner.confirm)
-        outcome = perform.run_plan(app, plan)
-        if common.dry_run is DryRunChoice.NONE:
-            verify.forget(app, plan)
-        perform.finish(app, outcome, common.output, "confirmed")
+        delete_old_data(app, confirm, common.output, kinds=[planner.KIND])
         return
     if data_dir and mode is DataDirMode.SWAP:
-        raise BadUsage("--data-dir needs --data-dir-mode new-path", remedy="add --data-dir-mode new-path")
+        raise BadUsage(
+            "--data-dir needs --data-dir-mode new-path", remedy="add that flag", with_flags=["--data-dir-mode new-path"]
+        )
     library = Repository(app, source or (), identities=identity or (), trailer=trailer)
     if onto or recovery_set:
-        if not onto or dead:
+        if not onto:
+            raise BadUsage("--recovery-set needs --onto", remedy="add --onto NODE for each new machine")
+        if skip_nodes:
             raise BadUsage(
-                "--recovery-set needs --onto, and neither can be used with --dead",
-                remedy="name the new machines: --onto NODE; leave out those that are gone for good",
+                "--onto cannot be combined with --skip-node",
+                remedy="remove --skip-node: only the nodes that you pass with --onto are rebuilt",
             )
         rebuild = rebuilds.prepare(app, library, snapshot, onto, recovery_set, say, accept=accept or ())
         _rebuild(app, rebuild, common.output)
         return
     options = restores.RestoreOptions(
         name=snapshot,
-        dead=tuple(dead or ()),
+        dead=tuple(skip_nodes or ()),
         accept=tuple(accept or ()),
         target=(data_dir or restores.NEW_PATH) if mode is DataDirMode.NEW_PATH else "",
     )
-    prepared = restores.prepare(app, library, options, say, rehearse=common.dry_run is DryRunChoice.NONE)
-    for warning in prepared.warnings:
-        warn(warning)
+    prepared = restores.prepare(app, library, options, say, drill=common.dry_run is DryRunChoice.NONE)
+    announce(app, prepared)
     outcome = perform.run_plan_or_clean_up(
-        app, prepared.plan, clear=partial(restores.clear, prepared.name), failed=partial(undo_failed_restore, app)
+        app,
+        prepared.plan,
+        summary=prepared.summary,
+        clear=partial(restores.clear, prepared.name),
+        failed=partial(undo_failed_restore, app),
     )
-    more, text, _ = result(app, outcome)
-    perform.finish(app, outcome, common.output, "restored", more=more, text=text and f"\n{text}")
+    more, text = _report(app, outcome, took_s=outcome.took_s) if outcome.run else ({}, "")
+    perform.finish(app, outcome, common.output, "restored", more=more, table=text)
+
+
+def announce(app: App, prepared: restores.PreparedPlan) -> None:
+    """Print the warnings. A dry run, which asks for no confirmation, also gets the summary here."""
+    for warning in prepared.warnings:
+        warn(f"warning: {warning}")
+    if app.settings.dry_run is not DryRun.NONE:
+        say(prepared.summary)
+
+
+@command(
+    "orchestrator etcd cleanup last --dry-run",
+    "orchestrator etcd cleanup restore-20270115-1000-7f3a",
+    ssh=True,
+    changes=True,
+)
+def cleanup(run: RunId, *, common: Common) -> None:
+    """Delete the old etcd data that `etcd restore` or `etcd replace-member` kept.
+
+    Run this once you have checked the cluster. Afterwards, the restore can no longer be undone. Snapshots are not
+    deleted.
+    """
+    delete_old_data(application(common, patience_s=PATIENCE_S), run, common.output, kinds=cleanups.KINDS)
+
+
+def delete_old_data(app: App, run: str, output: Output, *, kinds: Collection[str]) -> None:
+    """Delete the old data of a run of one of these kinds, show the result, and exit with its code."""
+    plan = cleanups.cleanup_plan(app, run, kinds)
+    outcome = perform.run_plan(app, plan, summary=cleanups.summary(plan, app.cluster_label))
+    if app.settings.dry_run is DryRun.NONE:
+        verify.forget(app, plan)
+    deleted = f"Deleted the old etcd data on {', '.join(plan.nodes())}."
+    nothing = "" if outcome.exit_code else "There is no old etcd data to delete."
+    perform.finish(app, outcome, output, "confirmed", shown="cleaned up", table=deleted if outcome.run else nothing)
 
 
 def _rebuild(app: App, prepared: restores.PreparedPlan, output: Output) -> None:
-    """Rebuild lost control planes on new machines."""
-    for warning in prepared.warnings:
-        warn(warning)
+    """Rebuild lost control plane nodes on new machines."""
+    announce(app, prepared)
 
     def add_progress(err: OrchestratorError) -> None:
         for line in rebuilds.describe_progress(app, prepared.plan):
             err.add_note(line)
 
     clear = partial(restores.clear, prepared.name)
-    outcome = perform.run_plan_or_clean_up(app, prepared.plan, clear=clear, failed=add_progress)
-    perform.finish(app, outcome, output, "rebuilt")
+    outcome = perform.run_plan_or_clean_up(
+        app, prepared.plan, summary=prepared.summary, clear=clear, failed=add_progress
+    )
+    lines = [
+        f"Rebuilt {', '.join(prepared.plan.nodes())} in {elapsed(outcome.took_s)}. The API is up.",
+        f"To check etcd: {SO('etcd status')}",
+        f"To erase these machines again: {SO('undo', outcome.run)}",
+    ]
+    perform.finish(app, outcome, output, "rebuilt", table="\n".join(lines) if outcome.run else "")
 
 
 def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:
-    """Return what a completed restore adds to its result: as JSON, as text, and the exit code. Empty without a run."""
+    """Return what a resumed restore adds to its result: the JSON fields, the text, and the exit code."""
     if not outcome.run or not shown:
         return {}, "", 0
+    return *_report(app, outcome), 0
+
+
+def _report(app: App, outcome: RunOutcome, *, took_s: float | None = None) -> tuple[dict[str, Any], str]:
     cluster = verify.inspect_cluster(app, outcome.run, outcome.plan, discard if app.settings.quiet else say)
-    return {"restore": bodies.body(cluster)}, report.text(cluster), 0
+    return {"restore": bodies.body(cluster)}, report.text(cluster, took_s=took_s)
 
 
-def resume(app: App, run: str, go_on: Callable[[str], RunOutcome]) -> RunOutcome:
-    """Resume a restore with `go_on`. If it fails early, undo it."""
+def resume(app: App, run: str, continue_run: Callable[[str], RunOutcome]) -> RunOutcome:
+    """Resume a restore with `continue_run`. If it fails early, undo it."""
     try:
-        return go_on(run)
+        return continue_run(run)
     except OrchestratorError as err:
         undo_failed_restore(app, err)
         raise
 
 
 def undo_failed_restore(app: App, err: OrchestratorError) -> None:
-    """Undo a restore, new or resumed, that failed before etcd was started on the restored data. Add that to the error.
+    """Undo a new or resumed restore that failed before etcd started on the restored data, and note that in the error.
 
-    A restore that the user stopped, or that another process runs, stays as it is. If it cannot be undone, the error
-    keeps the commands that continue and undo the run.
+    A restore that the user stopped, or that another process is running, is left alone. If the undo fails, the error
+    still offers the commands to resume and undo the run.
     """
     if not err.run or isinstance(err, Interrupted | Locked):
         return
     try:
         if restores.failed_early(err.run):
-            say("the restore failed before etcd was started on the restored data: undoing it")
+            say("The restore failed before etcd started on the restored data. Undoing it.")
             app.settings = replace(app.settings, yes=True)
             app.release(err.run, on_preview=lambda _: None)
             err.run = ""
             err.add_note("the restore was undone: the cluster has its old data")
             if (resume := _RESUME.search(err.remedy)) is not None:
-                err.remedy = f"{err.remedy[: resume.start()] or 'correct that'}, then restore again"
+                err.remedy = f"{err.remedy[: resume.start()] or 'fix the cause'}, then restore again"
     except OrchestratorError as other:
         err.add_note(f"the restore could not be undone: {other}")

@@ -1,6 +1,6 @@
 # $1 … NAME SHA256 PATH of each manifest that was moved out of the kubelet's directory by hand
 # They join the manifests that this run moves aside, so the run starts these components again like the others. The
-# checksum is that of the plan, and is compared on a copy that nobody else can change.
+# plan's checksum is compared with a copy that nobody else can change.
 . ./steps/etcd_data.sh
 # shellcheck disable=SC2174  # the parent directory exists
 mkdir -p -m 700 "$aside"

@@ -1,4 +1,4 @@
-"""Prepare a restore of etcd: verify the snapshot, check the cluster, rehearse, and make the plan."""
+"""Prepare a restore of etcd: verify the snapshot, check the cluster, run a test restore, and build the plan."""
 
 from __future__ import annotations
 
@@ -46,32 +46,33 @@ from orchestrator.etcd.restore.hosts import (
     control_plane,
     members_without_host,
     read_hosts,
+    skip_hint,
     refuse_hosts_of_other_cluster,
 )
 from orchestrator.etcd.restore.kubeadm_version import plan_version
+from orchestrator.etcd.restore.summary import restore_summary
 from orchestrator.etcd.restore.origin import OTHER_CLUSTER, origin_warnings, refuse_other_cluster
 from orchestrator.etcd.restore.steps import CompareParams, QuorumParams, StageParams
 from orchestrator.kube.versions import parse
 from orchestrator.output.bodies import iso
 from orchestrator.steps.static_pod_steps import RESTORE, SERVERS
 
-#: Added to the live revision if it is known: for what clients have seen since it was read.
+#: Added to the live revision if it is known, to cover what clients have seen since it was read.
 MARGIN = 1_000_000
 
 ONE_MEMBER = "one-member-lost"
 ACCEPTABLE = (OTHER_CLUSTER, ONE_MEMBER, decryption.ACCEPT, preflight.ACCEPT)
 #: The default of --data-dir. etcd's tutorials use this path.
 NEW_PATH = "/var/lib/etcd-from-backup"
-_BY_HAND = "restore it by hand: etcdutl snapshot restore; orchestrator etcd drill tests the snapshot"
 _PATH = re.compile(r"(/[A-Za-z0-9][A-Za-z0-9._-]*){2,}")
 
 
 @dataclass(frozen=True, slots=True)
 class RestoreOptions:
     name: str  # a recorded snapshot, or a file
-    dead: tuple[str, ...] = ()  # control planes that are gone for good
-    accept: tuple[str, ...] = ()  # some of `ACCEPTABLE`
-    target: str = ""  # a new directory for the restored data; "" if they replace the old ones
+    dead: tuple[str, ...] = ()  # control plane nodes that are permanently gone
+    accept: tuple[str, ...] = ()  # the values of --accept; see `ACCEPTABLE`
+    target: str = ""  # a new directory for the restored data; "" to replace the old data
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,32 +81,33 @@ class PreparedPlan:
 
     name: str  # the plan's name, by which `clear` finds its files
     plan: Plan
-    warnings: tuple[str, ...]  # what the operator has to know before the start
+    warnings: tuple[str, ...]  # what the operator needs to know before the run starts
+    summary: str  # the text above the confirmation
 
 
 def prepare(
-    app: Connection, library: Repository, options: RestoreOptions, say: Callable[[str], None], *, rehearse: bool
+    app: Connection, library: Repository, options: RestoreOptions, say: Callable[[str], None], *, drill: bool
 ) -> PreparedPlan:
-    """Check everything that can forbid the restore, rehearse it, and make the plan.
+    """Run all safety checks, and build the plan. With `drill`, also test the snapshot on a temporary etcd.
 
-    A control plane that cannot be reached forbids it, too: it would come back with its old data.
+    An unreachable control plane node blocks the restore, because it would come back with its old data.
     """
-    refuse_unknown(options.accept, ACCEPTABLE, "restore")
+    options = replace(options, accept=accepted_names(options.accept, ACCEPTABLE))
     if options.target and not _PATH.fullmatch(options.target):
         raise BadUsage(f'invalid --data-dir "{options.target}"', remedy=f"use a path such as {NEW_PATH}")
     name = runs.new_id(planner.KIND, app.clock.wall())
     with cleared_after_error(name):
-        # The snapshot comes first: while the API is down, the record beside it names the control planes.
-        say("reading the snapshot")
+        # The snapshot comes first: while the API is down, its record lists the control plane nodes.
+        say("Verifying the snapshot")
         file = f"{STAGING}/{name}{records.DATA}"
         verified = _stage_locally(library, options.name, default_directory() / file)
         snapshot, record = verified.snapshot, verified.record
         everyone, api_answers = read_hosts(app, verified, options.dead, say)
         refuse_unfinished(app.reader, "etcd restore", everyone)
-        # Where all have a member or should have one, a host without one is an error.
+        # Every host that does not use an external etcd must have a member.
         hosts = {name: host for name, host in everyone.items() if not host.external}
 
-        # All that forbids the restore comes before the rehearsal, which takes longest.
+        # All checks come before the test restore, which takes longest.
         reader, names = app.reader, list(hosts)
         moved = {node: manifests_to_put_back(host) for node, host in everyone.items()}
         _check_servers(everyone)
@@ -125,12 +127,12 @@ def prepare(
             _refuse_path(reader, name, hosts, options.target)
         warnings = origin_warnings(everyone, verified, options.accept)
         if decryption.ACCEPT not in options.accept:
-            warnings += require_decryption(app, verified, everyone, say, rehearse=rehearse)
-        if rehearse:
-            say(f"rehearsing it on {names[0]}")
+            warnings += require_decryption(app, verified, everyone, say, drill=drill)
+        if drill:
+            say(f"Testing the snapshot on {names[0]}")
             drills.rehearse(app, default_directory() / file, snapshot, names[0], trailer=verified.trailer)
 
-        # Asked after the rehearsal: where an API server does not serve, the plan stops static pods in another way.
+        # Checked after the test restore: if an API server is down, the plan stops static pods differently.
         static = [name for name, host in everyone.items() if host.servers and SERVERS[0] not in host.units]
         serving = run_all(static, lambda node: parse_api(reader.ask(node, queries.API, "0"))[1] is not None)
         places, apart = app.machines.places(), not any(host.stacked for host in hosts.values())
@@ -165,21 +167,15 @@ def prepare(
         plan = planner.restore(
             planes, restored, comparison, revision=revision, source=source, hosts=around, moved=moved, version=version
         )
-        return PreparedPlan(name, plan, (*_warnings(options, source, snapshot, record, everyone), *warnings))
-
-
-def refuse_unknown(accept: Collection[str], acceptable: Sequence[str], command: str) -> None:
-    """Raise BadUsage for a value of --accept that the command does not have."""
-    if unknown := set(accept) - set(acceptable):
-        raise BadUsage(
-            f'invalid --accept "{min(unknown)}": must be {" or ".join(acceptable)}',
-            remedy=f"orchestrator etcd {command} --help",
+        summary = restore_summary(
+            plan, verified, cluster=app.cluster_label, accepted=options.accept, now=app.clock.wall()
         )
+        return PreparedPlan(name, plan, (*_warnings(options, source, snapshot, record, everyone), *warnings), summary)
 
 
 @contextlib.contextmanager
 def cleared_after_error(plan: str) -> Iterator[None]:
-    """Delete the files that are staged for a plan, if it cannot be made."""
+    """Delete a plan's staged files if the plan cannot be built."""
     try:
         yield
     except BaseException:
@@ -194,7 +190,7 @@ def clear(plan: str) -> None:
 
 
 def _revision_bump(hosts: Mapping[str, EtcdHost], snapshot: Snapshot, restored_before: int) -> int:
-    """Return what to add to the snapshot's revision, so that it is above all that clients have seen.
+    """Return what to add to the snapshot's revision, so that it exceeds any revision that clients have seen.
 
     A kubelet that watches from a higher revision gets no events, and so starts and stops no pods.
     """
@@ -212,7 +208,7 @@ def _highest_restored_revision(app: Connection) -> int:
 
 
 def _healthiest(hosts: Mapping[str, EtcdHost]) -> str:
-    """Return a node whose member serves, if possible one without the alarm CORRUPT; "" if there is none."""
+    """Return a node with a working member, preferably without a CORRUPT alarm; "" if there is none."""
     corrupt = {name: is_corrupt(host.status) for name, host in hosts.items() if host.status and serves(host.health)}
     return min(corrupt, key=lambda node: corrupt[node], default="")
 
@@ -233,7 +229,7 @@ def _stage_locally(library: Repository, name: str, target: Path) -> VerifiedSnap
 
 
 def _diff_arguments(verified: VerifiedSnapshot, library: Repository) -> tuple[str, ...]:
-    """Return the arguments by which `etcd diff` finds the snapshot; none for a file that it cannot read."""
+    """Return the arguments that `etcd diff` needs to find the snapshot; none if it cannot read the file."""
     if not verified.trailer:
         return ()
     # The snapshot of the previous state is in the local directory, which any --from replaces.
@@ -264,7 +260,11 @@ def _cluster_name(reader: ClusterReader, record: Record | None, in_snapshot: str
     return cluster_name(in_snapshot) if in_snapshot else "this cluster"
 
 
-# ---- what forbids a restore -------------------------------------------------------------------------------------
+# ---- safety checks ----------------------------------------------------------------------------------------------
+
+
+def _by_hand() -> str:
+    return f"restore by hand with `etcdutl snapshot restore`: {SO('help disaster-recovery')}"
 
 
 def _check_servers(hosts: Mapping[str, EtcdHost]) -> None:
@@ -272,28 +272,28 @@ def _check_servers(hosts: Mapping[str, EtcdHost]) -> None:
     for name, host in hosts.items():
         refuse_services(host)
         if host.loose:
-            raise Refused(f"{name}: {host.loose[0]} is neither a static pod nor a service of systemd", remedy=_BY_HAND)
+            raise Refused(f"{name}: {host.loose[0]} is neither a static pod nor a systemd service", remedy=_by_hand())
     if all(host.external for host in hosts.values()):
         servers = next(iter(hosts.values())).servers
-        raise Refused(f"no host of etcd was found ({servers})", remedy=f"{etcds.NAME_HOSTS}; or {_BY_HAND}")
+        raise Refused(f"no etcd host was found ({servers})", remedy=f"{etcds.NAME_HOSTS}\nor {_by_hand()}")
     if all(host.managed and not host.servers for host in hosts.values()):
         raise Refused(
-            f"no API server was found: {', '.join(hosts)} have only etcd, and API servers have to stop for a restore",
+            f"no API server was found on {', '.join(hosts)}, and a restore has to stop the API servers",
             remedy=f"for the control plane, {etcds.NAME_HOSTS}",
         )
 
 
 def _gone_members(reader: ClusterReader, hosts: Mapping[str, EtcdHost], options: RestoreOptions) -> Sequence[str]:
-    """Return the members that are gone for good. Refuse any other without a host: it would keep its old data."""
+    """Return the members that are permanently gone. Refuse if another has no known host: it would keep its old data."""
     if any(host.stacked for host in hosts.values()):
         return options.dead
     gone = members_without_host(reader, hosts)
-    # --dead may have the name of the member's host, which a host that is gone cannot tell.
+    # --skip-node may be the name of the member's host, and a host that is gone cannot report its member's name.
     unnamed = [name for name in gone if name not in options.dead]
     if len(gone) > len(options.dead):
         raise Refused(
-            f"the host of the member {unnamed[0]} ({gone[unnamed[0]]}) is unknown: it would keep its old data",
-            remedy=f"{etcds.NAME_HOSTS}; or, if it is gone for good: --dead {unnamed[0]}",
+            f"the host of etcd member {unnamed[0]} ({gone[unnamed[0]]}) is unknown, so it would keep its old data",
+            remedy=f"{etcds.NAME_HOSTS}\n{skip_hint(unnamed[0])}",
         )
     return list(gone)
 
@@ -302,47 +302,52 @@ def _check_hosts(hosts: Mapping[str, EtcdHost], snapshot: Snapshot) -> None:
     """Refuse if etcd on a host cannot be restored by this program."""
     for name, host in hosts.items():
         if not host.managed:
-            what = "and no unit of systemd starts it" if host.how else "there is none"
-            raise Refused(f"{name}: etcd is no static pod there ({what})", remedy=_BY_HAND)
+            what = "is neither a static pod nor a systemd service" if host.how else "was not found"
+            raise Refused(f"{name}: etcd {what}", remedy=_by_hand())
         if host.moved:
             raise Refused(host.moved, remedy=OLD_ADDRESS)
         if not host.data or not host.name or not host.peer_urls:
-            raise Refused(f"{name}: etcd's data directory or name is unknown", remedy=f"see {host.settings} on {name}")
+            raise Refused(
+                f"{name}: etcd's data directory or member name is unknown", remedy=f"check {host.settings} on {name}"
+            )
         if host.flags.get("wal-dir"):
-            raise Refused(f"{name}: etcd has a separate --wal-dir {host.flags['wal-dir']}", remedy="restore it by hand")
+            raise Refused(f"{name}: etcd has a separate --wal-dir {host.flags['wal-dir']}", remedy=_by_hand())
         if host.service and "etcdctl" not in host.tools:
             raise Refused(f"{name} has no etcdctl, which a restore needs", remedy=host.install("etcdctl"))
         storage, version = parse(snapshot.storage or "3.5.0"), host.program
         if storage and version and version.line < storage.line:
             raise Refused(
-                f"{name}: etcd {version} cannot read data of {snapshot.storage}",
-                remedy="upgrade the control planes first, or use an older snapshot",
+                f"{name}: etcd {version} cannot read a snapshot with storage version {snapshot.storage}",
+                remedy="upgrade the control plane first, or use an older snapshot",
             )
 
 
 def _refuse_path(reader: ClusterReader, plan: str, hosts: Mapping[str, EtcdHost], target: str) -> None:
-    """Refuse if a host cannot have the new data directory."""
+    """Refuse if a host cannot use the new data directory."""
     for name, host in hosts.items():
         if host.service:
             raise Refused(
-                f"{name}: etcd is a service, and a restore does not change {host.service.unit}",
-                remedy="leave --data-dir-mode out: the data are swapped then, and the old ones are kept",
+                f"{name}: etcd is a systemd service, and a restore does not change {host.service.unit}",
+                remedy="remove --data-dir-mode: the restore then swaps the data directory, and keeps the old one",
             )
         data, in_container = host.data, host.flags.get("data-dir", host.data)
         if in_container != data:
             raise Refused(
-                f"{name}: etcd's container has {data} at {in_container}: kubeadm made no such manifest",
-                remedy="leave --data-dir-mode out: the data are swapped then, and the manifest stays as it is",
+                f"{name}: etcd's container mounts {data} at {in_container}, unlike in kubeadm's manifest",
+                remedy="remove --data-dir-mode: the restore then swaps the data directory, and keeps the manifest",
             )
         nested = f"{target}/".startswith(f"{data}/") or f"{data}/".startswith(f"{target}/")
         if nested or "occupied" in sections(reader.ask(name, RESTORE, plan, data, target)):
-            why = f"its data are at {data}" if nested else "it exists already"
-            raise Refused(f"{name}: {target} cannot be the new directory: {why}", remedy=f"--data-dir {target}-2")
+            why = f"it overlaps the current one, {data}" if nested else "it already exists"
+            raise Refused(
+                f"{name}: {target} cannot be the new data directory: {why}",
+                remedy=f"choose another path, such as --data-dir {NEW_PATH if nested else target}-2",
+            )
     first = next(iter(hosts))
     if not reader.layout(first).kubectl:
         raise Refused(
             f"{first} has no kubectl, which the restore needs to write the new directory to kubeadm-config",
-            remedy=f"install kubectl on {first}, or leave --data-dir-mode out",
+            remedy=f"install kubectl on {first}, or remove --data-dir-mode",
         )
 
 
@@ -353,10 +358,11 @@ def _refuse_needless(hosts: Mapping[str, EtcdHost], gone: Sequence[str], options
     healthy = members - len(lost)
     if members >= 3 and quorum(members) <= healthy < members and ONE_MEMBER not in options.accept:
         raise Refused(
-            f"{healthy} of {members} members are healthy, a quorum: only {', '.join(lost)} "
-            f"{'is' if len(lost) == 1 else 'are'} lost, and a restore would take the whole cluster back",
-            remedy=f"orchestrator etcd replace-member {lost[0]}; or, if you want the state of the snapshot, "
-            "--accept one-member-lost",
+            f"etcd has quorum and needs no restore: {healthy} of {members} members are healthy, only {', '.join(lost)} "
+            f"{'is' if len(lost) == 1 else 'are'} lost",
+            remedy=f"replace the lost member instead: {SO('etcd replace-member', lost[0])}\n"
+            "or, to lose everything written since the snapshot, run:",
+            with_flags=[accept_flag(ONE_MEMBER)],
         )
 
 
@@ -366,15 +372,10 @@ def _refuse_needless(hosts: Mapping[str, EtcdHost], gone: Sequence[str], options
 def _warnings(
     options: RestoreOptions, source: str, snapshot: Snapshot, record: Record | None, hosts: Mapping[str, EtcdHost]
 ) -> list[str]:
-    taken = f" ({iso(record.at)})" if record else ""
-    warnings = [
-        f"the cluster goes back to revision {snapshot.revision}{taken}: everything written since is lost",
-        "the API will be down for about half a minute, on a busy machine longer; pods keep running",
-    ]
-    warnings += _version_warnings(record, hosts)
+    warnings = _version_warnings(record, hosts)
     warnings += [
         f"{node}: {manifest.component}.yaml is missing; the restore moves it back from {manifest.path}"
-        " (stop if that is an old copy)"
+        " (cancel if that is an old copy)"
         for node, host in hosts.items()
         for manifest in manifests_to_put_back(host)
     ]
@@ -385,21 +386,20 @@ def _warnings(
         if not candidates
     ]
     if not source:
-        warnings.append("no member answers: the present state cannot be saved as a snapshot; the old data are kept")
-    warnings += [f"{name} counts as gone for good: it must never come back with its old data" for name in options.dead]
-    warnings += [f"the snapshot has the alarm {alarm}; it is cleared" for alarm in snapshot.alarms]
+        warnings.append("no etcd member responds, so the current state cannot be backed up; the old data is kept")
+    warnings += [f"{name} is skipped: it must never come back with its old etcd data" for name in options.dead]
+    warnings += [f"the snapshot contains an alarm, which the restore clears: {alarm}" for alarm in snapshot.alarms]
     return warnings
 
 
 def _version_warnings(record: Record | None, hosts: Mapping[str, EtcdHost]) -> list[str]:
-    """Warn of objects that another minor version of the API server has stored, and this one may not read."""
+    """Warn if the snapshot is from another minor version, whose objects the API server may be unable to read."""
     old = parse(record.kubernetes) if record else None
     for name, host in hosts.items():
         new = host.kubernetes
         if old and new and old.line != new.line:
-            unknown = "any more" if old.line < new.line else "yet"
-            versions = f"the snapshot is of Kubernetes {old}, the API server of {name} is {new}"
-            return [f"{versions}: it cannot read objects in API versions that {new} does not know {unknown}"]
+            versions = f"the snapshot is from Kubernetes {old}, but {name} runs {new}"
+            return [f"{versions}: objects in API versions that {new} does not support will be unreadable"]
     return []
 
 
@@ -407,20 +407,6 @@ def _version_warnings(record: Record | None, hosts: Mapping[str, EtcdHost]) -> l
 
 
 def failed_early(run: str) -> bool:
-    """Whether a restore failed before etcd was started on the restored data, so that it can be undone at once."""
+    """Return whether a restore failed before etcd started on the restored data, so that it can be undone right away."""
     contents = journal.read(runs.directory(run))
     return contents.plan.kind == planner.KIND and not planner.begun(contents.plan, contents.previous)
-
-
-def cleanup_plan(app: Connection, name: str, kind: str, confirm: Callable[[str, Plan], Plan]) -> Plan:
-    """Return the plan that deletes the old data of a run, and use its cluster. Refuse a run that has not succeeded.
-
-    `kind` is the command that started it, and `confirm` makes the plan.
-    """
-    run = journal.read(runs.directory(runs.resolve(name)))
-    if run.plan.kind != kind:
-        raise BadUsage(f"{run.run} is no run of `etcd {kind}`", remedy="orchestrator runs")
-    if run.last == "released" or not run.ended:
-        raise Refused(f"{run.run} has not succeeded, so its old data are still needed", remedy="orchestrator runs")
-    app.use_cluster_of_run(run)
-    return confirm(run.run, run.plan)

@@ -1,4 +1,4 @@
-# Half of the old data cannot be put back. `gone` says so until all of them are deleted.
+# Partly deleted data cannot be put back. The file `$gone` marks that state until the deletion is complete.
 . ./steps/etcd_data.sh; . ./etcd/flush_moves.sh
 : > "$gone"; sync -d -- "$gone" "$(dirname -- "$gone")"
 if [ -n "$target" ] && [ -e "$kept" ]; then

@@ -1,4 +1,4 @@
-"""`etcd restore`."""
+"""`etcd restore` and `etcd cleanup`."""
 
 from orchestrator.features import Actions, Command, Feature, Run, Tools
 
@@ -27,22 +27,25 @@ def _actions(_: Tools) -> Actions:
 
 
 FEATURE = Feature(
-    commands=(Command("etcd restore", "Restore etcd from a snapshot", "etcd.restore.cli:restore"),),
+    commands=(
+        Command("etcd restore", "Restore etcd from a snapshot", "etcd.restore.cli:restore"),
+        Command("etcd cleanup", "Delete the old data that a restore kept", "etcd.restore.cli:cleanup"),
+    ),
     steps={
         "restore.collect": "collect moved manifests",
-        "restore.stage": "restore beside the live data",
+        "restore.stage": "prepare the restored data",
         "restore.stop": "stop",
-        "restore.swap": "put the restored data in place",
+        "restore.swap": "swap the data directory",
         "restore.start": "start",
-        "restore.quorum": "wait for all members",
-        "restore.kept": "look for the old data",
-        "restore.fetch": "fetch the old database",
-        "restore.raise": "raise the revision of the old data beside",
-        "restore.back": "put the old data in place",
+        "restore.quorum": "wait for all etcd members",
+        "restore.kept": "check the old data",
+        "restore.fetch": "download the old database",
+        "restore.raise": "raise the old data's revision",
+        "restore.back": "put the old data back",
         "restore.forget": "delete the old data",
-        "restore.datadir": "tell kubeadm where etcd's data are",
+        "restore.datadir": "update dataDir in kubeadm-config",
         "restore.version": "keep the running version in kubeadm-config",
-        "restore.compare": "compare",
+        "restore.compare": "compare with the previous state",
     },
     marked=frozenset({"restore.stop", "restore.start"}),
     actions=_actions,

@@ -25,6 +25,7 @@ from orchestrator.etcd.members import serves
 from orchestrator.etcd.offline import hosts_of_record
 from orchestrator.etcd.queries import ETCD_HOST
 from orchestrator.etcd.quorum import read_members
+from orchestrator.etcd.restore.origin import OTHER_CLUSTER
 from orchestrator.hosts.locate import destination_of, network_address
 from orchestrator.kube.model import Node
 from orchestrator.steps.static_pod_steps import SERVERS, ControlPlane
@@ -33,24 +34,24 @@ from orchestrator.steps.static_pod_steps import SERVERS, ControlPlane
 def read_hosts(
     app: Connection, verified: VerifiedSnapshot, dead: Sequence[str], say: Callable[[str], None]
 ) -> tuple[Mapping[str, EtcdHost], bool]:
-    """Return the hosts of API servers and of etcd that are left, and whether the API answers."""
+    """Return the remaining API server and etcd hosts, and whether the API responds."""
     record = verified.record
     try:
         cluster = Topology(app, app.read_only.nodes())
     except ApiError as err:
         cluster = _discover_offline(app, verified, err)
-        say(f"the API does not answer ({err}): control planes are those of {cluster.source}")
+        say(f"The API is down ({err}). Using the control plane nodes from {cluster.source}")
     api_answers = cluster.api_answers
     etcds.refuse_embedded(cluster.nodes)
-    # With the API, the hosts that are not nodes are asked for again below.
+    # With the API, hosts that are not nodes are looked up again below.
     planes = [node for node in cluster.nodes if node.control_plane] if api_answers else cluster.control_planes
     known = [node.name for node in planes]
     if api_answers:
-        with contextlib.suppress(ApiError):  # no other run can go on without the API either
+        with contextlib.suppress(ApiError):  # no other run can continue without the API either
             app.check_not_locked()
     names = [name for name in known if name not in dead]
     app.machines.add_nodes([node for node in planes if node.name in names])
-    say(f"asking {', '.join(names) or 'the hosts of the API servers and of etcd'}")
+    say(f"Checking {', '.join(names) or 'the API server and etcd hosts'}")
     hosts = run_all(names, lambda node: _read_host(app.reader, node))
     if (names or not known) and not any(host.stacked for host in hosts.values()):
         hosts, more = _add_service_hosts(cluster, hosts, dead)
@@ -59,7 +60,7 @@ def read_hosts(
     if api_answers:
         _refuse_unknown_dead(dead, known)
     if not hosts:
-        raise Refused("no control plane is left to restore on", remedy="rebuild one first, with its old name")
+        raise Refused("no control plane node is left to restore on", remedy="rebuild one on a new machine with --onto")
     if not api_answers:
         if record:
             _refuse_later_members(hosts, known, record, dead)
@@ -78,26 +79,31 @@ def _discover_offline(app: Connection, verified: VerifiedSnapshot, err: ApiError
         return cluster
     if match := match_node_path(verified.location):
         return replace(topology.only_named(app, err, [match["node"]]), source="the snapshot's location")
-    err.remedy += "\nif it is down, copy the file to a control plane node and restore from there: NODE:/PATH"
+    err.remedy += "\nif the API is down, copy the file to a control plane node, and restore NODE:/PATH"
     raise err
 
 
 def _add_service_hosts(
     cluster: Topology, labelled: dict[str, EtcdHost], dead: Sequence[str]
 ) -> tuple[dict[str, EtcdHost], Sequence[str]]:
-    """Add the hosts that no label names. Also return the names that --dead may have: of hosts, and of members."""
+    """Add the hosts without a control plane label. Also return the host and member names that --skip-node accepts."""
     hosts, unreached = etcds.add_service_hosts(cluster, labelled, {})
     if not hosts:
         raise etcds.no_control_plane(unreached)
     for name in (n for n in unreached if n not in dead):
-        remedy = f"orchestrator hosts check {name}; if it is gone for good: --dead {name}"
-        raise HostUnreachable(f"{name} could not be asked: {unreached[name]}", remedy=remedy)
+        remedy = f"test the connection: {SO('hosts check', name)}\n{skip_hint(name)}"
+        raise HostUnreachable(f"{name} is unreachable: {unreached[name]}", remedy=remedy)
     left = {name: host for name, host in hosts.items() if name not in dead}
     return left, (*hosts, *unreached, *members_without_host(cluster.app.reader, left))
 
 
+def skip_hint(name: str) -> str:
+    """Return how to restore without a host or member."""
+    return f"if {name} is permanently gone, add --skip-node {name}"
+
+
 def members_without_host(reader: ClusterReader, hosts: Mapping[str, EtcdHost]) -> dict[str, str]:
-    """Return name -> peer URL of the members on none of these hosts. Without a quorum, their settings tell."""
+    """Return name -> peer URL of the members on none of these hosts. Without quorum, read the hosts' settings."""
     serving = [name for name, host in hosts.items() if host.status and serves(host.health)]
     members = {member.label: member.peer_urls for member in read_members(reader, serving).members}
     members = members or {name: (url,) for host in hosts.values() for name, url in host.listed}
@@ -112,12 +118,12 @@ def _read_host(reader: ClusterReader, node: str) -> EtcdHost:
     except OtherMachine:
         raise
     except HostError as err:
-        err.remedy = f"{err.remedy}; if it is gone for good: --dead {node}"
+        err.remedy = f"{err.remedy}\n{skip_hint(node)}"
         raise
 
 
 def control_plane(host: EtcdHost, place: tuple[str, str], *, api_serves: bool, apart: bool) -> ControlPlane:
-    """Return what the plan needs of a host. Unless etcd is `apart` from kubeadm's static pods, a host has all."""
+    """Return what the plan needs to know about a host. Unless etcd runs `apart`, every host has all components."""
     servers: tuple[str, ...] = SERVERS
     if SERVERS[0] in host.units or (apart and not host.servers):
         servers = tuple(name for name in SERVERS if name in host.units)
@@ -128,7 +134,7 @@ def control_plane(host: EtcdHost, place: tuple[str, str], *, api_serves: bool, a
         host.name,
         next(iter(host.peer_urls), ""),
         host.data,
-        address or destination,  # a resume takes the places of steps that have an address
+        address or destination,  # `resume` finds hosts by the addresses in the steps
         provider,
         api_serves,
         components=("etcd", *servers) if host.how else servers,
@@ -139,13 +145,15 @@ def control_plane(host: EtcdHost, place: tuple[str, str], *, api_serves: bool, a
 def _refuse_unknown_dead(dead: Sequence[str], known: Sequence[str]) -> None:
     for name in dead:
         if name not in known:
-            raise BadUsage(f'invalid --dead "{name}": no such control plane', remedy=f"one of: {', '.join(known)}")
+            raise BadUsage(
+                f'invalid --skip-node "{name}": not a control plane node', remedy=f"use one of: {', '.join(known)}"
+            )
 
 
 def _refuse_later_members(
     hosts: Mapping[str, EtcdHost], known: Sequence[str], record: Record, dead: Sequence[str]
 ) -> None:
-    """Refuse if a member joined after the snapshot, and no API lists it: it would keep its old data."""
+    """Refuse if a member joined after the snapshot and the API cannot list it: it would keep its old data."""
     members = record.members
     names = {m.name for m in members} | {host.name for host in hosts.values()}
     urls = {url for m in members for url in m.peer_urls} | {url for host in hosts.values() for url in host.peer_urls}
@@ -159,9 +167,8 @@ def _refuse_later_members(
     for name, (node, url) in later.items():
         if name not in dead:
             raise Refused(
-                f"{node}: {hosts[node].settings} names the member {name} ({url}), which is not in the snapshot's "
-                "record: it would keep its old data",
-                remedy=f"use a snapshot that was taken after it joined; or, if it is gone for good: --dead {name}",
+                f"etcd member {name} ({url}) is listed in {hosts[node].settings} on {node}, but not in the snapshot's record, so it would keep its old data",
+                remedy=f"use a snapshot from after it joined\n{skip_hint(name)}",
             )
 
 
@@ -183,14 +190,13 @@ def _refuse_unknown_members(
     for name in others:
         if name not in dead:
             raise Refused(
-                f"the host of etcd member {name} is unknown while the API is down: it would keep its old data",
-                remedy=f"use a snapshot with a record: orchestrator etcd list; if {name} is permanently gone: "
-                f"--dead {name}",
+                f"the host of etcd member {name} is unknown while the API is down, so it would keep its old data",
+                remedy=f"use a snapshot with a record: {SO('etcd list')}\n{skip_hint(name)}",
             )
 
 
 def refuse_hosts_of_other_cluster(app: Connection, hosts: Mapping[str, EtcdHost]) -> None:
-    """Refuse hosts that do not belong to the kubeconfig's cluster. Without the API, the snapshot has chosen them."""
+    """Refuse hosts that do not belong to the kubeconfig's cluster. Without the API, they come from the snapshot."""
     if not app.session.authority:
         return
     # Behind a proxy, the kubeconfig has the proxy's CA. Then the saved node list shows that a host is the right one.
@@ -200,6 +206,7 @@ def refuse_hosts_of_other_cluster(app: Connection, hosts: Mapping[str, EtcdHost]
         is_saved = name in places and (name, places[name][0]) in saved
         if host.authority not in ("", app.session.authority) and not is_saved:
             raise Refused(
-                f"{name} would be restored, but its CA is not that of {app.session.server} in the kubeconfig",
-                remedy="check --context and the snapshot; if this is the right host, add --accept other-cluster",
+                f"{name} would be restored, but its CA differs from the kubeconfig's CA for {app.session.server}",
+                remedy="check --context and the snapshot. If this is the right host, run:",
+                with_flags=[accept_flag(OTHER_CLUSTER)],
             )

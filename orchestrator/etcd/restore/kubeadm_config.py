@@ -10,7 +10,7 @@ from orchestrator.decoding import decoder
 from orchestrator.errors import ApiError, ApiUnreachable
 from orchestrator.shell import script
 
-#: The ConfigMap `kubeadm-config` from the host's own API server. Takes no words.
+#: The ConfigMap `kubeadm-config` from the host's own API server. No arguments.
 KUBEADM_CONFIG = define("kubeadm-config", script(__file__, "read_kubeadm_config.sh"), 30.0)
 
 
@@ -32,11 +32,11 @@ def read_configuration(reader: ClusterReader, node: str) -> str | None:
 
 
 def require_configuration(reader: ClusterReader, node: str) -> str:
-    """Return the same. Raise ApiUnreachable if it cannot be read."""
+    """Return the ClusterConfiguration. Raise ApiUnreachable if it cannot be read."""
     configuration = read_configuration(reader, node)
     if configuration is None:
         raise ApiUnreachable(
-            f"cannot read the ConfigMap kubeadm-config, neither from here nor on {node}",
+            f"cannot read the kubeadm-config ConfigMap from this machine or from {node}",
             remedy=f"on {node}: kubectl --kubeconfig=/etc/kubernetes/admin.conf -n kube-system get cm kubeadm-config",
         )
     return configuration

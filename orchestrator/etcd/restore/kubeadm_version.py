@@ -1,4 +1,4 @@
-"""Keep the version in kubeadm's ClusterConfiguration, if the snapshot is from before an upgrade or a trial.
+"""Keep the running version in kubeadm's ClusterConfiguration, if the snapshot predates an upgrade or a trial.
 
 A restore does not change the binaries that run. With the snapshot's version in the ConfigMap `kubeadm-config`,
 `kubeadm upgrade node` and `kubeadm join --control-plane` would install that one.
@@ -34,7 +34,7 @@ class KubeadmVersionParams(HostParams, frozen=True, kw_only=True):
         return f"{self.version}, emulating {self.emulated}" if self.emulated else self.version
 
     def differs_from(self, configuration: str) -> bool:
-        """Whether a ClusterConfiguration has another version or trial. False if it has no version."""
+        """Return whether a ClusterConfiguration has a different version or trial. False if it has no version."""
         version = parse(str((load_configuration(configuration) or {}).get("kubernetesVersion", "")))
         trial = configured_trial(configuration)
         emulated = minor(trial.emulated) if trial else ""
@@ -49,16 +49,17 @@ def plan_version(
     running = _running_version(servers)
     if running is None or not running.differs_from(configuration):
         return None, []
-    warning = f"the control plane stays at {running}, but kube-proxy and CoreDNS go back to the snapshot's versions"
+    warning = f"the control plane stays at {running}, but kube-proxy and CoreDNS revert to the snapshot's versions"
     if reader.layout(servers[0].node).kubectl:
         return running, [warning]
-    return None, [f"{warning}; afterwards, set that version with: kubectl -n kube-system edit configmap kubeadm-config"]
+    edit = SK("-n kube-system edit configmap kubeadm-config")
+    return None, [f"{warning}; afterwards, set the running version with `{edit}`"]
 
 
 def _running_version(servers: Sequence[EtcdHost]) -> KubeadmVersionParams | None:
     """Return what the API servers run, if they all agree."""
     if len({(host.kubernetes, host.trial and host.trial.emulated) for host in servers}) != 1:
-        return None  # an upgrade is under way, and sets the version when it continues
+        return None  # an upgrade is in progress, and sets the version when it continues
     version, trial = servers[0].kubernetes, servers[0].trial
     if version is None:
         return None
@@ -77,7 +78,7 @@ class KeepKubeadmVersion:
         return {"stale": configuration is None or step.params.differs_from(configuration)}
 
     def decide(self, facts: Facts, step: Step[KubeadmVersionParams], previous: Past) -> Decision:
-        is_preview = not previous  # it has read the present data, not the restored
+        is_preview = not previous  # a preview reads the current data, not the restored data
         if facts["stale"] or is_preview:
             return Needed(f"set the version in kubeadm-config to {step.params}")
         return Done(f"kubeadm-config has {step.params}")

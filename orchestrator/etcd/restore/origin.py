@@ -22,20 +22,22 @@ _OLD_CA = (
 
 def refuse_other_cluster(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, dead: Collection[str]) -> None:
     """Refuse a snapshot of another cluster or another CA, by its members and its record."""
-    # Control planes may have been replaced since the snapshot: one common member, by name or peer URL, is enough.
-    # etcd's cluster id says nothing: each restore gives a new one.
+    # Control plane nodes may have been replaced since the snapshot: one common name or peer URL is enough.
+    # etcd's cluster ID does not help, because each restore creates a new one.
     snapshot, record = verified.snapshot, verified.record
-    remedy = f"orchestrator etcd list shows the cluster of each snapshot; or --accept {OTHER_CLUSTER}"
+    remedy = f"to see the cluster of each snapshot: {SO('etcd list')}\nto restore it anyway, run:"
+    override = [accept_flag(OTHER_CLUSTER)]
     for name, host in hosts.items():
         if record and host.authority and record.authority and host.authority != record.authority:
-            cas = f"its CA is {record.authority[:16]}…, that of {name} is {host.authority[:16]}…"
+            cas = f"its CA is {record.authority[:16]}…, but the CA on {name} is {host.authority[:16]}…"
             if not _shares_an_address(snapshot, hosts):
-                raise Refused(f"the snapshot is of another cluster: {cas}", remedy=remedy)
+                raise Refused(f"the snapshot belongs to a different cluster: {cas}", remedy=remedy, with_flags=override)
             raise Refused(
                 f"the snapshot is from before a CA replacement, or from another cluster at the same addresses:\n"
                 f"  {cas}\n  {_OLD_CA}",
-                remedy="use a snapshot from after the replacement: orchestrator etcd list\n"
-                f"or add --accept {OTHER_CLUSTER}, and afterwards run: orchestrator certificates replace-ca",
+                remedy=f"use a snapshot from after the replacement: {SO('etcd list')}\n"
+                f"or restore it as follows, and then run `{SO('certificates replace-ca')}`:",
+                with_flags=override,
             )
     members = [host for host in hosts.values() if host.how]
     names = {host.name for host in members} | set(dead)
@@ -43,7 +45,11 @@ def refuse_other_cluster(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapsh
     if snapshot.members and not shares_a_name and not _shares_an_address(snapshot, hosts):
         theirs = ", ".join(f"{m.name or m.id} ({', '.join(m.peer_urls)})" for m in snapshot.members)
         ours = ", ".join(f"{host.name} ({', '.join(host.peer_urls)})" for host in members)
-        raise Refused(f"the snapshot is of another cluster: its members are {theirs}, those here {ours}", remedy=remedy)
+        raise Refused(
+            f"the snapshot belongs to a different cluster\n  its members: {theirs}\n  this cluster: {ours}",
+            remedy=remedy,
+            with_flags=override,
+        )
 
 
 def _shares_an_address(snapshot: Snapshot, hosts: Mapping[str, EtcdHost]) -> bool:
@@ -52,22 +58,22 @@ def _shares_an_address(snapshot: Snapshot, hosts: Mapping[str, EtcdHost]) -> boo
 
 
 def origin_warnings(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, accept: Collection[str]) -> list[str]:
-    """Return what is in doubt about a snapshot that was not refused."""
+    """Return warnings about the origin of a snapshot that was not refused."""
     warnings = []
     if verified.record is None:
-        warnings.append(f"the file has no record next to it: {_evidence(verified.snapshot, hosts, accept)}")
+        warnings.append(f"the file has no record (.json) next to it: {_evidence(verified.snapshot, hosts, accept)}")
     current = {host.authority for host in hosts.values() if host.authority}
     recorded = verified.record.authority if verified.record else _published_ca(verified)
     if current and recorded and recorded not in current:
         warnings.append(
-            f"the snapshot has another CA than the hosts. If it is from before a CA replacement, {_OLD_CA}. "
-            "To repair that, run afterwards: orchestrator certificates replace-ca"
+            f"the snapshot has a different CA than the hosts. If it predates a CA replacement, {_OLD_CA}. "
+            f"To fix that, run afterwards: {SO('certificates replace-ca')}"
         )
     return warnings
 
 
 def _evidence(snapshot: Snapshot, hosts: Mapping[str, EtcdHost], accept: Collection[str]) -> str:
-    """Say what shows that a snapshot without a record belongs to this cluster. Many clusters have a member cp-1."""
+    """Describe the evidence that a snapshot without a record belongs to this cluster. Names alone prove little."""
     if not snapshot.members or OTHER_CLUSTER in accept:
         return "it may belong to any cluster"
     if _shares_an_address(snapshot, hosts):
@@ -76,8 +82,8 @@ def _evidence(snapshot: Snapshot, hosts: Mapping[str, EtcdHost], accept: Collect
 
 
 def _published_ca(verified: VerifiedSnapshot) -> str:
-    """Return the SHA-256 of the CA that the snapshot has for pods; "" if it is unreadable."""
-    # Source: kubeadm gives the controller manager ca.crt as --root-ca-file. Others may give it a bundle, so a
-    # difference is no reason to refuse.
+    """Return the SHA-256 of the CA that the snapshot publishes to pods; "" if it is unreadable."""
+    # Source: kubeadm passes ca.crt to the controller manager as --root-ca-file. Other installers may pass a bundle, so
+    # a difference is not a reason to refuse.
     pem = config_map(verified.path, "kube-system/kube-root-ca.crt", trailer=verified.trailer).get("ca.crt", "")
     return hashlib.sha256(pem.encode()).hexdigest() if pem else ""

@@ -1,23 +1,23 @@
-"""The report after a restore, as text and as JSON: what was lost, what came back, what is wrong."""
+"""The report after a restore, as text and as JSON: what changed, what needs attention, and what to do next."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from orchestrator import text as words
 from orchestrator.etcd.backup.snapshot.diff import RestoreDiff
 from orchestrator.etcd.restore.checks import RestoreFinding
 from orchestrator.etcd.restore.schema import OldDataShape, RestoreGroupShape, RestoreReportShape
 from orchestrator.output.bodies import build
-from orchestrator.output.text import bullets, columns, wrapped
+from orchestrator.output.text import bullets, columns, count, wrapped
 
 #: Headings of the three lists of objects.
 HEADS = {
-    "lost": "DELETED by the restore",
-    "back": "BACK: they had been deleted since the snapshot",
-    "different": "CHANGED back to the state of the snapshot",
+    "lost": "DELETED (created after the snapshot)",
+    "back": "RECREATED (deleted after the snapshot)",
+    "different": "REVERTED (changed after the snapshot)",
 }
-#: How many lines a list has, and how many names a line.
+#: The most rows in a list, and the most names in a row.
 MOST, NAMES = 20, 3
 
 
@@ -41,48 +41,60 @@ def report(
         diff=diff,
         findings=tuple(findings),
         old_data=tuple(old_data),
-        confirm=f"orchestrator etcd restore --confirm {run}",
-        release=f"orchestrator release {run}",
+        confirm=str(SO("etcd cleanup", run)),
+        release=str(SO("undo", run)),
     )
 
 
-def text(report: RestoreReportShape) -> str:
-    """Format the report for people, the losses first."""
-    lines = _changes(report)
-    if report.findings:
-        lines += ["", "ATTENTION"]
-        for finding in report.findings:
-            lines += [*bullets([finding.text]), *wrapped(f"    {finding.remedy}", 4)]
-    else:
-        lines += ["", "Nodes, pods and their controllers are back."]
-    rows = [
-        (old.node, old.path or old.why or "none", f"{old.size_bytes / 1e6:.1f} MB" if old.size_bytes else "-")
-        for old in report.old_data
-    ]
-    lines += ["", "OLD DATA", *(f"  {line}" for line in columns(("NODE", "WHERE", "SIZE"), rows))]
-    if any(old.path for old in report.old_data):
-        lines += [f"Delete it: {report.confirm}", f"Undo the restore: {report.release}"]
-    return "\n".join(lines)
+def text(report: RestoreReportShape, *, took_s: float | None = None) -> str:
+    """Format the report for people. The result comes last, so that it stays on the screen."""
+    paragraphs = [*_changes(report), _findings(report), _result(report, took_s)]
+    return "\n\n".join("\n".join(lines) for lines in paragraphs if lines)
 
 
-def _changes(report: RestoreReportShape) -> list[str]:
+def _changes(report: RestoreReportShape) -> Iterator[list[str]]:
+    """Yield the paragraphs about the objects that the restore changed."""
     if report.unknown:
-        known = f" (snapshot {report.before})" if report.before else ""
-        return wrapped(f"What was lost is unknown{known}: {report.unknown}.", 2)
-    lines = [f"The state before the restore is saved: {report.before}, revision {report.before_revision}."]
+        yield wrapped(f"Cannot list what the restore changed: {report.unknown}.", 2)
+        return
     for fate, head in HEADS.items():
         groups = [group for group in report.groups if group.fate == fate]
-        if not groups:
-            continue
         rows = [
             (group.kind, group.namespace or "-", str(group.objects), words.names(group.names, NAMES, group.objects))
             for group in groups[:MOST]
         ]
-        lines += ["", head, *(f"  {line}" for line in columns(("KIND", "NAMESPACE", "OBJECTS", "NAMES"), rows))]
-        lines += [f"  ... and {len(groups) - MOST} more kinds and namespaces"] if len(groups) > MOST else []
-    if not report.groups:
-        lines += ["Nothing was lost, and nothing came back, except for routine changes."]
-    routine = f"not shown: {report.routine} routine changes (leases, events, status of kubelets)"
-    all_of_it = f"show all: {report.diff} --all"
-    more = [line for line, said in ((routine, report.routine), (all_of_it, report.diff)) if said]
-    return [*lines, "", *more] if more else lines
+        more = [f"... and {len(groups) - MOST} more rows"] if len(groups) > MOST else []
+        if rows:
+            yield [head, *columns(("KIND", "NAMESPACE", "COUNT", "NAMES"), rows), *more]
+    lines = [] if report.groups else ["The restore changed no objects, apart from routine updates."]
+    if report.routine:
+        lines.append(f"Not shown: {count(report.routine, 'routine update')} (Leases, Events, node and pod status).")
+    if report.diff:
+        lines.append(f"All changes: {report.diff} --all")
+    yield lines
+
+
+def _findings(report: RestoreReportShape) -> list[str]:
+    lines = ["ATTENTION"] if report.findings else []
+    for finding in report.findings:
+        lines += [*bullets([finding.text]), *wrapped(f"    hint: {finding.remedy}", 6)]
+    return lines
+
+
+def _result(report: RestoreReportShape, took_s: float | None) -> list[str]:
+    took = "" if took_s is None else f" in {words.elapsed(took_s)}"
+    problems = f"See the {count(len(report.findings), 'problem')} under ATTENTION."
+    lines = [f"Restored {report.snapshot or 'etcd'}{took}.", problems if report.findings else "Nodes and pods are healthy."]
+    if report.before:
+        lines.append(f"Backup of the previous state: {report.before}")
+    kept: dict[str, list[str]] = {}
+    for old in report.old_data:
+        if old.path:
+            kept.setdefault(old.path, []).append(f"{old.node} ({words.size(old.size_bytes or 0)})")
+        elif old.why:
+            lines.append(f"Cannot check the old data on {old.node}: {old.why}")
+    for path, nodes in kept.items():
+        lines += [f"Old data: {path}", f"  on {', '.join(nodes)}"]
+    if kept:
+        lines += [f"To undo the restore: {report.release}", f"To delete the old data: {report.confirm}"]
+    return lines

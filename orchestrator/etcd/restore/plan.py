@@ -1,4 +1,4 @@
-"""Plans that restore etcd on all control planes, undo that, and delete the old data."""
+"""Plans that restore etcd on all control plane nodes, undo the restore, and delete the old data."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from orchestrator.steps.hooks import TidyParams
 from orchestrator.steps.static_pod_steps import SERVERS, ControlPlane, HostParams, StartParams, StopParams
 
 KIND = "restore"
-#: Seconds to send a large snapshot over a slow line, and restore it.
+#: Seconds to send a large snapshot over a slow link, and restore it.
 STAGE_S = 3600.0
 STOP_S = 180.0
 SWAP_S = 600.0
@@ -29,8 +29,8 @@ QUORUM_S = 600.0
 GATE_S = 600.0
 FILE_S = 120.0
 #: Added to a revision if the last one that clients have seen is unknown. Source: etcd's documentation, "Disaster
-#: recovery": it covers a week at 1,500 writes a second. Also added to old data that are put back: the restored data
-#: began at most a million above them.
+#: recovery": it covers a week at 1,500 writes a second. Also added to old data that is put back, because the
+#: restored data started at most a million above it.
 RAISED = 1_000_000_000
 
 
@@ -45,11 +45,11 @@ def restore(
     moved: Mapping[str, Sequence[MovedManifest]] | None = None,
     version: KubeadmVersionParams | None = None,
 ) -> Plan:
-    """Restore a snapshot. All control planes finish a line before the next begins.
+    """Build the plan of a restore. All control plane nodes finish a step before the next one begins.
 
-    `revision` is what members have to reach afterwards. `source` is a node with a healthy member, whose state is saved
-    first; "" if there is none. `hosts` are for the record of that snapshot. `moved` lists, by node, the manifests
-    that were moved away by hand. `version` is what the control plane runs, if the snapshot has another one.
+    `revision` is what the members must reach afterwards. `source` is a node with a healthy member, whose state is saved
+    first; "" if there is none. `hosts` go into that snapshot's record. `moved` lists, by node, the manifests that were
+    moved away by hand. `version` is what the control plane runs, if the snapshot has a different version.
     """
     # Source: etcd's documentation, "Disaster recovery": every member is restored from the same file, and all start as a
     # new cluster. Kubernetes' documentation, "Restoring an etcd cluster": API servers stop before, and start
@@ -63,11 +63,11 @@ def restore(
         build.add(source, before, STAGE_S)
     # Before every other change: an undo starts all components, and needs their manifests.
     build.collect_manifests(moved or {})
-    build.on_members(restored, STAGE_S)  # `etcdutl snapshot restore` beside the live data, while etcd still serves
+    build.on_members(restored, STAGE_S)  # `etcdutl snapshot restore` next to the live data, while etcd is still up
     build.stop_all()  # API servers and their clients, then etcd
     build.on_members(lambda plane: steps.SwapParams(stopped=build.latest(plane.name, StopParams)), SWAP_S)
     build.start_all(revision)  # etcd, API servers, their clients
-    # Somebody may have moved the data before, without kubeadm: its next upgrade would start etcd on others.
+    # If the data was moved without updating kubeadm-config, the next upgrade would start etcd on the wrong directory.
     if len(places) == 1 and places != {DATA} and not any(plane.units for plane in planes):
         build.on_first(steps.DataDirParams(path=places.pop()), FILE_S)
     if version:
@@ -78,7 +78,7 @@ def restore(
 
 
 class ControlPlaneBuilder(PlanBuilder):
-    """Builds waves in which every control plane takes the same step."""
+    """Builds waves in which every control plane node performs the same step."""
 
     def __init__(self, plan: str, planes: Sequence[ControlPlane], *, target: str = "", of_run: str = "") -> None:
         super().__init__(plan=plan, target=target, of_run=of_run)
@@ -96,8 +96,8 @@ class ControlPlaneBuilder(PlanBuilder):
             self.wave(*lanes)
 
     def stop_all(self, *, back: bool = False) -> None:
-        """Stop what writes to etcd, then etcd. With `back`, only where there are old data to put back."""
-        # A host without a member has no old data that could tell.
+        """Stop etcd's clients, then etcd. With `back`, only on hosts that have old data to put back."""
+        # A host without a member has no old data to decide by.
         self._on_hosts_of(
             SERVERS, lambda p, names: StopParams(names=names, back=back and p.name in self.members), STOP_S
         )
@@ -133,7 +133,7 @@ class ControlPlaneBuilder(PlanBuilder):
         self.add(self.members[0], params, timeout_s)
 
     def step(self, node: str, params: P, timeout_s: float | None, mark: str = "") -> Step[P]:
-        """Make a step, with what its parameters say about the control plane."""
+        """Create a step, and fill in the parameters that describe its control plane node."""
         if isinstance(params, HostParams):
             plane = self._planes[node]
             own: dict[str, Any] = {
@@ -156,12 +156,12 @@ def _components_mark(params: Params) -> str:
 
 
 def gate(names: Iterable[str], *checks: str) -> GateParams:
-    """Return a health gate for these control planes, without a baseline or a version."""
+    """Return a health check for these control plane nodes, without a baseline or a version."""
     return GateParams(checks=checks, version="", control_planes=tuple(names), lasts_s=0.0, noted="")
 
 
 def last_gates(servers: Sequence[str], members: Sequence[str]) -> tuple[GateParams, ...]:
-    """Return the gates for these hosts of API servers and of etcd: one if they are the same hosts."""
+    """Return the health checks for these API server and etcd hosts: a single one if they are the same hosts."""
     if set(servers) == set(members):
         return (gate(members, "api", "etcd"),)
     return (gate(servers, "api"), gate(members, "etcd"))
@@ -173,25 +173,25 @@ def initial_cluster(planes: Iterable[ControlPlane]) -> str:
 
 
 def begun(plan: Plan, previous: Past) -> bool:
-    """Whether etcd was started on restored data. Until then a failed restore is undone at once."""
+    """Return whether etcd was started on the restored data. Until then, a failed restore is undone automatically."""
     return any(step.id in previous for step in plan.steps_of(StartParams) if "etcd" in step.params.names)
 
 
 def undo(run: str, plan: Plan, previous: Past) -> Plan:
-    """Put the old data back, and start everything on them."""
+    """Put the old data back, and start the control plane on it."""
     if not any(s.id in previous for s in plan.steps() if s.action.startswith("restore.")):
         return Plan("release", f"release {run}", ())
     planes, first = _restored(plan)
     build = ControlPlaneBuilder(first.plan, planes, target=first.target, of_run=run)
     source = next((s.node for s in plan.steps_of(SnapshotParams)), "")
     served = begun(plan, previous)
-    # If no member answered before the restore, the old data may be damaged: they get no copy with a higher revision.
+    # If no member responded before the restore, the old data may be damaged, so its revision is not raised.
     raised = served and source in {plane.name for plane in planes}
 
     if served:  # until then nobody could delete the old data
         build.on_members(steps.KeptParams(snapshot=bool(source)), FILE_S)
-    if raised:  # above what clients have seen since, while the restored data serve
-        # All copies come from one database: databases of several members would not make one cluster.
+    if raised:  # above any revision that clients have seen since; prepared while the restored cluster is still up
+        # All copies come from one database: the databases of several members would not form one cluster.
         file = f"{first.file.rpartition('/')[0]}/{first.plan}.old.db"
         build.add(source, steps.FetchOldDataParams(file=file), STAGE_S)
         # If the last revision was unknown, the restored data began that far above their snapshot.
@@ -207,14 +207,14 @@ def undo(run: str, plan: Plan, previous: Past) -> Plan:
         SWAP_S,
     )
     build.start_all(0)
-    if first.target:  # the old data have the old path, unless they are older than a change of it
+    if first.target:  # kubeadm-config in the old data has the old path, unless the path was changed later
         build.on_first(steps.DataDirParams(path=first.data), FILE_S)
     build.clean_up()
     return build.plan("release", f"release {run}")
 
 
 def confirm(run: str, plan: Plan) -> Plan:
-    """Delete the old data, once an operator says that the restored ones are good."""
+    """Delete the old data, once the operator is satisfied with the restore."""
     planes, first = _restored(plan)
     build = ControlPlaneBuilder(first.plan, planes, target=first.target)
     build.on_members(steps.ForgetParams(), SWAP_S)
@@ -222,7 +222,7 @@ def confirm(run: str, plan: Plan) -> Plan:
 
 
 def _restored(plan: Plan) -> tuple[list[ControlPlane], steps.StageParams]:
-    """Return the control planes of a restore, and how the first of them was restored."""
+    """Return the control plane nodes of a restore, and how the first of them was restored."""
     stages = {step.node: step.params for step in plan.steps_of(steps.StageParams)}
     stops = list(plan.steps_of(StopParams))
     planes = []

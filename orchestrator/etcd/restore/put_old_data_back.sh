@@ -1,11 +1,11 @@
-# $1 whether the old data have a copy with a raised revision, which is used: yes or no; $2 whether etcd ran on the
-# restored data: yes or no
-# If the raised copy takes the place, the old data as they were stay beside it. Each move is recognised by what it
-# leaves: the copy is there until it is in place. Data that an etcd has run on are kept, whoever started it. Data that
-# are only a copy of the snapshot become the staged copy again, and are deleted.
+# $1 whether to use the copy of the old data with a raised revision: yes or no; $2 whether etcd ran on the restored
+# data: yes or no
+# If the raised copy is used, the unchanged old data stays next to it. Each move is recognized by what it leaves behind:
+# the copy exists until it is in place. Data that etcd has run on is kept, whoever started etcd. Data that is only a copy
+# of the snapshot becomes the staged copy again, and is deleted.
 . ./steps/etcd_data.sh; . ./etcd/flush_moves.sh
 raised=$1 served=$2
-# Where the data were not swapped yet, only the restored copy is deleted.
+# If the data was not swapped yet, only the restored copy is deleted.
 if [ -e "$kept" ] || [ -e "$before" ]; then none etcd kube-apiserver; fi
 if [ "$served" = no ] && [ -e "$stamp" ] && [ -z "$(find "${target:-$data}/member" -newer "$stamp" 2> /dev/null)" ]
 then out=$stage; else out=$after; fi

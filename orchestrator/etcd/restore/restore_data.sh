@@ -1,6 +1,6 @@
 # $1 `restore` for a snapshot, or `raise` for the old data with a higher revision; $2 the file; $3 … as restore_snapshot.sh
-# The data are restored beside the live ones while etcd serves, so that only the swap takes time. The program is etcd's
-# own, and is kept: while no etcd runs there is none to copy it from.
+# The data is restored next to the live data while etcd is up, so that only the swap causes downtime. etcd's own tool is
+# used, and is kept: while etcd is stopped, there is no process to copy it from.
 . ./steps/etcd_data.sh; . ./etcd/member_tools.sh; . ./etcd/restore_snapshot.sh
 purpose=$1 snapshot=$2
 if [ "$purpose" = raise ]; then stage=$back target=; fi
@@ -12,10 +12,10 @@ if [ ! -x "$program" ]; then
   require_restore_tool
   cp -- "$restore_tool" "$program.part"; mv -- "$program.part" "$program"
 fi
-if static_among etcd; then [ -d "$data" ] || { echo "there is no $data" >&2; exit 7; }; else make_parent; fi
+if static_among etcd; then [ -d "$data" ] || { echo "$data does not exist" >&2; exit 7; }; else make_parent; fi
 if [ -n "$target" ]; then
-  pointed "$(manifest_of etcd)" > /dev/null || { echo "etcd.yaml does not name $data where kubeadm does" >&2; exit 8; }
-  [ ! -e "$target" ] || { echo "there is something at $target already" >&2; exit 9; }
+  pointed "$(manifest_of etcd)" > /dev/null || { echo "etcd.yaml does not use $data as kubeadm does" >&2; exit 8; }
+  [ ! -e "$target" ] || { echo "$target already exists" >&2; exit 9; }
   mkdir -p -- "$(dirname -- "$target")"
 fi
 shift

@@ -21,35 +21,35 @@ class RestoreFindingShape(Shape):
     #: `NoLeader`, `NodeDead`, `NodeBack`, `NodeSilent`, `NodeNotReady`, `NodeUnknown`, `VolumesBack`, `VolumesLost`,
     #: `PodsOfUnknownNodes`, `NotBack`, `PodsNotReady` or `ApiUnread`: [disaster-recovery.md](disaster-recovery.md).
     check: str
-    text: str  # What was seen.
+    text: str  # What is wrong.
     remedy: str  # What to do, or what happens automatically.
 
 
 class OldDataShape(Shape):
-    """The etcd data from before a restore, on one control plane."""
+    """The etcd data from before a restore, on one control plane node."""
 
-    node: str  # The control plane.
+    node: str  # The control plane node.
     path: str | None  # The directory. Null if there is none, or if it is not known.
     size_bytes: int | None  # The size of the directory.
-    why: str  # Why this is not known, else empty.
+    why: str  # Why the directory could not be checked. Empty if it was checked.
 
 
 class RestoreReportShape(Shape):
-    """What a restore changed, and what to do now."""
+    """What a restore changed, and what to do next."""
 
     snapshot: str  # The restored snapshot, or the name of the file.
-    before: str | None  # The snapshot of the state before the restore. Null without one.
+    before: str | None  # The snapshot that was taken just before the restore. Null if there is none.
     before_revision: int | None  # The etcd revision of the snapshot in `before`.
-    unknown: str  # Why the state before is not known, or was not compared. Empty if it was compared.
-    lost: int  # The number of objects that only the state before had.
-    back: int  # The number of objects that only the restored state has.
-    different: int  # The number of objects that differ between the two.
-    #: The number of differences that always occur, and are in no group: leases, events, and what kubelets report about
+    unknown: str  # Why the previous state could not be compared. Empty if it was compared.
+    lost: int  # The number of objects that the restore deleted.
+    back: int  # The number of objects that the restore recreated.
+    different: int  # The number of objects that the restore reverted.
+    #: The number of routine updates, which are not in any group: Leases, Events, and the status that kubelets report for
     #: nodes and pods.
     routine: int
     groups: list[RestoreGroupShape]  # The other differences, by `fate`, kind and namespace.
     diff: str  # The command that shows all differences. Empty if there is none.
-    findings: list[RestoreFindingShape]  # Problems, and what you have to know.
+    findings: list[RestoreFindingShape]  # Problems that need attention.
     old_data: list[OldDataShape]  # Where the old data is kept.
     confirm: str  # The command that deletes the old data.
-    release: str  # The command that returns the cluster to the old data.
+    release: str  # The command that undoes the restore.

@@ -1,4 +1,4 @@
-"""Steps that restore a snapshot on every control plane: stage, swap, compare, delete the old data; and that undo it."""
+"""Steps that restore a snapshot on every control plane node, undo the restore, and delete the old data."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class CollectManifests(HostStep):
     def decide(self, facts: Facts, step: Step[CollectManifestsParams], previous: Past) -> Decision:
         known = (*facts["manifests"], *facts["aside"])
         paths = [path for component, _, path in step.params.manifests if component not in known]
-        return Needed(f"take {', '.join(paths)}") if paths else Done("no manifest is missing")
+        return Needed(f"move {', '.join(paths)} back") if paths else Done("no manifest is missing")
 
     def words(self, step: Step[CollectManifestsParams], facts: Facts) -> Sequence[str]:
         return [word for manifest in step.params.manifests for word in manifest]
@@ -74,21 +74,21 @@ class StageParams(RestoredMemberParams, frozen=True, kw_only=True):
 
 
 class StageData(HostStep):
-    """Restore the snapshot beside the live data, which stay as they are."""
+    """Restore the snapshot next to the live data, without touching it."""
 
     params = StageParams
 
     def decide(self, facts: Facts, step: Step[StageParams], previous: Past) -> Decision:
         if facts["staged"] or (facts["before"] and facts["member"]):
-            return Done("restored beside the live data")
-        return Needed(f"restore the snapshot beside {step.params.data}")
+            return Done("the restored data is ready")
+        return Needed(f"restore the snapshot next to {step.params.data}")
 
     def apply(self, writer: ClusterWriter, step: Step[StageParams], facts: Facts, run: StepContext) -> None:
         _restore_data(self, writer, step, run, "restore")
 
 
 class RaiseParams(StageParams, frozen=True):
-    """As `StageParams`, of the old database."""
+    """Like `StageParams`, for the old database."""
 
     ACTION = "restore.raise"
     CONFIRMED = False
@@ -97,22 +97,22 @@ class RaiseParams(StageParams, frozen=True):
 class RaiseRevision(HostStep):
     """Copy the old data, with a revision above any that a client has seen."""
 
-    # A client that watches from a revision that does not exist yet gets nothing until it does: with the old revision,
-    # kubelets and controllers would start and stop nothing. Seen on kubelets of 1.36 after a release.
+    # A client that watches from a future revision gets no events until etcd reaches it. With the old revision, kubelets
+    # and controllers would start and stop nothing. Seen with kubelet 1.36 after an undo.
 
     params = RaiseParams
 
     def decide(self, facts: Facts, step: Step[RaiseParams], previous: Past) -> Decision:
         if facts["raised"] or not facts["before"]:
-            return Done("the copy is there" if facts["raised"] else "there are no old data")
-        return Needed(f"copy the old data with a higher revision, beside {step.params.data}")
+            return Done("the copy exists" if facts["raised"] else "there is no old data")
+        return Needed(f"copy the old data with a higher revision, next to {step.params.data}")
 
     def apply(self, writer: ClusterWriter, step: Step[RaiseParams], facts: Facts, run: StepContext) -> None:
         _restore_data(self, writer, step, run, "raise")
 
 
 def _restore_data(action: HostStep, writer: ClusterWriter, step: Step[Any], run: StepContext, purpose: str) -> None:
-    """Send the snapshot to the host, and restore it beside the live data. `purpose` is an argument of the script."""
+    """Send the snapshot to the host, and restore it next to the live data. `purpose` is passed to the script."""
     run.guard()
     p: StageParams = step.params
     path = writer.local_file(p.file)
@@ -133,15 +133,15 @@ class SwapParams(HostParams, frozen=True):
 
 
 class SwapData(HostStep):
-    """Put the restored data in place of the old ones, which stay beside them."""
+    """Replace the old data with the restored data, and keep the old data next to it."""
 
     params = SwapParams
     shell = script(__file__, "swap_data.sh")
 
     def decide(self, facts: Facts, step: Step[SwapParams], previous: Past) -> Decision:
         if facts["before"] and not facts["staged"] and facts["member"] and facts["pointed"]:
-            return Done(f"in place; the old data ({size(facts['before_bytes'])}) are beside")
-        why = "put the restored data in place of the old ones"
+            return Done(f"swapped; the old data ({size(facts['before_bytes'])}) is kept")
+        why = "replace the old data with the restored data"
         return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stopped=step.params.stopped)
 
 
@@ -151,16 +151,16 @@ class ForgetParams(HostParams, frozen=True):
 
 
 class ForgetOldData(HostStep):
-    """Delete the old data, after an operator has confirmed the restore."""
+    """Delete the old data, for `etcd cleanup`."""
 
     params = ForgetParams
     shell = script(__file__, "delete_old_data.sh")
 
     def decide(self, facts: Facts, step: Step[ForgetParams], previous: Past) -> Decision:
         if not facts["before"] and not facts["forgotten"]:
-            return Done("there are no old data")
+            return Done("there is no old data")
         if "etcd" not in facts["processes"] or not facts["pointed"]:
-            return Blocked(f"{step.node}: etcd does not run on the restored data", "orchestrator etcd status")
+            return Blocked(f"{step.node}: etcd is not running on the restored data", str(SO("etcd status")))
         return Needed(f"delete the old data ({size(facts['before_bytes'])})")
 
 
@@ -174,7 +174,7 @@ class QuorumParams(Params, frozen=True):
 
 
 class WaitForQuorum:
-    """Wait until every member answers, all have the same keys, and no alarm is raised."""
+    """Wait until every member responds, all have the same keys, and no alarm is active."""
 
     params: type[Params] = QuorumParams
 
@@ -187,12 +187,12 @@ class WaitForQuorum:
             # Alarms are in the snapshot, so the restored members have them.
             wrong = [t for t in find_problems(facts) if not serves(t)]
             if len(facts.statuses) < len(nodes):
-                wrong.append(f"{len(facts.statuses)} of {len(nodes)} members answer")
+                wrong.append(f"{len(facts.statuses)} of {len(nodes)} members respond")
             if wrong:
                 wrong = [*_crashes_of_etcd(reader, nodes), *wrong]
             revisions = [s.revision for s in facts.statuses]
             if not wrong and min(revisions) < step.params.revision:
-                wrong.append(f"revision {min(revisions)}, wanted {step.params.revision}")
+                wrong.append(f"revision is {min(revisions)}, expected {step.params.revision}")
             if not wrong:
                 known = {node: parse_hash(reader.ask(node, ETCD_HASH, str(min(revisions)))) for node in nodes}
                 if silent := [node for node in nodes if known[node] is None]:
@@ -206,7 +206,7 @@ class WaitForQuorum:
 
     def decide(self, facts: Facts, step: Step[QuorumParams], previous: Past) -> Decision:
         if not previous:
-            return Needed("waits until every member answers, with the same keys")
+            return Needed("until every member responds and has the same keys")
         if facts["wrong"]:
             return Needed("; ".join(facts["wrong"][:3]))
         return (
@@ -214,13 +214,13 @@ class WaitForQuorum:
         )
 
     def apply(self, writer: ClusterWriter, step: Step[QuorumParams], facts: Facts, run: StepContext) -> None:
-        # Alarms came with the snapshot. Everything else passes by itself.
+        # Alarms came with the snapshot. Everything else resolves itself.
         returns_at_once = facts["share"] >= FULL and all(alarm.startswith(NOSPACE) for alarm in facts["alarms"])
         if not facts["wrong"] and facts["alarms"] and not returns_at_once:
             run.guard()
             host = writer.host(step.node)
             done = host.run(["sh", "-c", ETCDCTL, "sh", "5s", "alarm", "disarm"], timeout_s=30.0)
-            check_result(host, done, remedy=f"see etcd's log on {step.node}")
+            check_result(host, done, remedy=f"check etcd's log on {step.node}")
         for node in step.params.members:
             writer.host(node)
 
@@ -234,7 +234,7 @@ def _crashes_of_etcd(reader: ClusterReader, nodes: Sequence[str]) -> list[str]:
 
 
 def comparison_path(reader: ClusterReader, plan: str) -> Path:
-    """Return where the comparison that belongs to a plan is stored, beside this user's snapshots."""
+    """Return where a plan's comparison is stored, next to this user's snapshots."""
     return reader.local_path(f"restores/{plan}.json")
 
 
@@ -245,8 +245,8 @@ class CompareParams(HostParams, frozen=True):
     file: str  # the file of the restored snapshot
     trailer: bool  # that file ends with its checksum
     snapshot: str  # the name of the restored snapshot
-    shown: tuple[str, ...]  # the arguments of `etcd diff` that stand for it
-    dead: tuple[str, ...]  # control planes that are gone for good
+    shown: tuple[str, ...]  # the arguments that identify it for `etcd diff`
+    dead: tuple[str, ...]  # control plane nodes that are permanently gone
 
 
 class CompareStates:
@@ -272,7 +272,7 @@ class CompareStates:
 
 def _compare(reader: ClusterReader, step: Step[CompareParams]) -> RestoreDiff:
     if not step.params.before:
-        return RestoreDiff(unknown="no member answered before the restore")
+        return RestoreDiff(unknown="no etcd member responded before the restore")
     before, after = (reader.local_file(name) for name in (step.params.before, step.params.file))
     try:
         record = read_record(before)
@@ -296,20 +296,20 @@ class DataDirParams(HostParams, frozen=True):
 class UpdateKubeadmDataDir:
     """Write etcd's data directory into kubeadm's settings, so that an upgrade keeps it."""
 
-    # Source: kubeadm 1.36 and 1.37: an upgrade writes etcd's manifest anew, from `etcd.local.dataDir`.
+    # Source: kubeadm 1.36 and 1.37: an upgrade rewrites etcd's manifest from `etcd.local.dataDir`.
 
     params = DataDirParams
 
     def probe(self, reader: ClusterReader, step: Step[DataDirParams]) -> Facts:
-        """Read the path in the settings: "" if kubeadm left none, None while no API server answers."""
+        """Read the path in kubeadm-config: "" if there is none, None while no API server responds."""
         configuration = read_configuration(reader, step.node)
         return {"path": None if configuration is None else kubeadm.data_dir(configuration)}
 
     def decide(self, facts: Facts, step: Step[DataDirParams], previous: Past) -> Decision:
         path = step.params.path
         if facts["path"] in ("", path):
-            return Done(f"kubeadm has {path}" if facts["path"] else "kubeadm left no settings")
-        return Needed(f"kubeadm's settings to {path}")
+            return Done(f"kubeadm-config has {path}" if facts["path"] else "kubeadm-config has no local etcd")
+        return Needed(f"set etcd.local.dataDir to {path}")
 
     def apply(self, writer: ClusterWriter, step: Step[DataDirParams], facts: Facts, run: StepContext) -> None:
         run.guard()
@@ -327,22 +327,19 @@ class KeptParams(HostParams, frozen=True):
 
 
 class RequireKeptData(HostStep):
-    """Check that the old data exist on the host. An operator may have deleted them, from any machine."""
+    """Check that the old data exists on the host. An operator may have deleted it, from any machine."""
 
     params = KeptParams
 
     def decide(self, facts: Facts, step: Step[KeptParams], previous: Past) -> Decision:
         if facts["before"] and not facts["forgotten"]:
-            return Done("the old data are there")
+            return Done("the old data exists")
         if facts["released"] and not facts["forgotten"]:
-            return Done("the old data are in place again")
-        snapshot = (
-            "the state before it is a snapshot, pre-restore in" if step.params.snapshot else "take another one of"
-        )
+            return Done("the old data is already back in place")
+        snapshot = "the pre-restore snapshot" if step.params.snapshot else "another snapshot"
         return Blocked(
-            f"{step.node}: the old data of {step.params.of_run} were deleted, so it cannot be undone; nothing was "
-            "changed",
-            f"{snapshot} `orchestrator etcd list`: orchestrator etcd restore NAME",
+            f"{step.node}: {step.params.of_run} cannot be undone, because its old data was deleted; nothing was changed",
+            f"restore {snapshot} instead. To find it: {SO('etcd list')}",
         )
 
     def apply(self, writer: ClusterWriter, step: Step[KeptParams], facts: Facts, run: StepContext) -> None:
@@ -356,7 +353,7 @@ class FetchOldDataParams(HostParams, frozen=True):
 
 
 class FetchOldData(HostStep):
-    """Fetch the old database from one control plane, for all of them."""
+    """Download the old database from one control plane node, to use it on all of them."""
 
     # Source: etcd's documentation, "Disaster recovery": a copy of `member/snap/db` has no checksum. Its log may have
     # entries that the database lacks: those of the last 100 ms before a kill. etcd was stopped after its API servers.
@@ -368,7 +365,7 @@ class FetchOldData(HostStep):
 
     def decide(self, facts: Facts, step: Step[FetchOldDataParams], previous: Past) -> Decision:
         done = facts["here"] or not facts["before"]
-        return Done("the old database is here") if done else Needed("fetch the old database, to raise its revision")
+        return Done("the old database was downloaded") if done else Needed("needed to raise its revision")
 
     def apply(self, writer: ClusterWriter, step: Step[FetchOldDataParams], facts: Facts, run: StepContext) -> None:
         run.guard()
@@ -379,19 +376,19 @@ class PutOldDataBackParams(HostParams, frozen=True):
     ACTION = "restore.back"
 
     stopped: str  # the id of the step that stopped etcd; "" if there is none
-    raised: bool  # the old data have a copy with a higher revision, which is used
+    raised: bool  # use the copy of the old data that has a higher revision
     served: bool  # etcd ran on the restored data
 
 
 class PutOldDataBack(HostStep):
-    """Put the old data back. Restored data that etcd ran on stay beside them."""
+    """Put the old data back. Restored data that etcd ran on is kept next to it."""
 
     params = PutOldDataBackParams
     shell = script(__file__, "put_old_data_back.sh")
 
     def decide(self, facts: Facts, step: Step[PutOldDataBackParams], previous: Past) -> Decision:
         if not facts["before"] and not facts["beside"]:
-            return Done("the old data are in place")
+            return Done("the old data is in place")
         if not facts["before"]:
             return Needed("remove the restored copy")
         why, stopped = "put the old data back", step.params.stopped

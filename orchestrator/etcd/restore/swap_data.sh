@@ -6,14 +6,14 @@ none etcd kube-apiserver
 [ -e "$stage/ready" ] || [ -e "$before" ] || { echo "nothing was restored at $stage" >&2; exit 7; }
 if [ -n "$target" ]; then
   if [ ! -e "$kept" ]; then
-    [ ! -e "$target" ] || { echo "there is something at $target already" >&2; exit 9; }
+    [ ! -e "$target" ] || { echo "$target already exists" >&2; exit 9; }
     cp -p -- "$aside/etcd.yaml" "$kept.new"; sync -d -- "$kept.new"; mv -- "$kept.new" "$kept"
   fi
   [ -e "$target" ] || { rm -f -- "$stage/ready"; mv -- "$stage" "$target"; }
-  pointed "$kept" > "$kept.new" || { echo "etcd.yaml does not name $data where kubeadm does" >&2; exit 8; }
+  pointed "$kept" > "$kept.new" || { echo "etcd.yaml does not use $data as kubeadm does" >&2; exit 8; }
   chmod --reference="$kept" "$kept.new"; sync -d -- "$kept.new"; mv -- "$kept.new" "$aside/etcd.yaml"
 elif [ -z "$inside" ]; then
-  # Where the data were deleted, nobody has made a service's directory again.
+  # If the data was deleted, nothing has recreated a service's directory.
   [ -e "$before" ] || { [ -e "$data" ] || mkdir -- "$data"; mv -- "$data" "$before"; }
   [ -e "$data" ] || { rm -f -- "$stage/ready"; mv -- "$stage" "$data"; }
 else

@@ -1,4 +1,4 @@
-"""Inspect a cluster after a restore: what was lost, what came back, and what is not right yet."""
+"""Inspect a cluster after a restore: which objects changed, and which problems remain."""
 
 from __future__ import annotations
 
@@ -17,36 +17,35 @@ from orchestrator.etcd.restore.schema import OldDataShape, RestoreReportShape
 from orchestrator.etcd.restore.steps import CompareParams, ForgetOldData, ForgetParams, StageParams, comparison_path
 from orchestrator.steps.health_gate import LEADERS
 
-#: How long to wait for what passes by itself. Seen: leaders after 20 s, kubelets within 10 s, pods within 30 s.
+#: How long to wait for temporary problems. Seen: leaders after 20 s, kubelets within 10 s, pods within 30 s.
 SETTLE_S = 90.0
-#: Everything has to be right for so long: for some seconds the API returns the state of the snapshot.
+#: The cluster must be healthy for this long, because for a few seconds the API returns the snapshot's state.
 STABLE_S = 5.0
 PAUSE_S = 1.0
 
 
 def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], None]) -> RestoreReportShape:
-    """Report the state after a completed restore. First wait for what passes by itself."""
+    """Report the state after a completed restore. First wait for temporary problems to resolve themselves."""
     step = next(plan.steps_of(CompareParams), None)
-    changes = diff.RestoreDiff(unknown="there is no comparison, or the restore was confirmed since")
+    changes = diff.RestoreDiff(unknown="there is no comparison, or `etcd cleanup` has deleted it")
     if step and (path := comparison_path(app.read_only, step.params.plan)).is_file():
         changes = diff.decode(path.read_bytes(), str(path))
     shown = step.params.shown if step else ()
-    command = ["orchestrator", "etcd", "diff", changes.before, *shown] if changes.before and shown else []
-    findings = _wait_for_findings(app, changes, step.params.dead if step else (), say)
-    return report(
-        run, step.params.snapshot if step else "", changes, shlex.join(command), findings, _old_data(app, plan)
-    )
+    command = str(SO("etcd diff", changes.before, *shown)) if changes.before and shown else ""
+    findings = _wait_for_findings(app, run, changes, step.params.dead if step else (), say)
+    return report(run, step.params.snapshot if step else "", changes, command, findings, _old_data(app, plan))
 
 
 def forget(app: Connection, plan: Plan) -> None:
+    """Delete the comparison of the restore whose old data this plan deletes."""
     for name in {s.params.plan for s in plan.steps_of(ForgetParams)}:
         comparison_path(app.read_only, name).unlink(missing_ok=True)
 
 
 def _wait_for_findings(
-    app: Connection, changes: diff.RestoreDiff, dead: tuple[str, ...], say: Callable[[str], None]
+    app: Connection, run: str, changes: diff.RestoreDiff, dead: tuple[str, ...], say: Callable[[str], None]
 ) -> tuple[RestoreFinding, ...]:
-    """Return what is wrong after `SETTLE_S`, or earlier if nothing is left that passes by itself."""
+    """Return the problems that remain after `SETTLE_S`, or earlier if none of them is temporary."""
     probe = _ClusterProbe(app.read_only, changes, dead)
     clock = app.clock
     end, stable_since, last = clock.now() + SETTLE_S, clock.now(), ""
@@ -54,7 +53,7 @@ def _wait_for_findings(
         try:
             current = findings(probe())
         except ApiError as err:
-            remedy = "orchestrator resume, with this run, prints this report again"
+            remedy = f"to print this report again: {SO('resume', run)}"
             text = f"the cluster could not be read: {err}"
             current = (RestoreFinding("ApiUnread", text, remedy, passes=err.retryable),)
         passing = [finding.text for finding in current if finding.passes]
@@ -62,24 +61,24 @@ def _wait_for_findings(
             stable_since = clock.now()
             if passing[0] != last:
                 last = passing[0]
-                say(f"not yet: {last}")
+                say(f"Waiting for the cluster to recover: {last}")
         if clock.now() >= (end if passing else stable_since + STABLE_S):
             return current
         clock.sleep(PAUSE_S)
 
 
 class _ClusterProbe:
-    """Reads the cluster again and again. Kubelets and leaders that renewed their lease are not asked again."""
+    """Reads the cluster repeatedly. A lease that was renewed once is not read again."""
 
     def __init__(self, reader: ClusterReader, changes: diff.RestoreDiff, dead: tuple[str, ...]) -> None:
-        self._view = reader
+        self._reader = reader
         self._changes = changes
         self._dead = dead
         self._first: dict[str, float | None] = {}
         self._renewed: frozenset[str] = frozenset()
 
     def __call__(self) -> RestoredCluster:
-        reader, nodes, volumes = self._view, self._changes.nodes, self._changes.volumes
+        reader, nodes, volumes = self._reader, self._changes.nodes, self._changes.volumes
         current = reader.nodes()
         names = [n.name for n in current if n.name not in self._dead]
         # No node has a slash in its name.

@@ -1,1 +1,1 @@
-"""`node add`: bare hosts made nodes."""
+"""`node add`: join fresh hosts to the cluster."""

@@ -1,11 +1,11 @@
-# Check that the host is bare, and mark it.
+# Check that the host is unused, and mark it.
 . ./node/add/machine.sh; . ./system/os_family.sh; . ./etcd/rebuild/occupied.sh
 if [ ! -e "$added/own" ]; then
   found=$(occupied "$data" $more_ports | tr '\n' ' ')
-  [ -z "$found" ] || { echo "not bare, it has $found" >&2; exit 6; }
+  [ -z "$found" ] || { echo "the host is in use: found $found" >&2; exit 6; }
   mkdir -p -- "$state"; chmod 700 "$state"; rm -rf -- "$added"; mkdir -p -m 700 -- "$state/$plan" "$added"
   : > "$added/files"; : > "$added/packages"; : > "$added/settings"
-  # What was there before stays after a release, such as images that somebody has loaded.
+  # What was there before stays after an undo, such as preloaded images.
   ls -d /etc/cni/net.d/* /etc/kubernetes /var/lib/kubelet /var/lib/containerd > "$added/there" 2> /dev/null || true
   [ "$family" != apt ] || apt-mark showhold > "$added/held"
   sync_notes; : > "$added/own"; sync_notes

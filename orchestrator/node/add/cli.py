@@ -7,16 +7,18 @@ from typing import Annotated
 import typer
 
 from orchestrator.cli import perform
-from orchestrator.cli.context import application
+from orchestrator.cli.context import application, split
 from orchestrator.cli.declare import command
 from orchestrator.cli.machine_flags import Files
 from orchestrator.cli.options import Common
 from orchestrator.cli.output import say, warn
 from orchestrator.node.add import command as additions
+from orchestrator.output.text import count
 
 
 @command(
     "orchestrator node add node-4 node-5 --role worker --label disk=ssd",
+    "orchestrator node add node-4 --role worker --files /srv/kubernetes",
     "orchestrator node add admin@10.0.0.14 --role control-plane --dry-run",
     ssh=True,
     changes=True,
@@ -24,38 +26,45 @@ from orchestrator.node.add import command as additions
 def add(
     hosts: Annotated[
         list[str] | None,
-        typer.Argument(metavar="HOST", help="Bare hosts, as ssh takes them: a name, or [user@]address."),
+        typer.Argument(metavar="HOST", help="Fresh hosts, written as for ssh: a name, or [user@]address."),
     ] = None,
     role: Annotated[str, typer.Option("--role", metavar="ROLE", help="worker or control-plane. Required.")] = "",
     label: Annotated[
-        list[str] | None, typer.Option("--label", metavar="K=V", help="Label of the new nodes. Can be repeated.")
+        list[str] | None,
+        typer.Option("--label", metavar="KEY=VALUE", help="A label for the new nodes. Can be repeated."),
     ] = None,
     taint: Annotated[
-        list[str] | None, typer.Option("--taint", metavar="K=V:EFFECT", help="Taint of the new nodes. Can be repeated.")
+        list[str] | None,
+        typer.Option("--taint", metavar="KEY=VALUE:EFFECT", help="A taint for the new nodes. Can be repeated."),
     ] = None,
     accept: Annotated[
         list[str] | None,
-        typer.Option("--accept", metavar="CHECK", help="Let this preflight check of kubeadm fail. Can be repeated."),
+        typer.Option("--accept", metavar="NAME", help="Ignore this kubeadm preflight check. Can be repeated."),
     ] = None,
     files: Files = None,
     *,
     common: Common,
 ) -> None:
-    """Make bare hosts nodes of the cluster.
+    """Join fresh hosts to the cluster, and wait until they are Ready.
 
-    Each host gets the container runtime and Kubernetes, at the version and with the settings of the cluster's nodes,
-    and joins with a token that is deleted afterwards. The command ends when the new nodes serve. Workers join at the
-    same time, control planes one after another.
+    Each host gets containerd and Kubernetes, with the cluster's version and settings. Kubernetes is installed from the
+    cluster's apt or dnf repository, or from the binaries in --files. The hostname becomes the node's name.
 
-    Kubernetes comes from the cluster's repository by apt or dnf, or as plain programs from `--files`.
-
-    A host's hostname becomes the name of its node. `orchestrator release RUN` puts hosts back that do not serve yet.
+    Workers join in parallel, control plane nodes one at a time. If the run stops, `orchestrator undo RUN` cleans the
+    hosts that have not finished joining.
     """
     app = application(common)
     options = additions.AddOptions(
-        tuple(hosts or ()), role, tuple(label or ()), tuple(taint or ()), tuple(accept or ()), tuple(files or ())
+        tuple(hosts or ()), role, tuple(label or ()), tuple(taint or ()), split(accept), tuple(files or ())
     )
     prepared = additions.prepare(app, options, say)
     for warning in prepared.warnings:
-        warn(warning)
-    perform.carry_out(app, prepared.plan, common.output, "added", short=prepared.text)
+        warn(f"warning: {warning}")
+    outcome = perform.run_plan(app, prepared.plan, summary=prepared.text)
+    nodes = prepared.plan.nodes()
+    lines = [
+        *(f"node/{node} added" for node in nodes),
+        f"Added {count(len(nodes), 'node')} in {elapsed(outcome.took_s)}. All health checks passed.",
+        f"To undo: {SO('node remove', *nodes)}",
+    ]
+    perform.finish(app, outcome, common.output, "added", table="\n".join(lines) if outcome.run else "")

@@ -1,6 +1,6 @@
-# Print a tar archive with what all control planes have in common.
+# Print a tar archive with the files that all control plane nodes share.
 # Source: kubeadm's documentation, "Creating Highly Available Clusters", "Manual certificate distribution": with these
-# files in place, `kubeadm join --control-plane` makes the others. With etcd on other machines, its client's, too.
+# files in place, `kubeadm join --control-plane` creates the others. External etcd also needs its client certificate.
 # `joinable.py` has refused clusters with another certificate directory.
 . ./at_exit.sh
 set -- ca.crt ca.key sa.key sa.pub front-proxy-ca.crt front-proxy-ca.key etcd/ca.crt etcd/ca.key

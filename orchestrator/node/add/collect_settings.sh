@@ -19,12 +19,12 @@ case $family in
 . ./node/add/dnf/collect.sh
     ;;
 esac
-# Source: systemd.unit(5): drop-ins of the service have its proxy. update-ca-certificates(8): the site's own authorities,
+# Source: systemd.unit(5): drop-ins of the service have its proxy. update-ca-certificates(8): the site's own CAs,
 # such as that of its registry.
 # The contents only: through a copy of a symlink, the `rm` below would delete this host's own file.
 mkdir -p "$dir/files/etc/containerd"
 [ ! -d /etc/containerd ] || cp -a /etc/containerd/. "$dir/files/etc/containerd"
-# The main file travels by itself, from wherever containerd reads it. On Flatcar that is below /usr/share.
+# The main file is copied separately, from wherever containerd reads it. On Flatcar that is below /usr/share.
 rm -f -- "$dir/files/etc/containerd/config.toml"
 [ ! -e "$containerd_config" ] || cp -L -p -- "$containerd_config" "$dir/config.toml"
 copy files /usr/local/share/ca-certificates

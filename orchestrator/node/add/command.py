@@ -1,4 +1,4 @@
-"""Prepare the addition of nodes: ask the cluster and the hosts, refuse what cannot work, and make the plan."""
+"""Prepare `node add`: check the cluster and the hosts, refuse what cannot work, and build the plan."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ _VALUE = r"(?:[A-Za-z0-9](?:[-\w.]{0,61}[A-Za-z0-9])?)?"
 _LABEL = re.compile(f"{_KEY}={_VALUE}", re.ASCII)
 _TAINT = re.compile(f"{_KEY}(?:={_VALUE})?:(?:NoSchedule|PreferNoSchedule|NoExecute)", re.ASCII)
 
-#: One check. `all` would hide those that nobody has thought of.
+#: A single check. `all` would also hide unexpected failures.
 _PREFLIGHT_CHECK = re.compile("(?!(?i:all)$)[A-Za-z][A-Za-z0-9-]*")
 INSTALLING = "https://kubernetes.io/docs/setup/production-environment/tools/kubeadm/install-kubeadm/"
 _ENCRYPTION = "encryption-provider-config"
@@ -64,17 +64,17 @@ _ENCRYPTION = "encryption-provider-config"
 class AddOptions:
     """The command line."""
 
-    hosts: tuple[str, ...]  # as ssh takes them
+    hosts: tuple[str, ...]  # written as for ssh
     role: str
     labels: tuple[str, ...] = ()
     taints: tuple[str, ...] = ()
-    accept: tuple[str, ...] = ()  # names of kubeadm's checks that may fail
-    files: tuple[str, ...] = ()  # where plain programs are, which the hosts get in place of packages
+    accept: tuple[str, ...] = ()  # the values of --accept: kubeadm's preflight checks that may fail
+    files: tuple[str, ...] = ()  # locations of binaries to install instead of packages
 
 
 @dataclass(frozen=True, slots=True)
 class PreparedAddition:
-    """The plan, its text for people, and what they have to know."""
+    """The plan, its summary, and warnings."""
 
     plan: Plan
     text: str
@@ -82,40 +82,50 @@ class PreparedAddition:
 
 
 def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) -> PreparedAddition:
-    """Check everything that can forbid the addition, and make the plan."""
+    """Run all safety checks, and build the plan."""
     _check(options)
     reader, name = app.reader, runs.plan_name(planner.KIND, app.clock.wall())
     nodes = reader.nodes()
     planes = [node for node in nodes if node.control_plane and node.ready]
     source = find_source_node(reader, nodes)
-    say(f"asking {count(len(planes), 'control plane')} and {count(len(options.hosts), 'host')}")
+    say(f"Checking {count(len(planes), 'control plane node')} and {count(len(options.hosts), 'host')}")
     version = read_version(reader, [node.name for node in planes])
     cluster = _cluster(reader, source.name, options.role)
     edited: tuple[str, ...] = ()
     if options.role == planner.CONTROL_PLANE:
         hosts = {node.name: host_facts(reader, node.name) for node in planes}
         misplaced = find_misplaced_data(reader, hosts, reader.kubeadm_configuration())
-        told = (
-            f"{name}: {text}. Before other members have theirs there:\n{out}" for name, (text, out) in misplaced.items()
+        notes = (
+            f"{name}: {text}. Fix that before adding a member:\n{out}" for name, (text, out) in misplaced.items()
         )
-        edited = (*_edited(reader, source.name, version), *told)
+        edited = (*_edited(reader, source.name, version), *notes)
     files = ReleaseFiles(options.files, say)
     machines, of_hosts = _machines(app, options, name, nodes, cluster, _parsed(version))
     machines = [with_files(machine, files, version) for machine in machines]
     names = tuple(node.name for node in planes)
     request = planner.AddRequest(version, names, options.labels, options.taints, options.accept)
-    lines = [f"{m.host} becomes the {m.role.replace('-', ' ')} {m.name}, with Kubernetes {version}" for m in machines]
     return PreparedAddition(
         planner.add_nodes(name, machines, request),
-        "\n".join(lines) + "\n",
+        _summary(app.cluster_label, machines, request),
         (*edited, *of_hosts, *_warnings(nodes, machines, cluster)),
     )
+
+
+def _summary(cluster: str, machines: Sequence[planner.NewMachine], request: planner.AddRequest) -> str:
+    """Return the text above the confirmation."""
+    lines = [f"Add {count(len(machines), 'node')} to {cluster}, with Kubernetes {request.version}"]
+    for machine in machines:
+        role = "worker" if machine.role == planner.WORKER else "control plane node"
+        lines.append(f"  {machine.host} joins as {role} {machine.name}")
+    if accepted := planner.kubeadm_checks(request.accept):
+        lines.append(f"Accepted: {', '.join(accepted)}")
+    return "\n".join(lines) + "\n"
 
 
 def read_workers(
     app: Connection, options: AddOptions, plan: str, nodes: Sequence[Node], version: str
 ) -> list[planner.NewMachine]:
-    """Ask bare hosts that will become workers of the cluster with these nodes. Raises the errors of `prepare`."""
+    """Check the hosts that will become workers of the cluster with these nodes. Raise the same errors as `prepare`."""
     _check(options)
     cluster = _cluster(app.reader, find_source_node(app.reader, nodes).name, options.role)
     machines, _ = _machines(app, options, plan, nodes, cluster, _parsed(version))
@@ -123,7 +133,7 @@ def read_workers(
 
 
 def with_files(machine: planner.NewMachine, files: ReleaseFiles, version: str) -> planner.NewMachine:
-    """Return the machine with its verified programs and images, if any files were named."""
+    """Return the machine with its verified binaries and images, if --files was given."""
     if not files.shown:
         return machine
     wanted, plane = _parsed(version), machine.role == planner.CONTROL_PLANE
@@ -133,14 +143,14 @@ def with_files(machine: planner.NewMachine, files: ReleaseFiles, version: str) -
 
 
 def _check(options: AddOptions) -> None:
-    roles = f"--role {' or --role '.join(planner.ROLES)}"
+    roles = f"pass --role {' or --role '.join(planner.ROLES)}"
     if not options.hosts:
-        raise BadUsage("no host is named", remedy="name one or more bare hosts, as for ssh")
+        raise BadUsage("no host was given", remedy="pass one or more hosts, written as for ssh")
     if options.role not in planner.ROLES:
         raise BadUsage(f'invalid --role "{options.role}"' if options.role else "--role is missing", remedy=roles)
     for host in options.hosts:
         if host.startswith("-") or not parse_destination(host):
-            raise BadUsage(f'invalid host "{host}"', remedy="name it as for ssh: [user@]host[:port]")
+            raise BadUsage(f'invalid host "{host}"', remedy="write it as for ssh: [user@]host[:port]")
     for flag, values, form, example in (
         ("--label", options.labels, _LABEL, "disk=ssd"),
         ("--taint", options.taints, _TAINT, "gpu=yes:NoSchedule"),
@@ -150,8 +160,8 @@ def _check(options: AddOptions) -> None:
 
 
 def check_accepted(names: Sequence[str]) -> None:
-    """Refuse what cannot be the name of one of kubeadm's checks."""
-    _check_form("--accept", names, _PREFLIGHT_CHECK, "SystemVerification")
+    """Refuse values of --accept that cannot be the name of a kubeadm check. The drain's own names are allowed."""
+    _check_form("--accept", planner.kubeadm_checks(names), _PREFLIGHT_CHECK, "SystemVerification")
 
 
 def _check_form(flag: str, values: Sequence[str], form: re.Pattern[str], example: str) -> None:
@@ -170,45 +180,45 @@ def read_version(reader: ClusterReader, planes: Sequence[str]) -> str:
     known = {str(version) for version in versions.values()}
     if len(known) > 1 or None in versions.values():
         each = ", ".join(f"{name} {version or 'unknown'}" for name, version in versions.items())
-        raise Refused(f"the API servers do not have one version: {each}", remedy="finish the upgrade first")
+        raise Refused(f"the API servers run different versions: {each}", remedy="finish the upgrade first")
     return known.pop()
 
 
 def _parsed(version: str) -> Version:
     if found := parse(version):
         return found
-    raise FactUnreadable(f'invalid version of Kubernetes "{version}"', remedy="orchestrator status")
+    raise FactUnreadable(f'invalid Kubernetes version "{version}"', remedy=SO("status"))
 
 
 def _cluster(reader: ClusterReader, plane: str, role: str) -> ClusterToJoin:
     cluster = parse_cluster(plane, reader.ask(plane, CLUSTER, "000000", plane))
     if not cluster.endpoint:
         raise Refused(
-            "the cluster does not tell new nodes where it is: there is no ConfigMap kube-public/cluster-info",
+            "new nodes cannot discover the cluster: the ConfigMap kube-public/cluster-info is missing",
             remedy=f"on {plane}: kubeadm init phase bootstrap-token",
         )
     # Source: kubeadm 1.36, `checkIfReadyForAdditionalControlPlane`.
     if role == planner.CONTROL_PLANE and not _configuration(reader).get("controlPlaneEndpoint"):
         raise Refused(
-            "the cluster has no address that all control planes share: kubeadm's configuration has no "
-            "controlPlaneEndpoint",
-            remedy='orchestrator help nodes    # "Shared address" has the steps',
+            "a second control plane node needs a shared address, but kubeadm-config has no controlPlaneEndpoint",
+            remedy=f'follow "Shared address" in `{SO("help nodes")}`',
         )
     return cluster
 
 
 def _edited(reader: ClusterReader, plane: str, version: str) -> tuple[str, ...]:
-    """Warn of flags that stand only in a control plane's manifests: kubeadm does not give them to others."""
+    """Warn about flags that are only in a node's manifests, because kubeadm does not give them to new nodes."""
     diff, _ = parse_edited(reader.ask(plane, EDITED, version))
     old, new = (set(re.findall(rf"^[{sign}] +- --([a-z0-9-]+)", diff, re.MULTILINE)) for sign in "-+")
     flags = sorted(old - new)
     if _ENCRYPTION in flags:
+        edit = SK("-n kube-system edit configmap kubeadm-config")
         raise Refused(
-            f"--{_ENCRYPTION} stands only in the manifest on {plane}: a new API server could not read Secrets",
-            remedy="kubectl -n kube-system edit configmap kubeadm-config    # apiServer.extraArgs and extraVolumes",
+            f"--{_ENCRYPTION} is only set in the manifest on {plane}, so a new API server could not read Secrets",
+            remedy=f"add it to apiServer.extraArgs and extraVolumes: {edit}",
         )
     shown = ", ".join(f"--{flag}" for flag in flags)
-    return (f"only the manifests on {plane} have {shown}: the new control planes do not get that",) if flags else ()
+    return (f"the new nodes will not get flags that are only in the manifests on {plane}: {shown}",) if flags else ()
 
 
 def _configuration(reader: ClusterReader) -> dict[str, object]:
@@ -219,11 +229,11 @@ def _configuration(reader: ClusterReader) -> dict[str, object]:
 def _machines(
     app: Connection, options: AddOptions, plan: str, nodes: Sequence[Node], cluster: ClusterToJoin, version: Version
 ) -> tuple[list[planner.NewMachine], tuple[str, ...]]:
-    """Ask the hosts. Return them, and what the user has to know of them."""
+    """Check the hosts. Return them, and warnings about them."""
     reader, hosts = app.reader, tuple(dict.fromkeys(options.hosts))
     names_taken = [node.name for node in nodes]
     if known := [host for host in hosts if host in names_taken]:
-        raise Refused(f"{', '.join(known)}: already a node of the cluster", remedy="kubectl get nodes")
+        raise Refused(f"{', '.join(known)}: already a node of the cluster", remedy=SK("get nodes"))
     app.machines.add_nodes([node_at_destination(host, host) for host in hosts])
     states = run_all(hosts, lambda host: read_machine(reader, host, plan))
     reached = run_all(hosts, lambda host: _reach(reader, host, cluster.endpoint))
@@ -235,15 +245,15 @@ def _machines(
     for host, state in states.items():
         found = machine_problem(state, names_taken, cluster, needs)
         if not found and state.name in names:
-            found = f"it has the hostname of {names[state.name]}, {state.name}", "give each host a name of its own"
+            found = f"it has the same hostname as {names[state.name]}: {state.name}", "give each host a unique name"
         if not found and not reached[host][0]:
-            found = f"it does not reach the API server at {cluster.endpoint}", "check its DNS, routes and firewalls"
+            found = f"it cannot reach the API server at {cluster.endpoint}", "check its DNS, routes and firewalls"
         if not found and not needs.plane:
             found = _local_proxy_problem(reader, host, cluster)
         late_s = clocks[plane] - clocks[host]
         if not found and abs(late_s) > CLOCK_ERROR_S:
             how = "behind" if late_s > 0 else "ahead of"
-            found = f"its clock is {abs(late_s):.0f} s {how} that of {plane}", "on that host: timedatectl set-ntp true"
+            found = f"its clock is {elapsed(abs(late_s))} {how} {plane}'s", "on that host: timedatectl set-ntp true"
         if found:
             problems[f"{host}: {found[0]}"] = found[1]
         names.setdefault(state.name, host)
@@ -256,7 +266,7 @@ def _machines(
     app.machines.add_nodes([node_at_destination(m.name, m.host, m.address) for m in machines])
     warnings = () if options.files else _source_of_packages(reader, plane, version, states, app.clock.wall())
     if not cluster.enforcing and (enforcing := [host for host, state in states.items() if state.enforcing]):
-        warnings += (f"SELinux becomes permissive on {', '.join(enforcing)}: {plane} does not enforce it",)
+        warnings += (f"SELinux becomes permissive on {', '.join(enforcing)}, because {plane} does not enforce it",)
     return machines, (*warnings, *_single_stack_warnings(reader, hosts, plane, cluster))
 
 
@@ -280,7 +290,7 @@ def _local_proxy_problem(reader: ClusterReader, host: str, cluster: ClusterToJoi
 def _single_stack_warnings(
     reader: ClusterReader, hosts: Sequence[str], plane: str, cluster: ClusterToJoin
 ) -> tuple[str, ...]:
-    """Warn of the hosts that would get one IP family in a dual-stack cluster."""
+    """Warn about hosts that would get only one IP family in a dual-stack cluster."""
     addresses = dual_stack_addresses(reader.node(plane))
     if not addresses:
         return ()
@@ -300,9 +310,9 @@ def _read_clock(app: Connection, host: str) -> float:
 def _source_of_packages(
     reader: ClusterReader, plane: str, version: Version, states: Mapping[str, HostState], now: float
 ) -> tuple[str, ...]:
-    """Warn of a key that ends soon in the package repository that new hosts take over from a control plane.
+    """Warn if the key of the package repository that new hosts copy from a control plane node expires soon.
 
-    Refuse a source from which they cannot install this version.
+    Refuse if they cannot install this version from that repository.
     """
     line = minor(version)
 
@@ -316,10 +326,10 @@ def _source_of_packages(
         return ()
     host = host_facts(reader, plane)
     if others := [name for name in borrowing if states[name].family != host.source]:
-        has = "no packages of Kubernetes" if host.source == FILES.name else f"its packages by {host.source}"
+        has = "was installed without packages" if host.source == FILES.name else f"uses {host.source}"
         raise Refused(
-            f"no repository of {', '.join(others)} has Kubernetes {version}, and {plane} has {has}",
-            remedy=f"add such a repository there: {INSTALLING}\nor name the programs with --files: {FORMS}",
+            f"no repository on {', '.join(others)} has Kubernetes {version}, and {plane} {has}",
+            remedy=f"add such a repository there: {INSTALLING}\nor pass the binaries with --files: {FORMS}",
         )
     available = parse_available(reader.ask(plane, SOURCES[host.source].offers, line))
     if available.error:
@@ -327,15 +337,15 @@ def _source_of_packages(
         raise Refused(f"{', '.join(borrowing)} would get the packages of {plane}: {found.text}", remedy=found.remedy)
     if version not in available.versions:
         raise Refused(
-            f"the package repository of {plane} does not have {version} any more, nor have {', '.join(borrowing)}",
-            remedy=f"orchestrator upgrade plan, or add a repository that has {version} to these hosts",
+            f"{version} is not in the package repository of {plane} or of {', '.join(borrowing)}",
+            remedy=f"add a repository with {version} to these hosts, or upgrade first: {SO('upgrade plan')}",
         )
     found_keys = ending_keys(host, available.keys, line, now)
     return tuple(f"{plane}: {f.text}, and new nodes get this key. To renew it: {f.remedy}" for f in found_keys)
 
 
 def _warnings(nodes: Sequence[Node], machines: Sequence[planner.NewMachine], cluster: ClusterToJoin) -> tuple[str, ...]:
-    """Say what new control planes ask of the operator."""
+    """Return what the operator has to do about new control plane nodes."""
     planes = [m for m in machines if m.role == planner.CONTROL_PLANE]
     if not planes:
         return ()
@@ -346,5 +356,5 @@ def _warnings(nodes: Sequence[Node], machines: Sequence[planner.NewMachine], clu
         warnings.append(f"add {new} to the load balancer at {cluster.endpoint} afterwards")
     total = len(planes) + sum(node.control_plane for node in nodes)
     if total % 2 == 0:
-        warnings.append(f"{total} members of etcd bear no more failures than {total - 1}: add one more soon")
+        warnings.append(f"{total} etcd members tolerate no more failures than {total - 1}: add another one soon")
     return tuple(warnings)

@@ -2,7 +2,7 @@
 plan=$1
 . ./node/add/places.sh; . ./cluster/facts/frame.sh; . ./cluster/facts/processes.sh; . ./etcd/rebuild/occupied.sh
 . ./system/os_family.sh
-# The first boot of a new machine sets its name and installs packages, and SSH answers already.
+# The first boot of a new machine sets its name and installs packages while SSH already responds.
 timeout 20 systemctl is-system-running --wait > /dev/null 2>&1
 ask boot systemctl is-system-running
 ask name uname -n

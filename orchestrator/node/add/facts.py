@@ -16,25 +16,25 @@ from orchestrator.shell import script
 from orchestrator.text import size
 from orchestrator.upgrade.preflight.settings import CGROUP_V1_FAILS
 
-#: The state of a host, and how far a plan came there. Takes the plan's name.
+#: The state of a host, and a plan's progress on it. Argument: the plan's name.
 MACHINE = define("new-machine", script(__file__, "describe_machine.sh"), 30.0)
-#: Whether a host reaches the API server, and its own address on that way. Takes the name or address, and the port.
+#: Whether a host reaches the API server, and its own address on that route. Arguments: name or address, and port.
 ENDPOINT = define("new-machine-endpoint", script(__file__, "reach_endpoint.sh"), 30.0)
-#: Flags that the kubelet needs on a host. Takes the name or address of the API server, the file of name servers, and
-#: the `dual_stack_addresses` of a node.
+#: Flags that the kubelet needs on a host. Arguments: the API server's name or address, the resolv.conf file, and the
+#: `dual_stack_addresses` of a node.
 KUBELET_FLAGS = define("new-machine-flags", script(__file__, "choose_flags.sh"), 30.0)
-#: What a control plane knows of its cluster and of one node that joins. Takes the id of the token, and the node's name.
+#: What a control plane node knows about its cluster and a joining node. Arguments: the token's ID and the node's name.
 CLUSTER = define("join-cluster", script(__file__, "describe_cluster.sh"), 30.0)
 
-#: Source: kubeadm 1.36, `ControlPlaneNumCPU` and `ControlPlaneMem`. It checks control planes only.
+#: Source: kubeadm 1.36, `ControlPlaneNumCPU` and `ControlPlaneMem`. It only checks control plane nodes.
 CONTROL_PLANE_CPUS = 2
 CONTROL_PLANE_BYTES = 1700 << 20
 #: For packages, and the images that every node runs.
 DISK_BYTES = 2 << 30
 
 RESET = "check that it is the right host; on a former node, run `kubeadm reset`, and remove /etc/kubernetes"
-REBOOT = "reboot that host, or on it: ip link delete cni0"
-RENAME = "give it a name of its own: hostnamectl set-hostname NAME"
+REBOOT = "reboot that host, or run `ip link delete cni0` on it"
+RENAME = "give it a unique name: hostnamectl set-hostname NAME"
 
 #: Source: Kubernetes, "Object Names and IDs", DNS subdomain names.
 _NODE_NAME = re.compile(r"(?=.{1,253}$)[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
@@ -54,16 +54,16 @@ class HostState:
     cpus: int
     memory_bytes: int
     free_bytes: int  # on the disk of /var
-    booting: bool  # its boot has not ended: cloud-init may still set its name and install packages
+    booting: bool  # it is still booting: cloud-init may still set its name and install packages
     next_name: str  # the hostname after the next boot, in lower case; "" if the network sets it
-    cgroup: str  # the version of control groups, `v1` or `v2`; "" if it is not known
+    cgroup: str  # `v1` or `v2`; "" if unknown
     containerd: str  # the installed version; "" for none
     offered_containerd: str  # the version that its own apt sources offer
     kubeadm: tuple[str, ...]  # the versions of the package that its own apt sources offer
     bridge: bool  # it has the network bridge of a former node
-    authority: str  # the certificate of the cluster that its kubelet trusts, in PEM; "" if it is no node
-    occupied: tuple[str, ...]  # what a bare host does not have, in words
-    others: tuple[str, ...]  # other plans that began here and have not ended
+    authority: str  # the CA certificate that its kubelet trusts, in PEM; "" if it is not a node
+    occupied: tuple[str, ...]  # files and ports that show that the host is in use
+    others: tuple[str, ...]  # other plans that started here and did not finish
     own: bool  # this plan has begun here
     prepared: bool  # this plan has installed everything
     joining: bool  # this plan has begun to join the host
@@ -74,7 +74,7 @@ def parse_machine(host: str, answer: str) -> HostState:
     """Parse the answer to `MACHINE`."""
     parts = sections(answer)
     if "end" not in parts:
-        raise FactUnreadable(f"{host}: its answer is not whole", remedy=f"look at {host}, then repeat")
+        raise FactUnreadable(f"{host}: the output is incomplete", remedy=f"check {host}, then try again")
     text = parts.text
     return HostState(
         name=text("name").lower(),
@@ -119,18 +119,18 @@ def machine_problem(
     return next(iter(found), None)
 
 
-def _used(machine: HostState, nodes: Collection[str], authority: str) -> Iterator[tuple[str, str]]:
-    """Yield what shows that the host, or its name, is in use."""
+def _used(machine: HostState, nodes: Collection[str], ca: str) -> Iterator[tuple[str, str]]:
+    """Yield evidence that the host, or its name, is in use."""
     if machine.booting:
-        yield "its boot has not ended, and may change its name and packages", "on that host: systemctl list-jobs"
-    if machine.authority and machine.authority != authority:
+        yield "it is still booting, which may change its name and packages", "on that host: systemctl list-jobs"
+    if machine.authority and machine.authority != ca:
         yield "it belongs to another cluster", RESET
     if machine.authority and machine.name in nodes:
-        yield f"it is already the node {machine.name}", "kubectl get nodes"
+        yield f"it is already the node {machine.name}", str(SK("get nodes"))
     if machine.others:
-        yield "an earlier run began there, and has not ended", "orchestrator runs    # then resume or release that run"
+        yield "an earlier run did not finish there", f"resume or undo that run: {SO('runs')}"
     if machine.occupied:
-        yield f"it is not bare: it has {', '.join(machine.occupied)}", RESET
+        yield f"it is in use: found {', '.join(machine.occupied)}", RESET
     if machine.bridge:
         yield "it has the network bridge cni0 of a former node, which new pods could not use", REBOOT
     if machine.name in nodes:
@@ -143,22 +143,22 @@ def _unfit(machine: HostState, *, plane: bool) -> Iterator[tuple[str, str]]:
     """Yield what the host lacks."""
     larger = "use a larger machine"
     if not _NODE_NAME.fullmatch(machine.name):
-        yield f'its hostname "{machine.name}" cannot be the name of a node: only a-z, 0-9, "-" and "."', RENAME
+        yield f'its hostname "{machine.name}" is not a valid node name: use only a-z, 0-9, "-" and "."', RENAME
     if not machine.systemd:
-        yield "it runs without systemd", "use a host with systemd"
+        yield "it does not use systemd", "use a host with systemd"
     if plane and machine.cpus < CONTROL_PLANE_CPUS:
-        yield f"it has {machine.cpus} CPU; a control plane needs {CONTROL_PLANE_CPUS}", larger
+        yield f"it has {machine.cpus} CPU; a control plane node needs {CONTROL_PLANE_CPUS}", larger
     if plane and machine.memory_bytes < CONTROL_PLANE_BYTES:
         needed = size(CONTROL_PLANE_BYTES)
-        yield f"it has {size(machine.memory_bytes)} of memory; a control plane needs {needed}", larger
+        yield f"it has {size(machine.memory_bytes)} of memory; a control plane node needs {needed}", larger
     if machine.free_bytes < DISK_BYTES:
         yield f"/var has {size(machine.free_bytes)} free; a node needs {size(DISK_BYTES)}", "free some space there"
 
 
 def _old(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds) -> Iterator[tuple[str, str]]:
     """Yield what is too old on the host for the new kubelet."""
-    # Source: system-validators 1.12, `cgroup_validator_linux.go`: kubeadm refuses control groups v1 whatever the
-    # kubelet's settings say, and these have to allow them, too.
+    # Source: system-validators 1.12, `cgroup_validator_linux.go`: kubeadm rejects cgroup v1 regardless of the kubelet's
+    # settings, and those have to allow it as well.
     if machine.cgroup == "v1" and role.version.line >= CGROUP_V1_FAILS:
         if not cluster.cgroup_v1:
             yield (
@@ -183,18 +183,18 @@ def _old(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds) -> Iterato
 
 
 def _without_source(machine: HostState, role: RoleNeeds) -> Iterator[tuple[str, str]]:
-    """Yield what no package can bring to a host without apt and dnf."""
+    """Yield what cannot be installed on a host without apt or dnf."""
     if not machine.family and not role.files:
         yield (
             f"it runs {machine.system_name}, without apt or dnf",
-            "name the programs with --files, or use a host of the Debian or the RHEL family",
+            "pass the binaries with --files, or use a host of the Debian or RHEL family",
         )
     if not machine.family and not machine.containerd:
         yield f"it runs {machine.system_name}, and has no containerd", "install containerd there"
 
 
 def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds) -> Iterator[tuple[str, str]]:
-    """Yield the ports that firewalld closes. Where rules are not understood, the gate tells whether they do."""
+    """Yield the ports that firewalld blocks. Rules that are not understood are left to the later health check."""
     # Source: Kubernetes, "Ports and Protocols". firewalld 1.1 has services such as kube-worker and etcd-server.
     zones = machine.firewalld
     if not zones or re.search(r"target: ACCEPT|^\s*services:.*(kube|k8s)|^\s*rule .*accept", zones, re.MULTILINE):
@@ -205,7 +205,7 @@ def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds
     if closed:
         opening = " ".join(f"--add-port={port}" for port in closed)
         yield (
-            f"firewalld closes {', '.join(closed)}" + ("" if cluster.firewalld else "; the control plane has it off"),
+            f"firewalld blocks {', '.join(closed)}" + ("" if cluster.firewalld else "; it is off on the control plane"),
             f"on that host: firewall-cmd --permanent {opening} && firewall-cmd --reload\n"
             "the network plugin needs more: see `firewall-cmd --list-all-zones` on a node that works"
             if cluster.firewalld
@@ -218,22 +218,22 @@ class RoleNeeds:
     """What the host is to become."""
 
     version: Version  # of Kubernetes
-    plane: bool  # a control plane
-    accept: tuple[str, ...] = ()  # names of kubeadm's checks that may fail
-    files: bool = False  # it gets plain programs, and no packages of Kubernetes
+    plane: bool  # a control plane node
+    accept: tuple[str, ...] = ()  # kubeadm's preflight checks that may fail
+    files: bool = False  # it gets binaries instead of Kubernetes packages
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterToJoin:
-    """What a control plane tells a node that joins."""
+    """What a joining node needs to know about the cluster."""
 
     endpoint: str  # the host and port of the API server for all nodes; "" if the cluster does not publish it
-    authority: str  # the certificates of the cluster's authority, in PEM
+    authority: str  # the cluster's CA certificates, in PEM
     token: bool  # the token exists
     node: bool  # the Node object exists
     runtime: str = ""  # the package of the control plane's containerd; "" if it came without one
-    cgroup_v1: bool = False  # the settings of kubelets allow control groups v1
-    resolver: str = ""  # the file with name servers in the settings of kubelets
+    cgroup_v1: bool = False  # the kubelet configuration allows cgroup v1
+    resolver: str = ""  # `resolvConf` in the kubelet configuration
     enforcing: bool = False  # the control plane enforces SELinux
     firewalld: bool = False  # the control plane runs firewalld
     local_proxy: str = ""  # the host and port at which kube-proxy reaches the API server, if that is on loopback
@@ -243,7 +243,7 @@ def parse_cluster(node: str, answer: str) -> ClusterToJoin:
     """Parse the answer to `CLUSTER`."""
     parts = sections(answer)
     if "end" not in parts:
-        raise FactUnreadable(f"{node}: its API server does not answer", remedy="orchestrator status, then repeat")
+        raise FactUnreadable(f"{node}: its API server does not respond", remedy=SO("status"))
     settings = parts.text("kubelets")
     resolver = re.search(r"^resolvConf: *(/\S+)", settings, re.MULTILINE)
     proxy = parts.text("proxy")

@@ -10,12 +10,12 @@ def _actions(_: Tools) -> Actions:
 
 
 FEATURE = Feature(
-    commands=(Command("node add", "Make bare hosts nodes", "node.add.cli:add"),),
+    commands=(Command("node add", "Join fresh hosts to the cluster", "node.add.cli:add"),),
     steps={
         "machine.prepare": "prepare the host",
         "machine.join": "join the cluster",
-        "machine.label": "labels",
-        "machine.undo": "put the host back",
+        "machine.label": "set labels",
+        "machine.undo": "clean the host",
     },
     actions=_actions,
     runs={"node-add": Run(undo="node.add.plan:undo")},

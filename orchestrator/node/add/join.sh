@@ -1,8 +1,8 @@
-# Join the cluster, by the files in the directory of secrets. What an earlier attempt left is removed first.
+# Join the cluster, with the files in the secrets directory. Leftovers of an earlier attempt are removed first.
 . ./at_exit.sh; . ./node/add/machine.sh; . ./programs/files/switch.sh
 own "$added"
 at_exit 'rm -rf -- "$secrets"'
-[ -e "$secrets/join.yaml" ] || { echo "the settings for kubeadm are gone; resume" >&2; exit 6; }
+[ -e "$secrets/join.yaml" ] || { echo "kubeadm's join configuration is gone; resume the run" >&2; exit 6; }
 if [ -e "$added/release" ]; then
   for name in kubeadm kubelet kubectl; do switch_program "$(place_of "$name")" "$(cat "$added/release")" || exit; done
 fi

@@ -15,13 +15,13 @@ def find_source_node(reader: ClusterReader, nodes: Sequence[Node]) -> Node:
     source = next((node for node in nodes if node.control_plane and node.ready), None)
     if source is None:
         raise Refused(
-            "no control plane is a node that is Ready: only clusters that kubeadm made can be extended",
-            remedy="orchestrator status; a managed cluster gets nodes from its provider",
+            "no control plane node is Ready, and nodes can only be added to kubeadm clusters",
+            remedy=f"check `{SO('status')}`; for a managed cluster, add nodes through its provider",
         )
     if source.container_runtime and not source.container_runtime.startswith("containerd://"):
         raise Refused(
             f"{source.name} runs {source.container_runtime}, and only containerd can be installed",
-            remedy="install that runtime and kubeadm on the new host, and run there what this prints\n"
+            remedy="install that runtime and kubeadm on the new host, and join it with the command that this prints\n"
             f"on {source.name}: kubeadm token create --print-join-command",
         )
     layout = reader.layout(source.name)
@@ -35,7 +35,7 @@ def find_source_node(reader: ClusterReader, nodes: Sequence[Node]) -> Node:
         )
     if not layout.kubectl:
         raise Refused(
-            f"{source.name} has no kubectl, which creates the bootstrap token there",
+            f"{source.name} has no kubectl, which is needed to create the bootstrap token",
             remedy=f"install kubectl on {source.name}",
         )
     return source

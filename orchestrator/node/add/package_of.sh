@@ -1,4 +1,4 @@
-# `package_of FILE` prints the name of the package that brought a file, or nothing.
+# `package_of FILE` prints the name of the package that owns a file, or nothing.
 . ./system/os_family.sh
 package_of() {
   case $family in

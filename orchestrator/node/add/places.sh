@@ -1,5 +1,5 @@
-# The places of a plan that adds this host to a cluster, for the plan `$plan`. Everything that it changes on the host is
-# written to `$added` before it is done. A resume recognises its own work by that, and a release puts the host back.
+# The paths of a plan that adds this host to a cluster, for the plan `$plan`. Each change to the host is first written to
+# `$added`. That is how `resume` recognizes its own work, and how `undo` cleans the host.
 . ./cluster/facts/places.sh
 data=/var/lib/etcd added=$state/$plan/added secrets=/run/orchestrator-$plan
 # Of another distribution of Kubernetes, such as k3s. Source: Kubernetes, "Ports and Protocols".

@@ -1,4 +1,4 @@
-"""Plans that make bare hosts nodes, and undo that."""
+"""Plans that join fresh hosts to the cluster, and undo that."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ from typing import Any
 
 from msgspec import structs
 
+from orchestrator.accepting import accepted_subjects
 from orchestrator.engine.plan import Past, Plan, PlanBuilder, Step
+from orchestrator.drain.params import AT_RISK
 from orchestrator.errors import Refused
 from orchestrator.hosts.locate import node_at_destination
 from orchestrator.node.add.steps import JoinParams, LabelParams, PrepareParams, UndoParams
@@ -20,27 +22,27 @@ KIND = "node-add"
 WORKER, CONTROL_PLANE = "worker", "control-plane"
 ROLES = (WORKER, CONTROL_PLANE)
 
-#: Seconds. Packages come over a slow line; kubeadm pulls images, and waits up to four minutes for the kubelet and for
-#: each static pod.
+#: Seconds. Packages may come over a slow link; kubeadm pulls images, and waits up to four minutes for the kubelet and
+#: for each static pod.
 PREPARE_S = 1800.0
 JOIN_S = 1200.0
 GATE_S = 600.0
 UNDO_S = 600.0
 FILE_S = 120.0
-#: How long all API servers have to answer without a break before the next control plane joins.
+#: How long all API servers must respond without interruption before the next control plane node joins.
 LASTS_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
 class NewMachine:
-    """A bare host that becomes a node."""
+    """A fresh host that becomes a node."""
 
     name: str  # its hostname, which becomes the name of the node
     address: str  # its address in the network of the cluster
     role: str  # one of `ROLES`
-    host: str  # what ssh takes: `[user@]host[:port]`
+    host: str  # as for ssh: `[user@]host[:port]`
     architecture: str = ""  # as Go names it
-    files: StageFilesParams | None = None  # the programs and images that it gets in place of packages
+    files: StageFilesParams | None = None  # the binaries and images that it gets instead of packages
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,15 +50,20 @@ class AddRequest:
     """What new nodes get."""
 
     version: str  # of Kubernetes, such as `v1.36.3`
-    #: The control planes that the cluster has when the machine joins. The first one gives settings and certificates.
+    #: The cluster's control plane nodes when the machine joins. Settings and certificates come from the first one.
     control_planes: tuple[str, ...]
     labels: tuple[str, ...] = ()  # as `KEY=VALUE`
     taints: tuple[str, ...] = ()  # as `KEY=VALUE:EFFECT` or `KEY:EFFECT`
-    accept: tuple[str, ...] = ()  # names of kubeadm's checks that may fail
+    accept: tuple[str, ...] = ()  # the values of --accept; see `kubeadm_checks`
+
+
+def kubeadm_checks(accept: Sequence[str]) -> tuple[str, ...]:
+    """Return the values of --accept that are meant for kubeadm, and not for a drain."""
+    return tuple(value for value in accept if not accepted_subjects([value], AT_RISK))
 
 
 def add_nodes(name: str, machines: Sequence[NewMachine], request: AddRequest) -> Plan:
-    """Prepare all machines and join workers at the same time; then join control planes one after another."""
+    """Prepare all machines and join the workers in parallel; then join control plane nodes one at a time."""
     build = PlanBuilder(plan=name)
     planes = [machine for machine in machines if machine.role == CONTROL_PLANE]
     workers = [machine for machine in machines if machine.role == WORKER]
@@ -71,25 +78,26 @@ def add_nodes(name: str, machines: Sequence[NewMachine], request: AddRequest) ->
 
 
 def add_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> Iterator[Step[Any]]:
-    """Yield all steps that make a bare host a node that serves. `build` needs the name of the plan.
+    """Yield all steps that turn a fresh host into a Ready node. `build` needs the name of the plan.
 
-    Control planes must not join at the same time: give each a wave of its own.
+    Control plane nodes must not join at the same time: give each its own wave.
     """
     yield from prepare_steps(build, machine, request)
     yield from join_steps(build, machine, request)
 
 
 def prepare_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> Iterator[Step[Any]]:
-    """Yield the steps that install the container runtime and Kubernetes. They change nothing of the cluster."""
+    """Yield the steps that install the container runtime and Kubernetes. They do not change the cluster."""
     yield build.step(machine.name, PrepareParams(**_common(machine, request), files=bool(machine.files)), PREPARE_S)
     if machine.files:
         yield build.step(machine.name, structs.replace(machine.files, **place_of(machine)), STAGE_FILES_S)
 
 
 def join_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> Iterator[Step[Any]]:
-    """Yield the steps that make a prepared host a node that serves."""
+    """Yield the steps that turn a prepared host into a Ready node."""
     common, plane = _common(machine, request), machine.role == CONTROL_PLANE
-    yield build.step(machine.name, JoinParams(**common, taints=request.taints, accept=request.accept), JOIN_S)
+    join = JoinParams(**common, taints=request.taints, accept=kubeadm_checks(request.accept))
+    yield build.step(machine.name, join, JOIN_S)
     if request.labels:
         yield build.step(machine.name, LabelParams(**common, labels=request.labels), FILE_S)
     gate = GateParams(
@@ -119,16 +127,19 @@ def _common(machine: NewMachine, request: AddRequest) -> dict[str, Any]:
 
 
 def undo(run: str, plan: Plan, previous: Past) -> Plan:
-    """Put the hosts back that do not serve yet, the last one first, and delete their tokens.
+    """Clean the hosts that have not finished joining, in reverse order, and delete their tokens.
 
-    Refuse if all of them serve.
+    Refuse if all of them have finished.
     """
     build = PlanBuilder(of_run=run)
     begun = [step for step in plan.steps_of(PrepareParams) if step.id in previous]
     serving = {step.node for step in plan.steps_of(TidyParams) if step.id in previous}
     if begun and serving >= {step.node for step in begun}:
-        names = " ".join(step.node for step in begun)
-        raise Refused(f"{run} has ended: {names} joined, and serve", remedy=f"orchestrator node remove {names}")
+        names = [step.node for step in begun]
+        raise Refused(
+            f"{run} has finished, and cannot be undone: {', '.join(names)} joined the cluster",
+            remedy=SO("node remove", *names),
+        )
     for step in reversed(begun):
         if step.node not in serving:
             params = {name: getattr(step.params, name) for name in UndoParams.__struct_fields__ if name != "of_run"}

@@ -1,4 +1,4 @@
-# $1 the version of Kubernetes, as package managers take it; empty if plain programs follow. $2 the version for those
+# $1 the Kubernetes version, in the package manager's syntax; empty if binaries follow. $2 the version of those binaries
 # Source: Kubernetes' documentation, "Container Runtimes" and "Installing kubeadm".
 . ./node/add/machine.sh; . ./system/os_family.sh; . ./at_exit.sh; . ./programs/minors.sh; . ./programs/patient.sh; . ./node/add/dnf/note.sh
 own "$added"
@@ -10,7 +10,7 @@ tar --extract --file="$added/cluster.tar" --directory="$cluster"
 put() { save "$2"; mkdir -p -- "${2%/*}"; cp -a -- "$1" "$2.orchestrator"; mv -f -- "$2.orchestrator" "$2"; relabel "$2"; }
 put_all() { (cd "$1" && find . -type f) | while read -r file; do put "$1/$file" "${file#.}"; done; }
 
-# The first boot of a new machine installs packages, and sets its name and network, while SSH answers already.
+# The first boot of a new machine installs packages, and sets its name and network, while SSH already responds.
 # Source: systemctl(1), `is-system-running --wait`; cloud-init ends with a unit of the boot.
 timeout 300 systemctl is-system-running --wait > /dev/null 2>&1 || true
 
@@ -21,7 +21,7 @@ modprobe -a overlay br_netfilter 2> /dev/null || true
 if grep -q bridge "$cluster/kernel" && [ ! -e /proc/sys/net/bridge ]; then
   # Source: k3s-io/k3s-ansible#419 and #536: cloud images of RHEL 10 lack the package, and without a version dnf installs
   # it for the newest kernel. If an update has removed the running kernel's modules, only a reboot helps.
-  remedy="after an update of the kernel, reboot"
+  remedy="if the kernel was updated, reboot"
   if [ "$family" = dnf ] && rpm -q --quiet "kernel-core-$(uname -r)" && ! rpm -q --quiet "kernel-modules-extra-$(uname -r)"; then
     remedy="dnf install kernel-modules-extra-$(uname -r)"
   fi
@@ -58,7 +58,7 @@ if [ ! -e "$cluster/swap" ]; then
 fi
 
 # Source: "Installing kubeadm" asks for the permissive mode, as most network plugins have no policy for SELinux. Clusters
-# that enforce it have seen to that.
+# that enforce it have dealt with that.
 if [ "$(getenforce 2> /dev/null)" = Enforcing ] && ! grep -q -s Enforcing "$cluster/selinux"; then
   save /etc/selinux/config
   sed -i --follow-symlinks 's/^SELINUX=.*/SELINUX=permissive/' /etc/selinux/config
@@ -71,9 +71,9 @@ fi
 mv -- "$cluster/files/etc/containerd/config.toml" "$cluster/config.toml" 2> /dev/null || true
 save /etc/containerd/config.toml
 put_all "$cluster/files"
-! grep -q -E '/ca-(certificates|trust)/' "$added/files" || trust_authorities
+! grep -q -E '/ca-(certificates|trust)/' "$added/files" || trust_cas
 
-# In subshells, which hold packages again when they end.
+# In subshells, which hold the packages again when they exit.
 if [ -n "$version" ] || ! command -v containerd > /dev/null || ! command -v iptables > /dev/null; then
   case $family in
     apt) (
@@ -105,7 +105,7 @@ systemctl restart containerd
 n=0
 until ctr plugins ls 2> /dev/null | grep -q 'grpc\.v1 *cri .*ok'; do
   n=$((n + 1))
-  [ "$n" -lt 120 ] || { echo "containerd does not serve Kubernetes: journalctl -u containerd" >&2; exit 6; }
+  [ "$n" -lt 120 ] || { echo "containerd's CRI plugin is not running: see journalctl -u containerd" >&2; exit 6; }
   sleep 0.5
 done
 rm -rf -- "$added/cluster" "$added/cluster.tar"

@@ -1,4 +1,4 @@
-"""Steps that make a bare host a node: install, join, label; and the step that undoes them."""
+"""Steps that turn a fresh host into a node: install, join, label; and the step that undoes them."""
 
 from __future__ import annotations
 
@@ -45,14 +45,14 @@ from orchestrator.steps.nodes import find_node
 from orchestrator.steps.packages import host_facts, job_status, run_job, target_version
 
 SHORT_S = 60.0
-#: How often a host that boots is asked. One question waits up to 20 s.
+#: How often a booting host is checked. One check waits up to 20 s.
 BOOT_QUESTIONS = 15
 
 CLAIM = script(__file__, "claim_machine.sh")
 PREPARE = script(__file__, "prepare.sh")
 JOIN = script(__file__, "join.sh")
 UNDO = script(__file__, "undo.sh")
-#: On a control plane.
+#: These run on a control plane node.
 SETTINGS = script(__file__, "collect_settings.sh")
 CERTIFICATES = script(__file__, "collect_certificates.sh")
 OPEN = script(__file__, "create_token.sh")
@@ -63,7 +63,7 @@ class AddParams(Params, frozen=True, kw_only=True):
     """The host, and the cluster around it."""
 
     version: str  # of Kubernetes
-    control_plane: bool = False  # the host becomes a control plane
+    control_plane: bool = False  # the host becomes a control plane node
 
 
 def token_id(step: Step[Any]) -> str:
@@ -76,11 +76,11 @@ class PrepareParams(AddParams, frozen=True, kw_only=True):
 
     ACTION = "machine.prepare"
 
-    files: bool = False  # plain programs follow, so no package of Kubernetes is installed
+    files: bool = False  # binaries follow, so no Kubernetes package is installed
 
 
 class PrepareMachine:
-    """Install the container runtime and Kubernetes on a bare host, with the settings of the cluster's other nodes."""
+    """Install the container runtime and Kubernetes on a fresh host, with the settings of the cluster's other nodes."""
 
     params = PrepareParams
 
@@ -93,9 +93,9 @@ class PrepareMachine:
         if facts["prepared"]:
             return Done("installed")
         if not facts["own"] and facts["occupied"]:
-            return Blocked(f"{step.node} is not bare: it has {', '.join(facts['occupied'])}", _OTHER_HOST)
-        more = "the unit of the kubelet" if step.params.files else f"Kubernetes {step.params.version}"
-        selinux = "; SELinux gets the mode of the control plane" if facts["enforcing"] else ""
+            return Blocked(f"{step.node} is in use: found {', '.join(facts['occupied'])}", _OTHER_HOST)
+        more = "the kubelet's unit" if step.params.files else f"Kubernetes {step.params.version}"
+        selinux = "; SELinux gets the same mode as on the control plane" if facts["enforcing"] else ""
         return Needed(f"install containerd and {more}{selinux}", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[PrepareParams], facts: Facts, run: StepContext) -> None:
@@ -113,15 +113,15 @@ class PrepareMachine:
         argv = ["sh", "-c", PREPARE, "sh", p.plan, *(("", str(version)) if p.files else (pattern(version),))]
         done = _run_to_end(writer, step, argv, run)
         _check_passwords(step, done)
-        remedy = f"see {SOURCES.get(facts['family'], FILES).checks} on {step.node}, then resume; or release"
+        remedy = f"check {SOURCES.get(facts['family'], FILES).checks} on {step.node}, then resume or undo the run"
         # Source: docker/docker-install#230: Docker's package has a runc of its own, and podman needs the system's.
         if re.search(rb"containerd\.io\S* .*(conflicts with|obsoletes) runc", done.stdout + done.stderr):
-            remedy = f"on {step.node}: dnf remove runc    # takes podman and buildah with it; then resume"
+            remedy = f"on {step.node}, run `dnf remove runc`, which also removes podman and buildah; then resume"
         check_result(writer.host(step.node), done, remedy=remedy)
 
 
 def read_machine(reader: ClusterReader, host: str, plan: str) -> HostState:
-    """Ask a host for its state, and wait for the end of its boot."""
+    """Read a host's state, and wait until it has finished booting."""
     for _ in range(BOOT_QUESTIONS):
         state = parse_machine(host, reader.ask(host, MACHINE, plan))
         if not state.booting:
@@ -133,7 +133,7 @@ def _check_machine(reader: ClusterReader, step: Step[PrepareParams]) -> None:
     """Refuse a machine that could not become a node. One that the run created is seen here for the first time."""
     p, plane = step.params, step.params.control_planes[0]
     cluster = parse_cluster(plane, reader.ask(plane, CLUSTER, token_id(step), step.node))
-    # What may fail is a matter of the next step, which has the names.
+    # The accepted checks are only known to the next step, which applies them.
     needs = RoleNeeds(target_version(step), p.control_plane, accept=("SystemVerification",), files=p.files)
     nodes = [node.name for node in reader.nodes()]
     if problem := machine_problem(read_machine(reader, step.node, p.plan), nodes, cluster, needs):
@@ -141,7 +141,7 @@ def _check_machine(reader: ClusterReader, step: Step[PrepareParams]) -> None:
 
 
 def _check_passwords(step: Step[PrepareParams], done: Completed) -> None:
-    """Raise an error that names the apt source that wants a password. Those of other hosts are not copied."""
+    """Raise an error with the apt source that requires a password. Passwords are not copied from other hosts."""
     # Source: apt_auth.conf(5).
     output = b"\n".join((done.stdout, done.stderr)).decode(errors="replace")
     last = output.rpartition("Building dependency tree")[2]  # an installation had begun: it did without the source
@@ -149,8 +149,8 @@ def _check_passwords(step: Step[PrepareParams], done: Completed) -> None:
     if refused:
         source, plane = urlsplit(refused[1]).hostname, step.params.control_planes[0]
         raise CommandFailed(
-            f"{step.node}: {source} wants a password for its packages (401 Unauthorized)",
-            remedy=f"on {plane}: grep -r {source} /etc/apt/auth.conf*    # write that line to "
+            f"{step.node}: the apt source {source} requires a password (401 Unauthorized)",
+            remedy=f"on {plane}, run `grep -r {source} /etc/apt/auth.conf*`; copy that line to "
             f"/etc/apt/auth.conf.d/kubernetes.conf on {step.node}, then resume",
             rc=done.rc,
         )
@@ -167,10 +167,10 @@ class JoinParams(AddParams, frozen=True, kw_only=True):
 
 
 class JoinCluster:
-    """Have kubeadm join the host, with a token that is deleted afterwards.
+    """Join the host with kubeadm, using a token that is deleted afterwards.
 
-    A new control plane gets the shared certificates over the connections that this program has to both hosts. kubeadm's
-    own way, `--upload-certs`, would keep them in the cluster, and need a second secret.
+    A new control plane node gets the shared certificates over this program's connections to both hosts. kubeadm's
+    `--upload-certs` would store them in the cluster, and need a second secret.
     """
 
     params = JoinParams
@@ -191,17 +191,17 @@ class JoinCluster:
         }
 
     def decide(self, facts: Facts, step: Step[JoinParams], previous: Past) -> Decision:
-        """Blocked while etcd would take no new member. Done when the node is known, and the token gone."""
+        """Blocked while etcd would reject a new member. Done when the node is registered and the token is gone."""
         if facts["joined"] and facts["node"]:
             return Needed("delete its token", again=True) if facts["token"] else Done("joined")
         if facts["joined"]:
-            return Needed("its kubelet has yet to register")
+            return Needed("its kubelet has not registered yet")
         if facts["node"] and not facts["joining"]:
-            return Blocked(f"there is a node {step.node} already", _OTHER_HOST)
+            return Blocked(f"a node named {step.node} already exists", _OTHER_HOST)
         if facts["lacking"] and facts["trace"] != "running":
-            why = f"etcd takes no new member: {'; '.join(facts['lacking'])}"
-            return Blocked(why, "orchestrator etcd status; repair that first, then resume")
-        return Needed(f"as a {'control plane' if step.params.control_plane else 'worker'}", again=True)
+            why = f"etcd cannot accept a new member: {'; '.join(facts['lacking'])}"
+            return Blocked(why, f"check `{SO('etcd status')}` and fix etcd, then resume")
+        return Needed(f"as a {'control plane node' if step.params.control_plane else 'worker'}", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[JoinParams], facts: Facts, run: StepContext) -> None:
         run.guard()
@@ -212,16 +212,16 @@ class JoinCluster:
                 done = _run_to_end(writer, step, ["sh", "-c", JOIN, "sh", step.params.plan], run)
                 _check_kubeadm(writer, step, done)
         except BaseException:
-            with suppress(OrchestratorError):  # it lives for minutes only; a resume or a release deletes it, too
+            with suppress(OrchestratorError):  # the token expires in minutes; `resume` and `undo` also delete it
                 _close(writer, step)
             raise
         _close(writer, step)
 
     def _open(self, writer: ClusterWriter, step: Step[JoinParams], facts: Facts) -> None:
-        """Create the token, and write the settings of kubeadm into the host's memory."""
+        """Create the token, and write kubeadm's configuration to the host's tmpfs."""
         p, identity = step.params, token_id(step)
         _run(writer, step, CLAIM, p.plan)
-        if facts["joining"]:  # kubeadm starts anew, and the data of the member are gone
+        if facts["joining"]:  # kubeadm starts over, and the member's data is gone
             _remove_members(writer, step)
         plane = writer.host(p.control_planes[0])
         cluster = parse_cluster(plane.name, writer.ask(plane.name, CLUSTER, identity, step.node))
@@ -250,17 +250,17 @@ def read_kubelet_flags(reader: ClusterReader, host: str, plane: str, cluster: Cl
 
 
 def _check_kubeadm(writer: ClusterWriter, step: Step[JoinParams], done: Completed) -> None:
-    """Raise an error with the checks of kubeadm that failed, or with its last words."""
+    """Raise an error with kubeadm's failed checks, or with the end of its output."""
     output = b"\n".join((done.stdout, done.stderr)).decode(errors="replace")
     failed = [complaint for complaint in parse_complaints(output) if complaint.fatal] if done.rc else []
     if failed:
         accept = " ".join(f"--accept {complaint.check}" for complaint in failed)
         raise CommandFailed(
-            "\n".join(f"{step.node}: kubeadm's check {complaint.check}: {complaint.text}" for complaint in failed),
-            remedy=f"correct that on {step.node}, then resume; or release, and add it again with {accept}",
+            "\n".join(f"{step.node}: kubeadm's check {each.check} failed: {each.text}" for each in failed),
+            remedy=f"fix that on {step.node}, then resume; or undo the run, and add the host again with {accept}",
             rc=done.rc,
         )
-    remedy = f"see `journalctl -u kubelet` on {step.node}, then resume; or release, which puts it back"
+    remedy = f"check `journalctl -u kubelet` on {step.node}, then resume; or undo the run, which cleans the host"
     check_result(writer.host(step.node), done, remedy=remedy)
 
 
@@ -292,12 +292,12 @@ def _taint(text: str) -> dict[str, str]:
     return {"key": key, "value": value, "effect": effect}
 
 
-def _pins(authority: str) -> list[str]:
+def _pins(ca: str) -> list[str]:
     """Return the hashes of the public keys. Source: kubeadm, `--discovery-token-ca-cert-hash`: of the key in DER."""
     from cryptography.hazmat.primitives import serialization  # noqa: PLC0415  slow to import
 
     form = serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
-    keys = [c.public_key().public_bytes(*form) for c in load_certificates(authority.encode())]
+    keys = [c.public_key().public_bytes(*form) for c in load_certificates(ca.encode())]
     return [f"sha256:{hashlib.sha256(key).hexdigest()}" for key in keys]
 
 
@@ -337,7 +337,7 @@ class UndoParams(AddParams, frozen=True):
 
 
 class UndoMachine:
-    """Delete the token and the node, and put the host back as it was found."""
+    """Delete the token and the node, and return the host to its previous state."""
 
     params = UndoParams
 
@@ -359,13 +359,13 @@ class UndoMachine:
         }
 
     def decide(self, facts: Facts, step: Step[UndoParams], previous: Past) -> Decision:
-        """Blocked while the node serves applications."""
+        """Blocked while the node runs workloads."""
         if not facts["own"] and not facts["token"]:
-            return Done("as it was found")
+            return Done("the host is clean")
         if facts["joining"] and facts["pods"]:
             return Blocked(
                 f"{step.node} runs {count(len(facts['pods']), 'pod')}, such as {facts['pods'][0]}",
-                f"orchestrator drain {step.node} --ignore-daemonsets, then release again",
+                f"drain it with `{SO('drain', step.node, '--ignore-daemonsets')}`, then undo the run again",
             )
         return Needed("remove what was installed, and the node" if facts["joining"] else "remove what was installed")
 
@@ -378,7 +378,7 @@ class UndoMachine:
             _close(writer, step, node=step.node)
 
 
-_OTHER_HOST = "name a bare host; `kubeadm reset` and removing /etc/kubernetes make a former node bare"
+_OTHER_HOST = "use a fresh host; to clean a former node, run `kubeadm reset` and remove /etc/kubernetes"
 #: Controllers whose pods do not move. Source: the owner of a static pod's mirror is its node.
 _OWN_PODS = ("DaemonSet", "Node")
 
@@ -388,11 +388,12 @@ def _plain(facts: dict[str, Any]) -> dict[str, Any]:
 
 
 def _members(reader: ClusterReader, step: Step[Any]) -> tuple[tuple[int, ...], tuple[str, ...]]:
-    """Return the ids of the node's own members of etcd, and why etcd would take no new one."""
+    """Return the IDs of the node's own etcd members, and why etcd would reject a new one."""
     facts = read_members(reader, step.params.control_planes)
     if not facts.members:
-        return (), (("no member answers",) if facts.stacked else ())
-    peer = f"https://{f'[{a}]' if ':' in (a := step.params.address) else a}:2380"
+        return (), (("no member responds",) if facts.stacked else ())
+    address = step.params.address
+    peer = f"https://[{address}]:2380" if ":" in address else f"https://{address}:2380"
     own = tuple(m.id for m in members_of_node(facts.members, step.node, [peer]))
     return own, unhealthy_members(facts, [f"{m:x}" for m in own])
 
@@ -404,22 +405,22 @@ def _remove_members(writer: ClusterWriter, step: Step[Any]) -> None:
     for member in _members(writer, step)[0]:
         plane = writer.host(step.params.control_planes[0])
         done = plane.run(["sh", "-c", ETCDCTL, "sh", "20s", "member", "remove", f"{member:x}"], timeout_s=SHORT_S)
-        check_result(plane, done, remedy="orchestrator etcd status; then repeat")
+        check_result(plane, done, remedy=f"check `{SO('etcd status')}`, then try again")
 
 
 def _run(writer: ClusterWriter, step: Step[Any], shell: str, *words: str, timeout_s: float = SHORT_S) -> Completed:
     """Run a script on the new machine that may run twice."""
     host = writer.host(step.node)
     done = host.run(["sh", "-c", shell, "sh", *words], timeout_s=timeout_s, repeatable=True)
-    return check_result(host, done, remedy=f"correct that on {step.node}, then repeat")
+    return check_result(host, done, remedy=f"fix that on {step.node}, then try again")
 
 
 def _run_to_end(writer: ClusterWriter, step: Step[Any], argv: Sequence[str], run: StepContext) -> Completed:
-    """Run the step's command, which continues when the connection breaks. One that ended before is started again."""
+    """Run the step's command, which survives a broken connection. If it has already exited, start it again."""
     try:
         return run_job(writer, step, argv, run, restart=True)
     except (CommandTimedOut, CommandVanished) as err:
-        err.remedy = f"see that {step.node} is up, then `orchestrator resume {run.run}`"
+        err.remedy = f"check that {step.node} is up, then resume"
         raise
 
 

@@ -1,4 +1,4 @@
-# Put the host back. The mark goes last, so that a killed script begins again.
+# Return the host to its previous state. The mark is removed last, so that a killed script starts over.
 . ./node/add/machine.sh; . ./system/os_family.sh; . ./programs/patient.sh
 [ -e "$added/own" ] || exit 0
 systemctl stop "orchestrator-$plan-*.service" 2> /dev/null || true
@@ -39,7 +39,7 @@ while read -r key value; do echo "$value" > "/proc/sys/$key"; done < "$added/set
 find /etc/containerd /etc/systemd/system/containerd.service.d -depth -type d -empty -delete 2> /dev/null || true
 systemctl daemon-reload
 [ ! -e "$added/enforcing" ] || setenforce 1
-! grep -q -E '/ca-(certificates|trust)/' "$added/files" || trust_authorities
+! grep -q -E '/ca-(certificates|trust)/' "$added/files" || trust_cas
 if [ -e "$added/swaps" ]; then while read -r place; do swapon "$place" || true; done < "$added/swaps"; fi
 [ "$family" != apt ] || xargs -r apt-mark hold < "$added/held" >&2
 systemctl try-restart containerd 2> /dev/null || true

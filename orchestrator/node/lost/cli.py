@@ -16,50 +16,66 @@ from orchestrator.kube.durations import duration
 from orchestrator.node.lost import command as losses
 from orchestrator.node.lost import plan as planner
 
-Node = Annotated[str, typer.Argument(metavar="NODE", help="Name of the node.", autocompletion=complete_nodes)]
+Node = Annotated[str, typer.Argument(metavar="NODE", help="The node's name.", autocompletion=complete_nodes)]
 
 
-@command("orchestrator node lost node-3 --fenced", ssh=True, changes=True)
+@command(
+    "orchestrator node lost node-3 --fenced --dry-run",
+    "orchestrator node lost node-3 --fenced",
+    ssh=True,
+    changes=True,
+    exits={30: "Pods or volumes did not move in time; the run can be resumed"},
+)
 def lost(
     node: Node,
-    fenced: Annotated[bool, typer.Option("--fenced", help="The machine's power is off, and stays off.")] = False,
+    fenced: Annotated[
+        bool, typer.Option("--fenced", help="Confirm that the machine is powered off, and will stay off.")
+    ] = False,
     timeout: Annotated[
-        str, typer.Option("--timeout", metavar="DURATION", help="Time for pods and volumes to move. 0: no limit.")
+        str,
+        typer.Option("--timeout", metavar="DURATION", help="How long to wait for pods and volumes. 0 means no limit."),
     ] = "10m",
     *,
     common: Common,
 ) -> None:
-    """Move the pods and volumes of a machine that will not come back.
+    """Move the pods and volumes off a dead machine.
 
-    Kubernetes itself waits for such a machine: pods of StatefulSets and their volumes never move. This command first
-    checks that nothing answers there: SSH, the kubelet, its lease. A machine whose network is cut does not answer
-    either, but still writes to its volumes. So turn its power off, and say so with --fenced.
+    Kubernetes keeps waiting for such a machine, so StatefulSet pods and their volumes never move. This command checks
+    that SSH and the kubelet do not respond, sets the out-of-service taint, and waits until the workloads are ready on
+    other nodes.
 
-    The command ends when the applications are whole on other nodes. `orchestrator node found` takes the node back.
+    A machine with a broken network does not respond either, but still writes to its volumes. So turn its power off
+    first, and confirm that with --fenced. If it comes back later, run `orchestrator node found NODE`.
     """
     timeout_s = duration(timeout, "--timeout") or None
     app = application(common)
     (name,) = NodeSelection(nodes=[node]).resolve(app)
     prepared = losses.prepare(app, name, fenced=fenced, timeout_s=timeout_s)
     for pod in prepared.gone:
-        warn(f"{pod.pod.key}: {pod.why}: {pod.lost.text}")
-    outcome = perform.run_plan(app, prepared.plan)
+        warn(f"warning: {pod.pod.key}: {pod.why}: {pod.lost.text}")
+    outcome = perform.run_plan(app, prepared.plan, summary=losses.summary(name, app.cluster_label))
     member = losses.etcd_member(app, name)
     more = {"lost": {"unmanaged": [pod.pod.key for pod in prepared.gone], "etcdMember": member or None}}
     advice = [losses.etcd_advice(app, member)] if member else []
     advice += [] if outcome.exit_code else losses.return_advice(app, name)
-    perform.finish(app, outcome, common.output, "evacuated", more=more, text="\n".join(advice))
+    lines = [
+        f"Moved the pods and volumes off {name} in {elapsed(outcome.took_s)}.",
+        f"If the machine comes back: {SO('node found', name)}",
+    ]
+    table = "\n".join(lines) if outcome.run else ""
+    perform.finish(app, outcome, common.output, "evacuated", more=more, table=table, text="\n".join(advice))
 
 
-@command("orchestrator node found node-3", ssh=True, changes=True)
+@command("orchestrator node found node-3 --dry-run", "orchestrator node found node-3", ssh=True, changes=True)
 def found(node: Node, *, common: Common) -> None:
-    """Take a node back that was given up with `node lost`, when it has returned after all.
+    """Return a node to service after `node lost`, if its machine has come back.
 
-    The node takes pods again as soon as it is Ready and has ended the pods that were deleted meanwhile. A cordon stays.
+    The command waits until the node is Ready and has stopped the pods that were deleted while it was down. Then it
+    removes the out-of-service taint. A cordoned node stays cordoned.
     """
     app = application(common)
     (name,) = NodeSelection(nodes=[node]).resolve(app)
-    outcome = perform.run_plan(app, planner.take_back(name))
+    outcome = perform.run_plan(app, planner.return_to_service(name))
     perform.finish(
         app, outcome, common.output, "returned", text="" if outcome.exit_code else losses.describe(app, name)
     )

@@ -16,36 +16,48 @@ from orchestrator.output.text import count
 
 @dataclass(frozen=True, slots=True)
 class PreparedLoss:
-    """The plan, and the pods that nothing brings back."""
+    """The plan, and the pods that will not be recreated."""
 
     plan: Plan
     gone: tuple[Unmanaged, ...]
 
 
 def prepare(app: Connection, name: str, *, fenced: bool, timeout_s: float | None) -> PreparedLoss:
-    """Read what is on the node, and make the plan."""
+    """Read what is on the node, and build the plan."""
     pods = leaving(app.reader.pods_on(name).pods)
     workloads = app.reader.workloads()  # after the pods, or a new controller would seem to be missing
-    plan = planner.give_up(name, fenced=fenced, applications=applications(pods, workloads), timeout_s=timeout_s)
+    plan = planner.mark_lost(name, fenced=fenced, applications=applications(pods, workloads), timeout_s=timeout_s)
     return PreparedLoss(plan, unmanaged(pods, workloads, (), now=app.clock.wall()))
 
 
-def etcd_advice(app: Connection, node: str) -> str:
-    """Return what to do about the etcd member of a control plane that is lost."""
-    if found := rancher.distribution([app.reader.node(node)]):
-        # Source: k3s, `pkg/etcd/member_controller.go`, `onRemove`.
-        return f"etcd still counts its member for the quorum. {found.name} removes both: `kubectl delete node {node}`"
+def summary(node: str, cluster: str) -> str:
+    """Return the text above the confirmation."""
     return (
-        f"etcd still counts its member {node} for the quorum. Remove both: `orchestrator node remove {node}"
-        f" --unreachable`; or put a new machine in its place: `orchestrator etcd replace-member {node}`"
+        f"Mark {node} of {cluster} as lost\n"
+        "  1. Set the out-of-service taint\n"
+        "  2. Kubernetes deletes the node's pods and detaches its volumes\n"
+        "  3. Wait until the workloads are ready on other nodes\n"
+        "The machine must stay powered off, or it can corrupt those volumes.\n"
+    )
+
+
+def etcd_advice(app: Connection, node: str) -> str:
+    """Return what to do about the etcd member of a lost control plane node."""
+    problem = f"The etcd member {node} still counts toward quorum."
+    if rancher.distribution([app.reader.node(node)]):
+        # Source: k3s, `pkg/etcd/member_controller.go`, `onRemove`.
+        return f"{problem}\nTo remove it with the node: {SK('delete node', node)}"
+    return (
+        f"{problem}\nTo remove it with the node: {SO('node remove', node, '--accept', 'NodeUnreachable')}\n"
+        f"To replace it, once the machine is repaired: {SO('etcd replace-member', node)}"
     )
 
 
 def return_advice(app: Connection, name: str) -> list[str]:
-    """Return what to do if the machine has come back while its pods moved: it takes no pods by itself."""
+    """Return what to do if the machine came back while its pods were moving."""
     if not app.reader.node(name).ready:
         return []
-    return [f"{name} is ready again, but takes no pods. `orchestrator node found {name}` takes it back"]
+    return [f"{name} is Ready again, but gets no pods until you run `{SO('node found', name)}`."]
 
 
 def etcd_member(app: Connection, name: str) -> str:
@@ -59,9 +71,9 @@ def etcd_member(app: Connection, name: str) -> str:
 
 
 def describe(app: Connection, name: str) -> str:
-    """Say whether a node that has returned takes pods, and how many run there."""
+    """Describe whether a returned node accepts pods, and how many run there."""
     node, pods = app.reader.node(name), app.reader.pods_on(name).pods
-    here = f"{count(sum(not p.finished for p in pods), 'pod')} on it"
+    running = count(sum(not p.finished for p in pods), "pod")
     if (cordon := cordon_of(node)) is None:
-        return f"it takes new pods; {here}"
-    return f"it stays {cordon}; {here}; `orchestrator uncordon {name}` lets new pods in"
+        return f"It has {running}, and accepts new ones."
+    return f"It has {running}, and is still {cordon}.\nTo allow new pods: {SO('uncordon', name)}"

@@ -1,4 +1,4 @@
-"""Judge whether a node is lost, and what still has to move away from it. Pure."""
+"""Decide whether a node is lost, and what still has to move off it. Pure."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from orchestrator.kube.workloads import Owners
 #: Source: non-graceful node shutdown, Kubernetes 1.36. `pkg/controller/podgc/gc_controller.go`, gcTerminating: every
 #: 20 s, pods that are terminating on a node with this taint are deleted, if the node is not Ready.
 #: `pkg/controller/volume/attachdetach/reconciler/reconciler.go`: such a node's volumes are detached without the usual
-#: 6 minutes for an unmount. The taint stays when the node returns: whoever set it has to remove it.
+#: 6 minutes for an unmount. The taint stays when the node returns: whoever set it must remove it.
 OUT_OF_SERVICE = Taint(placement.OUT_OF_SERVICE, "nodeshutdown", "NoExecute")
 #: A kubelet renews its lease every 10 s. Source: `--node-monitor-grace-period` of kube-controller-manager: 50 s since
 #: Kubernetes 1.32, 40 s before.
@@ -25,10 +25,10 @@ def out_of_service(node: Node) -> bool:
 
 
 def signs_of_life(node: Node, lease: LeaseRenewal | None, answers: Iterable[Answer]) -> tuple[str, ...]:
-    """Return what shows that the machine may still run; empty if nothing does."""
+    """Return evidence that the machine may still be running; empty if there is none."""
     signs = [answer.text for answer in answers if answer.alive]
     if lease is not None and lease.age_s < LEASE_S:
-        signs.append(f"its kubelet renewed its lease {max(0.0, lease.age_s):.0f} s ago")
+        signs.append(f"its kubelet renewed its lease {elapsed(lease.age_s)} ago")
     if not node.lost:
         state = "Ready" if node.ready else f"not Ready, but reported by its kubelet ({node.ready_reason})"
         signs.append(f"the node is {state}")
@@ -36,11 +36,11 @@ def signs_of_life(node: Node, lease: LeaseRenewal | None, answers: Iterable[Answ
 
 
 def absences(node: Node, lease: LeaseRenewal | None) -> tuple[str, ...]:
-    """Return what shows that the node has not returned; empty if it has."""
+    """Return evidence that the node has not returned; empty if it has."""
     if not node.ready:
         return (f"it is not Ready ({node.why_not_ready})",)
     if lease is None or lease.age_s > LEASE_S:
-        return (f"its kubelet has not renewed its lease {'yet' if lease is None else f'for {lease.age_s:.0f} s'}",)
+        return (f"its kubelet has not renewed its lease {'yet' if lease is None else f'for {elapsed(lease.age_s)}'}",)
     return ()
 
 

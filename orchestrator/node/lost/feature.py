@@ -12,12 +12,12 @@ def _actions(_: Tools) -> Actions:
 FEATURE = Feature(
     commands=(
         Command("node lost", "Move pods and volumes off a dead machine", "node.lost.cli:lost"),
-        Command("node found", "Take a lost node back that has returned", "node.lost.cli:found"),
+        Command("node found", "Return a lost node to service", "node.lost.cli:found"),
     ),
     steps={
-        "lost.out": "take out of service",
-        "lost.follow": "move pods and volumes",
-        "lost.back": "take back",
+        "lost.out": "set the out-of-service taint",
+        "lost.follow": "wait for pods and volumes to move",
+        "lost.back": "remove the out-of-service taint",
     },
     actions=_actions,
     runs={

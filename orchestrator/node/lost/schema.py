@@ -6,7 +6,7 @@ from orchestrator.output.schema import Shape
 
 
 class LostNodeShape(Shape):
-    """What `node lost` could not solve."""
+    """What `node lost` leaves for you to handle."""
 
-    unmanaged: list[str]  # The pods that no controller creates again, as `namespace/name`.
-    etcd_member: str | None  # The etcd member of a control plane, which still counts for the quorum.
+    unmanaged: list[str]  # The pods that no controller recreates, as `namespace/name`.
+    etcd_member: str | None  # The node's etcd member, which still counts toward quorum. Null if it has none.

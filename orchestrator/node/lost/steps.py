@@ -1,4 +1,4 @@
-"""Steps that take a lost node out of service, follow its pods and volumes, and take it back when it has returned."""
+"""Steps that take a lost node out of service, wait for its pods and volumes to move, and return it to service."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from orchestrator.output.text import count
 from orchestrator.steps.poll import poll_until_clear
 from orchestrator.steps.reachability import kubelet_problems, read_kubelet
 
-#: How many names a message has.
+#: The most names in a message.
 MOST = 5
 
 
@@ -28,7 +28,7 @@ class TakeOutParams(Params, frozen=True):
 class TakeOut:
     """Set the taint that lets Kubernetes move pods and volumes without the machine's kubelet.
 
-    If the machine ran on, two machines would write to the same volumes.
+    If the machine were still running, two machines would write to the same volumes.
     """
 
     params = TakeOutParams
@@ -42,22 +42,22 @@ class TakeOut:
         return {"out": False, "signs": list(signs), "silent": [a.text for a in answers if not a.alive]}
 
     def decide(self, facts: Facts, step: Step[TakeOutParams], previous: Past) -> Decision:
-        """Blocked while anything answers, or nobody has said that the power is off."""
+        """Blocked while anything responds, or until the operator confirms that the power is off."""
         node = step.node
         if facts["out"]:
-            return Done("is out of service")
+            return Done("the taint is set")
         if facts["signs"]:
             return Blocked(
-                f"{node} may still run, and could write to volumes that another machine mounts: "
+                f"{node} may still be running, and could write to volumes that another machine mounts: "
                 + "; ".join(facts["signs"]),
-                f"turn its power off and wait a minute, then repeat; if it works: `orchestrator drain {node}`",
+                f"turn its power off, wait a minute, and try again\nif the node works, drain it instead: {SO('drain', node)}",
             )
         if not step.params.fenced:
             return Blocked(
-                f"nothing answers on {node} ({'; '.join(facts['silent'])}), but if only its network is cut, it runs on",
-                f"turn its power off, then say so: `orchestrator node lost {node} --fenced`",
+                f"{node} does not respond ({'; '.join(facts['silent'])}), but it may be running without a network",
+                f"turn its power off, then confirm that: {SO('node lost', node, '--fenced').keeping_options()}",
             )
-        return Needed("nothing answers, and its power is off: its pods and volumes may move", again=True)
+        return Needed("the machine does not respond, and is powered off", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[TakeOutParams], facts: Facts, run: StepContext) -> None:
         run.guard()
@@ -73,7 +73,7 @@ class FollowParams(Params, frozen=True):
 
 
 class Follow:
-    """Wait until the node's pods are gone, its volumes are detached, and its applications are whole elsewhere."""
+    """Wait until the node's pods are gone, its volumes are detached, and its workloads are ready elsewhere."""
 
     params = FollowParams
 
@@ -89,7 +89,7 @@ class Follow:
     def decide(self, facts: Facts, step: Step[FollowParams], previous: Past) -> Decision:
         """Done when nothing is left to move."""
         left = _left(facts)
-        return Needed(left) if left else Done("its pods are gone, its volumes are free, its applications are ready")
+        return Needed(left) if left else Done("its pods are gone, its volumes are detached, its workloads are ready")
 
     def apply(self, writer: ClusterWriter, step: Step[FollowParams], facts: Facts, run: StepContext) -> None:
         """Change nothing: the control plane moves everything."""
@@ -108,13 +108,13 @@ def _some(names: list[str], what: str) -> list[str]:
 
 
 class TakeBackParams(Params, frozen=True):
-    """Nothing: the step's node is taken back."""
+    """No parameters: the step's node returns to service."""
 
     ACTION = "lost.back"
 
 
 class TakeBack:
-    """Remove the taint from a node that has returned, after its kubelet has ended what was deleted meanwhile."""
+    """Remove the taint from a returned node, after its kubelet has stopped the pods that were deleted."""
 
     params = TakeBackParams
 
@@ -129,20 +129,20 @@ class TakeBack:
         }
 
     def decide(self, facts: Facts, step: Step[TakeBackParams], previous: Past) -> Decision:
-        """Blocked while the machine is silent. A release has nothing to do if somebody has removed the taint."""
+        """Blocked while the machine is down. An undo has nothing to do if somebody has removed the taint."""
         if not facts["out"] and (step.params.of_run or not facts["absent"]):
-            return Done("is not out of service")
+            return Done("the taint is not set")
         if facts["starting"]:
-            return Needed(f"waits until it is Ready: {'; '.join(facts['absent'])}", again=True)
+            return Needed(f"once the node is Ready: {'; '.join(facts['absent'])}", again=True)
         if facts["absent"]:
             return Blocked(
                 f"{step.node} has not returned: {'; '.join(facts['absent'])}",
-                f"start the machine and wait until it is Ready (`orchestrator status`), then repeat; or remove it:"
-                f" `orchestrator node remove {step.node} --unreachable`",
+                "start the machine, wait until the node is Ready, and try again\n"
+                f"or remove the node: {SO('node remove', step.node, '--accept', 'NodeUnreachable')}",
             )
         if facts["old"]:
-            return Needed(f"has returned; ends old pods first: {', '.join(facts['old'][:MOST])}", again=True)
-        return Needed("has returned, and runs no old pods", again=True)
+            return Needed(f"once the old pods have stopped: {', '.join(facts['old'][:MOST])}", again=True)
+        return Needed("the node has returned, and runs no old pods", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[TakeBackParams], facts: Facts, run: StepContext) -> None:
         def left() -> str:
@@ -155,7 +155,7 @@ class TakeBack:
 
 
 def _absences(reader: ClusterReader, node: Node) -> tuple[str, ...]:
-    """Return what shows that the node has not returned, or that a firewall keeps the API server from its kubelet."""
+    """Return evidence that the node has not returned, or that a firewall blocks the API server from its kubelet."""
     found = absences(node, reader.kubelet_lease(node.name))
     if found or not out_of_service(node):
         return found

@@ -1,4 +1,4 @@
-"""Prepare `node remove`: check that the cluster does without the nodes, and make the plan."""
+"""Prepare `node remove`: check that the cluster works without the nodes, and build the plan."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.kubeadm import control_plane_endpoint
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.drain.params import AT_RISK, DrainParams
 from orchestrator.drain.placement import why_no_node
 from orchestrator.engine import runs
 from orchestrator.engine.parallel import attempt_all
@@ -27,8 +28,11 @@ from orchestrator.node.distribution import refuse_rancher
 from orchestrator.node.lost.facts import leaving, out_of_service
 from orchestrator.node.remove import plan as planner
 from orchestrator.node.remove.plan import RemoveRequest, RemoveTarget
-from orchestrator.node.remove.steps import LEFT, REPAIR_API, SERVER, ask_api_servers
+from orchestrator.node.remove.steps import LEFT, SERVER, LeaveEtcdParams, ResetHostParams, ask_api_servers, repair_api_hint
 from orchestrator.output.text import count
+
+#: The name for --accept that removes a node whose host is down.
+UNREACHABLE = "NodeUnreachable"
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,9 +46,9 @@ class PreparedRemoval:
 def prepare(
     app: Connection, names: Sequence[str], request: RemoveRequest, say: Callable[[str], None], *, unreachable: bool
 ) -> PreparedRemoval:
-    """Check everything that forbids the removal, and make the plan.
+    """Run all safety checks, and build the plan.
 
-    `unreachable` removes nodes whose hosts do not answer: only their members of etcd, and their Node objects.
+    `unreachable` is for nodes whose hosts are down: only their etcd members and Node objects are removed.
     """
     reader = app.reader
     nodes = reader.nodes()
@@ -53,7 +57,7 @@ def prepare(
     removed = [node for node in nodes if node.name in names]
     staying = [node for node in nodes if node.name not in names]
     targets, warnings = _control_planes(app, removed, staying, say)
-    say(f"asking {', '.join(names)}")
+    say(f"Checking {', '.join(names)}")
     for node in removed:
         _check_host(reader, node, unreachable=unreachable)
         if unreachable:
@@ -61,37 +65,59 @@ def prepare(
         else:
             _refuse_homeless(reader, node, staying, request, app.clock.wall())
     ordered = [replace(targets.get(name, RemoveTarget(name)), answers=not unreachable) for name in names]
-    if unreachable:
-        warnings += [f"{name}: its pods are deleted with it, and its host is not reset" for name in names]
     name = runs.plan_name(planner.KIND, app.clock.wall())
     return PreparedRemoval(planner.remove(name, ordered, request), tuple(warnings))
 
 
-# ---- control planes -------------------------------------------------------------------------------------------------
+def summary(plan: Plan, cluster: str) -> str:
+    """Return the text above the confirmation. It lists every node, because a selector may have chosen them."""
+    nodes = plan.nodes()
+    is_reachable = any(plan.steps_of(ResetHostParams))
+    members = [step.node for step in plan.steps_of(LeaveEtcdParams)]
+    steps = ["Drain the node"] if is_reachable else []
+    if members:
+        steps.append(f"Remove its etcd member ({', '.join(members)})")
+    if is_reachable:
+        steps += ["Clean the host with kubeadm reset", "Delete the Node object"]
+    else:
+        steps.append("Delete the Node object and its pods; the host is not reset")
+    accepted = [] if is_reachable else [UNREACHABLE]
+    for drain in list(plan.steps_of(DrainParams))[:1]:
+        accepted += [f"{AT_RISK}={subject}" for subject in drain.params.despite]
+    lines = [f"Permanently remove from {cluster}: {', '.join(nodes)}"]
+    if len(nodes) > 1:
+        lines.append(f"For each of the {len(nodes)} nodes, one at a time:")
+    lines += [f"  {number}. {step}" for number, step in enumerate(steps, start=1)]
+    if accepted:
+        lines.append(f"Accepted: {', '.join(accepted)}")
+    return "\n".join([*lines, "This cannot be undone.", ""])
+
+
+# ---- control plane nodes --------------------------------------------------------------------------------------------
 
 
 def _control_planes(
     app: Connection, removed: Sequence[Node], staying: Sequence[Node], say: Callable[[str], None]
 ) -> tuple[dict[str, RemoveTarget], list[str]]:
-    """Return the control planes to remove, with their members of etcd, and warnings."""
+    """Return the control plane nodes to remove, with their etcd members, and warnings."""
     planes, others = [n for n in removed if n.control_plane], [n.name for n in staying if n.control_plane]
     if not planes:
         return {}, []
     named = ", ".join(node.name for node in planes)
     if not others:
         raise Refused(
-            f"{named}: no control plane would be left",
-            remedy="add another one first: orchestrator node add HOST --role control-plane",
+            f"{named}: no control plane node would be left",
+            remedy=f"add another one first: {SO('node add HOST --role control-plane')}",
         )
     endpoint = control_plane_endpoint(app.reader.kubeadm_configuration())
     for node in planes:
-        refuse_own_api_server(app, node, "which is removed")
+        refuse_own_api_server(app, node, "which would be removed")
         if endpoint in (node.name, *(a.address for a in node.addresses)):
             raise Refused(
                 f"all nodes reach the API at {endpoint}, which is {node.name} (controlPlaneEndpoint)",
-                remedy="give that address to another control plane or a load balancer first",
+                remedy="move that address to another control plane node or a load balancer first",
             )
-    say(f"asking {', '.join(others)}, and all kubelets for their API server")
+    say(f"Checking {', '.join(others)}, and which API server each kubelet uses")
     _refuse_kubelets_servers(app.reader, planes, [node.name for node in staying])
     facts = _read_others(app.reader, others)
     targets, gone = {}, []
@@ -99,36 +125,36 @@ def _control_planes(
         own = [m for m in facts.members if _belongs(m, node)]
         gone += [f"{m.id:x}" for m in own]
         if own and (why := lacks_quorum_after(facts, gone)):
-            raise Refused(f"{node.name} cannot leave etcd: {why}", remedy="orchestrator etcd status; repair that first")
+            raise Refused(f"{node.name} cannot leave etcd: {why}", remedy=f"fix etcd first: {SO('etcd status')}")
         peers = tuple(url for m in own for url in m.peer_urls)
         targets[node.name] = RemoveTarget(node.name, node.name, peers, tuple(f"{m.id:x}" for m in own))
     return targets, _tolerance(facts, gone) if gone else []
 
 
 def _refuse_kubelets_servers(reader: ClusterReader, planes: Sequence[Node], staying: Sequence[str]) -> None:
-    """Refuse if kubelets that stay use one of the API servers: they keep the address with which they joined."""
+    """Refuse if remaining kubelets use one of these API servers: a kubelet keeps the address that it joined with."""
     answers = attempt_all(staying, lambda name: sections(reader.ask(name, SERVER)).text("server").strip())
     servers = {answer.item: urlsplit(answer.value).hostname for answer in answers if answer.value}
     for plane in planes:
         own = {plane.name, *(address.address for address in plane.addresses)}
         if users := [name for name, server in servers.items() if server in own]:
             raise Refused(
-                f"{count(len(users), 'kubelet')} would lose the API, which is {plane.name} for them: "
-                f"{', '.join(users[:5])} (/etc/kubernetes/kubelet.conf)",
-                remedy='orchestrator help nodes    # "Shared address" has the steps',
+                f"{count(len(users), 'kubelet')} would lose the API, because /etc/kubernetes/kubelet.conf points to "
+                f"{plane.name} on {', '.join(users[:5])}",
+                remedy=f'follow "Shared address" in `{SO("help nodes")}`',
             )
 
 
 def _read_others(reader: ClusterReader, names: Sequence[str]) -> EtcdFacts:
-    """Read etcd's members from control planes that stay. One of these needs an API server that works."""
+    """Read etcd's members from the remaining control plane nodes. One of them needs a working API server."""
     why, answering = ask_api_servers(reader, names)
     if why:
-        raise Refused(why, remedy=REPAIR_API)
+        raise Refused(why, remedy=repair_api_hint())
     facts = read_members(reader, answering)
     if facts.stacked and not facts.members:
         raise Refused(
-            "cannot list the members of etcd: none answers on the control planes that stay, or quorum is lost",
-            remedy="orchestrator etcd status",
+            "cannot list the etcd members: none responds on the remaining control plane nodes, or quorum is lost",
+            remedy=SO("etcd status"),
         )
     return facts
 
@@ -145,54 +171,57 @@ def _tolerance(facts: EtcdFacts, gone: Sequence[str]) -> list[str]:
     left = [m.label for m in facts.members if not m.learner and f"{m.id:x}" not in gone]
     if len(left) - 1 >= quorum(len(left)):
         return []
-    return [f"etcd will have {count(len(left), 'member')} ({', '.join(left)}): if one fails, the API is down"]
+    return [f"etcd will have {count(len(left), 'member')} ({', '.join(left)}): if one fails, the API goes down"]
 
 
 # ---- hosts and pods -------------------------------------------------------------------------------------------------
 
 
 def _check_host(reader: ClusterReader, node: Node, *, unreachable: bool) -> None:
-    """Refuse a host that does not answer, or, with `unreachable`, one that does."""
+    """Refuse an unreachable host, or, with `unreachable`, a reachable one."""
     name = node.name
     try:
         answer = sections(reader.ask(name, LEFT))
     except HostUnreachable as err:
         if not unreachable:
             raise Refused(
-                f"the host of {name} does not answer: {err}",
-                remedy=f"if it will not come back: orchestrator node lost {name}, which moves its pods; then",
-                with_flags=["--unreachable"],
+                f"{name} is unreachable: {err}",
+                remedy=f"if it is permanently gone, turn its power off, and move its pods: {SO('node lost', name, '--fenced')}\nthen run:",
+                with_flags=[accept_flag(UNREACHABLE)],
             ) from err
         if not node.lost:
             raise Refused(
-                f"{name} is up: its kubelet reports to the API, though its host does not answer: {err}",
-                remedy=f"repair the connection: orchestrator hosts check {name}",
+                f"{name} is unreachable, but still up, because its kubelet reports to the API: {err}",
+                remedy=f"fix the connection: {SO('hosts check', name)}",
             ) from err
         return
     if unreachable:
-        raise Refused(f"the host of {name} answers", remedy="leave out --unreachable: then the host is reset, too")
+        raise Refused(
+            f"{name} is reachable",
+            remedy=f"remove it without {accept_flag(UNREACHABLE)} (or --unreachable), so that its host is reset",
+        )
     if "lacks" in answer:
-        raise Refused(f"{name} has no kubeadm", remedy="remove the node with the tool that made it")
+        raise Refused(f"{name} has no kubeadm", remedy="remove the node with the tool that installed it")
 
 
 def _refuse_second_start(reader: ClusterReader, node: Node) -> None:
-    """Refuse a silent host that nobody has declared dead: without its Node object, its pods start elsewhere."""
+    """Refuse an unreachable host that was not marked as lost: without its Node object, its pods start elsewhere."""
     if out_of_service(node):
         return
     left = [pod for pod in leaving(reader.pods_on(node.name).pods) if not pod.finished]
     if pods := [pod for pod in left if pod.controller and pod.controller.kind != "DaemonSet"]:
         raise Refused(
-            f"{node.name} may still run, and its {count(len(pods), 'pod')} would start a second time elsewhere",
-            remedy=f"turn its power off, then: orchestrator node lost {node.name} --fenced; then repeat",
+            f"{node.name} may still be running, and its {count(len(pods), 'pod')} would start a second time elsewhere",
+            remedy=f"turn its power off, run `{SO('node lost', node.name, '--fenced')}`, and try again",
         )
 
 
 def _refuse_homeless(
     reader: ClusterReader, node: Node, staying: Sequence[Node], request: RemoveRequest, now: float
 ) -> None:
-    """Refuse if evicted pods fit on no node that stays, unless `--despite` accepts that.
+    """Refuse if evicted pods fit on no remaining node, unless `--accept ApplicationsAtRisk` allows that.
 
-    The forecast does not stop for such pods with an autoscaler or another scheduler.
+    The forecast alone lets such pods pass if there is an autoscaler or another scheduler.
     """
     others = [each.name for each in staying]
     stages = drained([[node.name]], removed=True)
@@ -202,7 +231,8 @@ def _refuse_homeless(
     kept = (each for each in forecast.applications if despite.isdisjoint((Verdict.NEVER, each.name)))
     if left := [fate.name for each in kept for fate in each.fates if fate.shut_out]:
         raise Refused(
-            f"{node.name} cannot be removed: no other node takes {count(len(left), 'pod')}: {', '.join(left[:5])}"
+            f"{node.name} cannot be removed: {count(len(left), 'pod')} would fit on no other node: {', '.join(left[:5])}"
             f" ({why_no_node(staying)})",
-            remedy="make room first: orchestrator node add HOST --role worker, or uncordon a node; or --despite never",
+            remedy=f"uncordon a node, or add one: {SO('node add HOST --role worker')}\n"
+            f"to remove it anyway, add {accept_flag(AT_RISK, 'blocked')}",
         )

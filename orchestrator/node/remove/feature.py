@@ -10,18 +10,18 @@ def _actions(_: Tools) -> Actions:
 
 
 FEATURE = Feature(
-    commands=(Command("node remove", "Take nodes out of the cluster for good", "node.remove.cli:remove"),),
+    commands=(Command("node remove", "Permanently remove nodes from the cluster", "node.remove.cli:remove"),),
     steps={
-        "remove.detach": "wait for volumes",
-        "remove.member": "take its member out of etcd",
+        "remove.detach": "wait for volumes to detach",
+        "remove.member": "remove the etcd member",
         "remove.reset": "kubeadm reset",
-        "remove.node": "delete the node",
-        "remove.return": "back into service",
+        "remove.node": "delete the Node object",
+        "remove.return": "return to service",
     },
     actions=_actions,
     runs={
         "node-remove": Run(
-            undo="node.remove.plan:undo", question=" for good, and reset the host", look="forecast.command:look"
+            undo="node.remove.plan:undo", question=" permanently", look="forecast.command:look"
         )
     },
 )

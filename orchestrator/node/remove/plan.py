@@ -1,4 +1,4 @@
-"""Plans that remove nodes for good, and undo what can still be undone."""
+"""Plans that permanently remove nodes, and undo what can still be undone."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from orchestrator.steps.hooks import TidyParams
 KIND = "node-remove"
 #: Seconds. etcd changes its members only after the others have been connected for five seconds.
 MEMBER_S = 120.0
-#: Seconds for `kubeadm reset`, which ends each container by itself.
+#: Seconds for `kubeadm reset`, which stops the containers one at a time.
 RESET_S = 900.0
 FILE_S = 120.0
 
@@ -38,7 +38,7 @@ class RemoveTarget:
     member: str = ""  # the name of its etcd member; "" without one
     peers: tuple[str, ...] = ()  # the member's peer URLs
     ids: tuple[str, ...] = ()  # the member's id in hex, as the others list it
-    answers: bool = True  # its host answers; otherwise only the member and the Node object are removed
+    answers: bool = True  # its host is reachable; otherwise only the member and the Node object are removed
     cordon: str = ""  # the id of an earlier step that cordons the node; "" adds one
 
 
@@ -54,7 +54,7 @@ class RemoveRequest:
 def remove_steps(build: PlanBuilder, target: RemoveTarget, request: RemoveRequest) -> Iterator[Step[Any]]:
     """Return the steps that take a node out of the cluster. `build` needs `plan`, the plan's name."""
     # Source: kubeadm's documentation, "Remove the node": drain, reset, delete the node. `kubeadm reset` also removes
-    # the member of etcd, but goes on if that fails, and does not look at the quorum. So the member leaves first.
+    # the etcd member, but continues if that fails, and does not check the quorum. So the member is removed first.
     name = target.name
     drained = ""
     if target.answers:
@@ -80,7 +80,7 @@ def remove_steps(build: PlanBuilder, target: RemoveTarget, request: RemoveReques
 
 
 def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -> Plan:
-    """Remove nodes one after another. All are cordoned first, so that no pod moves to one that is removed next."""
+    """Remove nodes one at a time. All are cordoned first, so that no pod moves to a node that is removed next."""
     build = PlanBuilder(plan=name)
     cordons = {t.name: _cordon(build, t.name, request) for t in targets if t.answers}
     if cordons:
@@ -93,7 +93,7 @@ def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -
 
 
 def undo(run: str, plan: Plan, previous: Past) -> Plan:
-    """Uncordon the nodes that `run` cordoned, except those that it has begun to remove for good."""
+    """Uncordon the nodes that `run` cordoned, except those whose removal has started."""
     build = PlanBuilder(of_run=run, plan=next((step.params.plan for step in plan.steps_of(DeleteNodeParams)), ""))
     end_moves(build, plan, previous)
     leaving = {step.node: step.params for step in plan.steps_of(LeaveEtcdParams) if step.id in previous}

@@ -3,7 +3,7 @@
 # Source: Kubernetes' documentation, "kubeadm reset", the sections on cleaning up.
 . ./cluster/facts/layout.sh
 
-# A kubeconfig file of this cluster has this cluster's CA, and no other.
+# A kubeconfig for this cluster contains this cluster's CA, and no other.
 ca=$(base64 -w 0 "$pki/ca.crt" 2> /dev/null || true)
 for home in $(getent passwd | cut -d: -f6 | sort -u); do
   file=$home/.kube/config

@@ -1,4 +1,4 @@
-"""Steps that take a node out of the cluster for good: its member of etcd, Kubernetes on its host, its Node object."""
+"""Steps that permanently remove a node: its etcd member, Kubernetes on its host, and its Node object."""
 
 from __future__ import annotations
 
@@ -26,33 +26,37 @@ from orchestrator.steps.nodes import find_node
 from orchestrator.steps.packages import job_status, run_job
 from orchestrator.steps.poll import poll_until_clear
 
-#: Files and processes of Kubernetes on a host: none after a reset. Takes no words.
+#: Kubernetes files and processes on a host: none after a reset. No arguments.
 LEFT = define("left", script(__file__, "list_left.sh"), 30.0)
-#: Where the host's kubelet reaches the API. Takes no words.
+#: Where the host's kubelet reaches the API. No arguments.
 SERVER = define("kubelet-server", script(__file__, "kubelet_server.sh"), 30.0)
 #: How long to wait for volumes. Those of DaemonSets stay attached until the reset.
 DETACH_S = 120.0
 #: The file that makes a kubelet a node's. Source: kubeadm's documentation, "Implementation details".
 KUBELET = "/etc/kubernetes/kubelet.conf"
-#: Ends the API server before its member of etcd goes: without that, it would keep its clients waiting. A kubelet would
+#: Stops the API server before its etcd member is removed, so that it does not keep clients waiting. A kubelet would
 #: start it again. Source: kube-apiserver, on SIGTERM, leaves the endpoints of the Service `kubernetes`.
 STOP_API_SERVER = script(__file__, "stop_api_server.sh")
 START_KUBELET = ("systemctl", "start", "kubelet")
 RESET = script(__file__, "reset_host.sh")
-REPAIR_API = "orchestrator doctor; repair one first"
+
+
+def repair_api_hint() -> str:
+    """Return the hint for a removal that would leave no working API server."""
+    return f"fix another API server first: {SO('doctor')}"
 
 
 def ask_api_servers(reader: ClusterReader, names: Sequence[str]) -> tuple[str, list[str]]:
-    """Return why none of these control planes has an API server that works, or "", and which hosts answer."""
+    """Return why none of these nodes has a working API server, or "", and which hosts are reachable."""
     answers = attempt_all(names, lambda name: parse_api(reader.ask(name, queries.API, "0"))[0])
     problems = [f"{answer.item}: {answer.error or answer.value}" for answer in answers if answer.error or answer.value]
-    listed = "; ".join(problems) or "there is no other control plane"
-    why = f"no API server that works would be left: {listed}" if len(problems) == len(names) else ""
+    listed = "; ".join(problems) or "there is no other control plane node"
+    why = f"no working API server would be left: {listed}" if len(problems) == len(names) else ""
     return why, [answer.item for answer in answers if not answer.error]
 
 
 class DetachParams(Params, frozen=True):
-    """Nothing: all volumes of the step's node are waited for."""
+    """No parameters: the step waits for all volumes of its node."""
 
     ACTION = "remove.detach"
 
@@ -91,7 +95,7 @@ class LeaveEtcdParams(MemberParams, frozen=True):
 
     ACTION = "remove.member"
 
-    unreachable: bool = False  # the host does not answer
+    unreachable: bool = False  # the host is down
 
 
 class LeaveEtcd(MemberListStep):
@@ -114,29 +118,25 @@ class LeaveEtcd(MemberListStep):
         }
 
     def decide(self, facts: Facts, step: Step[LeaveEtcdParams], previous: Past) -> Decision:
-        """Blocked if the members that are left would have no healthy majority, or no API server that works."""
+        """Blocked if the remaining members would have no healthy majority, or no API server would work."""
         if blocked := without_quorum(facts):
             return blocked
         if not facts["old"]:
-            return Done("no member of etcd")
+            return Done("the node has no etcd member")
         if facts["risk"]:
-            return Blocked(
-                f"{step.node} cannot leave etcd: {facts['risk']}", "orchestrator etcd status; repair that first"
-            )
+            return Blocked(f"{step.node} cannot leave etcd: {facts['risk']}", f"fix etcd first: {SO('etcd status')}")
         if facts["last_api"]:
-            return Blocked(facts["last_api"], REPAIR_API)
-        lead = "move the leader away, " if facts["leads"] else ""
+            return Blocked(facts["last_api"], repair_api_hint())
+        lead = "transfer leadership, then " if facts["leads"] else ""
         return Needed(f"{lead}remove member {', '.join(facts['old'])}", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[LeaveEtcdParams], facts: Facts, run: StepContext) -> None:
         asked = _asking_others(writer, step)
         if facts["leads"]:
             run.guard()
-            host = writer.host(step.node)  # only the leader can give its place away
+            host = writer.host(step.node)  # only the leader can transfer leadership
             argv = ["sh", "-c", ETCDCTL, "sh", "20s", "move-leader", facts["heir"]]
-            check_result(
-                host, host.run(argv, timeout_s=60.0), remedy=f"orchestrator etcd status; then resume {run.run}"
-            )
+            check_result(host, host.run(argv, timeout_s=60.0), remedy=f"check `{SO('etcd status')}`, then resume")
         for name in asked.params.others:
             writer.host(name)  # drops cached facts
         facts = self.probe(writer, step)
@@ -149,7 +149,7 @@ class LeaveEtcd(MemberListStep):
 
 
 def _asking_others(reader: ClusterReader, step: Step[LeaveEtcdParams]) -> Step[LeaveEtcdParams]:
-    """Return the step with the control planes that the cluster has now: some may have joined or left since."""
+    """Return the step with the cluster's current control plane nodes, because some may have joined or left."""
     others = _other_control_planes(reader, step.node)
     return replace(step, params=msgspec.structs.replace(step.params, others=others))
 
@@ -174,7 +174,7 @@ class ResetHost:
     def probe(self, reader: ClusterReader, step: Step[ResetHostParams]) -> Facts:
         answer, job = sections(reader.ask(step.node, LEFT)), job_status(reader, step)
         if "end" not in answer:
-            raise FactUnreadable(f"{step.node}: the answer is incomplete", remedy=f"check {step.node}, then resume")
+            raise FactUnreadable(f"{step.node}: the output is incomplete", remedy=f"check {step.node}, then resume")
         left = [section.words[0] for section in answer.get("left", ())]
         serves = "kube-apiserver" in left  # with etcd on other machines, no earlier step has stopped it
         return {
@@ -186,29 +186,29 @@ class ResetHost:
         }
 
     def decide(self, facts: Facts, step: Step[ResetHostParams], previous: Past) -> Decision:
-        """Blocked while the node takes new pods, or has the last API server that works."""
+        """Blocked while the node is schedulable, or has the last working API server."""
         finished = facts["trace"] == "absent" or (facts["trace"] == "ended" and facts["rc"] == 0)
         if finished and not facts["left"]:
-            return Done("nothing of Kubernetes is left on the host")
-        why = "kubeadm reset; network rules and configuration, kubeconfig files"
+            return Done("the host is clean")
+        why = "also removes network rules, CNI configuration and kubeconfigs"
         if not facts["unschedulable"]:
             return Blocked(
-                f"{step.node} takes new pods", "resume, which drains it", until=step.params.drained, then=why
+                f"{step.node} is not cordoned", "resume the run, which drains it", until=step.params.drained, then=why
             )
         if facts["last_api"]:
-            return Blocked(facts["last_api"], REPAIR_API)
+            return Blocked(facts["last_api"], repair_api_hint())
         return Needed(f"{why}; left: {', '.join(facts['left'][:5])}" if previous and facts["left"] else why)
 
     def apply(self, writer: ClusterWriter, step: Step[ResetHostParams], facts: Facts, run: StepContext) -> None:
         run.guard()
-        # A reset that succeeded before is repeated: something of Kubernetes came back.
+        # A successful reset is repeated if Kubernetes files or processes came back.
         done = run_job(writer, step, ["sh", "-c", RESET], run, restart=facts["trace"] == "ended")
-        remedy = f"see `kubeadm reset` on {step.node}, then `orchestrator resume {run.run}`"
+        remedy = f"find out why `kubeadm reset` fails on {step.node}, then resume"
         check_result(writer.host(step.node), done, remedy=remedy)
 
 
 class DeleteNodeParams(Params, frozen=True):
-    """Nothing: the step's node is deleted."""
+    """No parameters: the step's node is deleted."""
 
     ACTION = "remove.node"
     CONFIRMED = True
@@ -225,7 +225,7 @@ class DeleteNode:
         return {"uid": node.uid if node else ""}
 
     def decide(self, facts: Facts, step: Step[DeleteNodeParams], previous: Past) -> Decision:
-        """Done when it is gone, also if another node has joined under its name since."""
+        """Done when it is gone, even if another node has since joined under its name."""
         before = previous.get(step.id, facts)
         if not facts["uid"] or facts["uid"] != before["uid"]:
             return Done("deleted")
@@ -237,10 +237,10 @@ class DeleteNode:
 
 
 class ReturnNodeParams(RestoreSchedulingParams, frozen=True):
-    """What the released run has begun and cannot undo: the ids of the node's member, and of the step that resets."""
+    """What the run has started and cannot undo: the IDs of the node's member, and of the step that resets the host."""
 
     ACTION = "remove.return"
-    EXPLAINS = True  # some nodes cannot be as they were found: the run removed them
+    EXPLAINS = True  # nodes that the run removed cannot return to service
 
     old: tuple[str, ...] = ()
     reset: str = ""
@@ -248,7 +248,7 @@ class ReturnNodeParams(RestoreSchedulingParams, frozen=True):
 
 
 class ReturnNode:
-    """Undo the run's cordon, unless a part of the node is removed already."""
+    """Undo the run's cordon, unless the node is already partly removed."""
 
     params = ReturnNodeParams
 
@@ -262,7 +262,7 @@ class ReturnNode:
         return {"lost": "", "halted": halted, **self._cordon.probe(reader, step)}
 
     def decide(self, facts: Facts, step: Step[ReturnNodeParams], previous: Past) -> Decision:
-        """Leave a node that can only be removed completely."""
+        """Leave a partly removed node alone."""
         if facts["lost"]:
             return Done(f"cannot be undone: {facts['lost']}")
         if facts["halted"]:
@@ -273,18 +273,20 @@ class ReturnNode:
         if facts["halted"]:
             run.guard()
             host = writer.host(step.node)
-            check_result(host, host.run(START_KUBELET, timeout_s=60.0), remedy=f"journalctl -u kubelet on {step.node}")
+            check_result(
+                host, host.run(START_KUBELET, timeout_s=60.0), remedy=f"check `journalctl -u kubelet` on {step.node}"
+            )
             facts = self.probe(writer, step)
         if isinstance(self.decide(facts, step, {}), Needed):
             self._cordon.apply(writer, step, facts, run)
 
 
 def _lost_part(reader: ClusterReader, step: Step[ReturnNodeParams]) -> str:
-    """Return what is removed of the node, and how to go on; "" if it is whole."""
+    """Return which part of the node was removed, and what to do next; "" if it is intact."""
     node, p = step.node, step.params
     if not find_node(reader, node):
-        return "it has left the cluster; `orchestrator node add` joins a host"
-    remedy = f"; `orchestrator node remove {node}` completes that"
+        return f"it has left the cluster; to join it again: {SO('node add HOST --role ROLE')}"
+    remedy = f"; to complete the removal: {SO('node remove', node)}"
     if p.reset:
         left = sections(reader.ask(node, LEFT)).get("left", ())
         started = reader.job_status(node, JobId(p.plan, p.reset)).state != "absent"
@@ -293,5 +295,5 @@ def _lost_part(reader: ClusterReader, step: Step[ReturnNodeParams]) -> str:
     if p.old:
         _, facts = ask_members(reader, _other_control_planes(reader, node))
         if not set(p.old) <= {f"{m.id:x}" for m in facts.members}:
-            return f"its member of etcd was removed{remedy}"
+            return f"its etcd member was removed{remedy}"
     return ""

@@ -1,1 +1,1 @@
-"""The strategy `replace`: new workers join, then the old ones go."""
+"""The `replace` strategy: new workers join, then the old ones are removed."""

@@ -1,4 +1,4 @@
-"""Find the machine that takes the place of each old worker."""
+"""Find the machine that replaces each old worker."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ def find_machines(
     nodes: Sequence[Node],
     files: ReleaseFiles | None = None,
 ) -> tuple[Replacement, ...]:
-    """Return the new machine for each old worker. Prepared hosts are asked whether they can become nodes.
+    """Return the new machine for each old worker. Check that prepared hosts can become nodes.
 
-    The names of created machines end with `suffix`. `request` has what all new workers get. With `files`, they
-    get plain programs; a created machine those for the architecture of the old one.
+    The names of created machines end with `suffix`. `request` applies to all new workers. With `files`, they get
+    binaries instead of packages; a created machine gets those for the old machine's architecture.
     """
     names = new_names([node.name for node in old], machines, suffix)
     plain = (files.shown,) if files and files.shown else ()
@@ -40,8 +40,8 @@ def find_machines(
         if taken := sorted(set(names) & {node.name for node in nodes}):
             replaced = next(node.name for node, name in zip(old, names, strict=True) if name == taken[0])
             raise Refused(
-                f"{taken[0]} is a node already: an earlier run made it in place of {replaced}",
-                remedy=f"orchestrator node remove {replaced}",
+                f"{taken[0]} is already a node: an earlier run created it to replace {replaced}",
+                remedy=SO("node remove", replaced),
             )
         if old:  # refuse now, before any machine is created
             find_source_node(app.reader, nodes)

@@ -1,4 +1,4 @@
-"""The strategy `replace` of upgrades and updates."""
+"""The `replace` strategy of `upgrade` and `os-upgrade`."""
 
 from orchestrator.features import Actions, Feature, Tools
 

@@ -1,4 +1,4 @@
-"""The labels and taints that a new node takes over from the node that it replaces."""
+"""The labels and taints that a new node inherits from the node that it replaces."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ OF_HARDWARE = "feature.node.kubernetes.io/"
 #: Where the machine is. CSI drivers set labels such as `topology.ebs.csi.aws.com/zone`.
 PLACE = "topology."
 PLACE_BY_HAND = "topology.kubernetes.io/"
-#: The control plane sets and removes these taints by the state of the node.
+#: The control plane sets and removes these taints according to the state of the node.
 STATE_TAINTS = (
     "node.kubernetes.io/", "node.cloudprovider.kubernetes.io/", "node-role.kubernetes.io/control-plane",
     "ToBeDeletedByClusterAutoscaler", "DeletionCandidateOfClusterAutoscaler",
@@ -27,7 +27,7 @@ STATE_TAINTS = (
 
 
 def labels_of(node: Node) -> Mapping[str, str]:
-    """Return the labels that people gave the node."""
+    """Return the node's user-defined labels."""
     # With a provider id, a cloud provider sets region and zone of each machine. Without one, somebody did it by hand.
     by_hand = () if node.provider_id else (PLACE_BY_HAND,)
     return {
@@ -40,5 +40,5 @@ def labels_of(node: Node) -> Mapping[str, str]:
 
 
 def taints_of(node: Node) -> tuple[Taint, ...]:
-    """Return the taints that people gave the node."""
+    """Return the node's user-defined taints."""
     return tuple(taint for taint in node.taints if not taint.key.startswith(STATE_TAINTS))

@@ -1,4 +1,4 @@
-"""Where the machines of new nodes come from: a list of prepared hosts, or two commands of the user."""
+"""Where the machines of new nodes come from: a list of prepared hosts, or two user commands."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Version
 
-#: Seconds until a command of the user is ended.
+#: Seconds until a user command is killed.
 COMMAND_S = 600.0
-#: The end of a name that an earlier run gave, such as `-v1-37-2` or `-20270131-0930`.
+#: The suffix that an earlier run added to a name, such as `-v1-37-2` or `-20270131-0930`.
 _SUFFIX = re.compile(r"-(v\d+-\d+-\d+|\d{8}-\d{4})$")
 
 
@@ -35,30 +35,30 @@ NO_MACHINES = Machines()
 def check(machines: Machines, strategy: str, *, hooks: bool) -> None:
     """Check the options together, before the cluster is read. `hooks`: there are commands before or after nodes."""
     if machines.hosts and machines.create:
-        raise BadUsage("--machines and --create-machine exclude each other", remedy="leave one of them out")
+        raise BadUsage("--machines and --create-machine cannot be combined", remedy="use only one of them")
     if strategy == "replace" and not machines:
-        raise BadUsage("--strategy replace needs new machines", remedy="--machines HOST,… or --create-machine COMMAND")
+        raise BadUsage("--strategy replace needs new machines", remedy="add --machines HOST,… or --create-machine COMMAND")
     if machines.destroy and not machines:
         remedy = "add --machines HOST,… or --create-machine COMMAND"
-        raise BadUsage("--destroy-machine needs new machines in place of the old ones", remedy=remedy)
+        raise BadUsage("--destroy-machine needs new machines to replace the old ones", remedy=remedy)
     if machines and strategy not in ("replace", "auto"):
-        raise BadUsage(f"--strategy {strategy} uses no new machines", remedy="--strategy replace")
+        raise BadUsage(f"--strategy {strategy} does not use new machines", remedy="use --strategy replace")
     if machines and hooks:
-        text = "--before-node and --after-node are for nodes that are upgraded, and workers are replaced"
-        raise BadUsage(text, remedy="leave them out; --create-machine and --destroy-machine run for each machine")
+        text = "--before-node and --after-node only work with in-place upgrades, not with replaced workers"
+        raise BadUsage(text, remedy="remove them; --create-machine and --destroy-machine run for each machine")
 
 
 def parse_hosts(text: str) -> tuple[str, ...]:
-    """Return the hosts of a list with commas, or of a file with one host a line and comments after `#`."""
+    """Return the hosts in a comma-separated list, or in a file with one host per line and comments after `#`."""
     lines = (line.partition("#")[0] for line in text.splitlines())
     hosts = tuple(host.strip() for line in lines for host in line.split(",") if host.strip())
     if twice := next((host for host in hosts if hosts.count(host) > 1), ""):
-        raise BadUsage(f"--machines names {twice} twice", remedy="name each machine once")
+        raise BadUsage(f"--machines lists {twice} twice", remedy="list each machine once")
     return hosts
 
 
 def version_suffix(to: Version) -> str:
-    """Return the end of the names of nodes with a new version of Kubernetes."""
+    """Return the name suffix for nodes with a new Kubernetes version."""
     return f"v{to.major}-{to.minor}-{to.patch}"
 
 
@@ -69,7 +69,7 @@ def new_names(old: Iterable[str], machines: Machines, suffix: str) -> tuple[str,
         return tuple(f"{_SUFFIX.sub('', name)}-{suffix}" for name in names)
     if len(machines.hosts) < len(names):
         raise BadUsage(
-            f"{len(names)} workers are to be replaced, and --machines has {len(machines.hosts)}",
-            remedy=f"name more machines, or only these workers: {', '.join(names[: len(machines.hosts)])}",
+            f"{len(names)} workers need replacing, but --machines lists only {len(machines.hosts)}",
+            remedy=f"list more machines, or select only these workers: {', '.join(names[: len(machines.hosts)])}",
         )
     return machines.hosts[: len(names)]

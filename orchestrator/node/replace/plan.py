@@ -1,4 +1,4 @@
-"""The plan of the strategy `replace`: new workers join, pods move to them, the old ones go. Pure."""
+"""The plan of the `replace` strategy: new workers join, pods move to them, and the old ones are removed. Pure."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from orchestrator.node.replace.machines import Machines
 from orchestrator.node.replace.steps import CreateParams, DestroyParams
 from orchestrator.steps.hooks import TidyParams
 
-#: Seconds for the checks around a command of the user.
+#: Seconds for the checks around a user command.
 COMMAND_EXTRA_S = 60.0
 
 
 @dataclass(frozen=True, slots=True)
 class Replacement:
-    """An old worker, and the machine that takes its place."""
+    """An old worker, and the machine that replaces it."""
 
     old: str
     new: add.NewMachine
@@ -47,11 +47,11 @@ def replace_batch(
 ) -> None:
     """Add the waves that replace a batch of workers.
 
-    `request` has what all new workers get. `update` returns the steps that come before a machine joins.
+    `request` applies to all new workers. `update` returns the steps that come before a machine joins.
     """
-    # A wave starts when the one before has succeeded: no old worker is touched before all new ones serve.
+    # A wave starts when the one before has succeeded: no old worker is touched before all new ones are Ready.
     steps.build.wave(*(_join(steps, one, machines, request, update) for one in batch))
-    # Nor is one reset before the pods that moved to new workers answer.
+    # Nor is one reset before the pods that moved to new workers respond.
     new = tuple(one.new.name for one in batch)
     steps.build.wave(*(_leave(steps, one, machines, request, new) for one in batch))
 
@@ -76,7 +76,7 @@ def _join(
 def _leave(
     steps: MaintenanceSteps, one: Replacement, machines: Machines, request: add.AddRequest, new: tuple[str, ...]
 ) -> Iterator[Step[Any]]:
-    """Drain the old worker, wait until its applications are ready elsewhere, and only then remove it."""
+    """Drain the old worker, wait until its workloads are ready elsewhere, and only then remove it."""
     removal = remove.RemoveRequest(steps.options.owner, steps.options.flags, steps.options.drain_timeout_s)
     yield steps.baseline(one.old)
     removed = ""
@@ -97,7 +97,7 @@ def _leave(
 
 
 def undo(run: str, plan: Plan, previous: Past) -> Plan:
-    """Uncordon what `run` cordoned and did not remove, and put back new machines that do not serve yet."""
+    """Uncordon what `run` cordoned and did not remove, and clean new machines that have not finished joining."""
     old = {step.node for step in plan.steps_of(DeleteNodeParams)}
     new = {step.node for step in plan.steps_of(PrepareParams)}
     serving = {step.node for step in plan.steps_of(TidyParams) if step.id in previous}  # the last step of a lane

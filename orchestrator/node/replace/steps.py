@@ -1,4 +1,4 @@
-"""Steps that create and destroy machines with commands of the user. Both commands get JSON on standard input."""
+"""Steps that create and destroy machines with the user's commands. Both commands get JSON on standard input."""
 
 from __future__ import annotations
 
@@ -35,21 +35,21 @@ class CreateParams(Params, frozen=True):
 
 
 class CreateMachine:
-    """Have the user's command create a machine. After a crash in its middle, the command runs again."""
+    """Create a machine with the user's command. After a crash, the command runs again."""
 
     params = CreateParams
 
     creates_host = True
 
     def probe(self, reader: ClusterReader, step: Step[CreateParams]) -> Facts:
-        """Read what the command answered in this run."""
+        """Read what the command returned in this run."""
         machine = created.read(reader.local_file(created.file_name(step.node)))
         return {"address": machine.address if machine and machine.plan == step.params.plan else None}
 
     def decide(self, facts: Facts, step: Step[CreateParams], previous: Past) -> Decision:
         if facts["address"] is None:
-            return Needed(f"a machine for {step.node}, in place of {step.params.replaces}")
-        return Done(f"it is at {facts['address']}")
+            return Needed(f"a machine for {step.node}, to replace {step.params.replaces}")
+        return Done(f"its address is {facts['address']}")
 
     def apply(self, writer: ClusterWriter, step: Step[CreateParams], facts: Facts, run: StepContext) -> None:
         params = step.params
@@ -62,7 +62,7 @@ class CreateMachine:
             raise CommandFailed(
                 f"--create-machine for {step.node} did not print JSON such as"
                 f' {{"address": "10.0.0.7"}}: {text[:200]} ({err})',
-                remedy=f"print other text to standard error, then `orchestrator resume {run.run}`",
+                remedy="make it print other text to standard error, then resume",
             ) from err
         machine = created.CreatedMachine(params.plan, answer.address or step.node)
         created.save(writer.local_path(created.file_name(step.node)), machine)
@@ -79,7 +79,7 @@ class DestroyParams(Params, frozen=True):
 
 
 class DestroyMachine:
-    """Have the user's command destroy the machine of a node that was removed. After a crash, the command runs again."""
+    """Destroy a removed node's machine with the user's command. After a crash, the command runs again."""
 
     params = DestroyParams
 
@@ -95,8 +95,8 @@ class DestroyMachine:
             return Done("destroyed")
         work = " ".join(step.params.argv)[:120]
         if facts["node"]:
-            text = f"{step.node} is still a node: its machine is not destroyed"
-            return Blocked(text, f"orchestrator node remove {step.node}", until=step.params.removed, then=work)
+            text = f"{step.node} is still a node, so its machine is not destroyed"
+            return Blocked(text, str(SO("node remove", step.node)), until=step.params.removed, then=work)
         return Needed(work)
 
     def apply(self, writer: ClusterWriter, step: Step[DestroyParams], facts: Facts, run: StepContext) -> None:
@@ -108,9 +108,9 @@ class DestroyMachine:
 def _call(
     writer: ClusterWriter, params: CreateParams | DestroyParams, request: dict[str, Any], run: StepContext
 ) -> Completed:
-    """Run a command of the user on this machine, with `request` on standard input."""
+    """Run a user command on this machine, with `request` on standard input."""
     run.guard()
     host = writer.this_machine()
     content = json.dumps(request).encode() + b"\n"
     done = host.run(params.argv, timeout_s=params.run_timeout_s, sudo=False, stdin=content)
-    return check_result(host, done, remedy=f"fix the command, then `orchestrator resume {run.run}`")
+    return check_result(host, done, remedy="fix the command, then resume")

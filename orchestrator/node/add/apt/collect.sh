@@ -10,7 +10,7 @@ keep() {
   done
 }
 keep kubernetes "$1"
-# The runtime's package may come from elsewhere than from the distribution, which each host has by itself.
+# The runtime's package may come from a repository other than the distribution's, which each host already has.
 own=$(offering base-files) uris=
 for uri in $(offering "$runtime"); do case "$own" in *" $uri "*) ;; *) uris="$uris $uri " ;; esac; done
 how=apt known=

@@ -3,9 +3,9 @@
 . ./programs/apt/update.sh
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 APT_LISTBUGS_FRONTEND=none
 repair
-update || true  # what is missing then, the installation tells
+update || true  # the installation reports what is missing
 offers() { apt-cache madison "$1" | cut -d '|' -f 2 | tr -d ' ' | grep -q -E "^${2%\*}"; }
-# `borrow NAME` uses the cluster's apt sources of that name. Keys that apt trusts for everything replace none here.
+# `borrow NAME` uses the cluster's apt sources of that name. Globally trusted keys do not replace those of this host.
 borrow() {
   for key in "$cluster"/keys/etc/apt/trusted.gpg "$cluster"/keys/etc/apt/trusted.gpg.d/*; do
     [ ! -e "${key#"$cluster/keys"}" ] || rm -f -- "$key"

@@ -1,6 +1,6 @@
 # shellcheck disable=SC2154 # a part of ../collect_settings.sh
 # The repositories of Kubernetes and of the runtime, with their keys. A file may have a password.
-# Those of the distribution come with a package, and redhat.repo is of one host's subscription: each host has its own.
+# The distribution's come with a package, and redhat.repo belongs to one host's subscription: each host has its own.
 . ./programs/dnf/sources.sh
 mkdir "$dir/dnf" "$dir/dnf/keys"
 # `keep NAME MINOR` writes the sections of `$known` into NAME.repo, and copies the files that they name.

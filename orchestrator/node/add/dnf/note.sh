@@ -1,4 +1,4 @@
-# `noted COMMAND…` adds the packages that a command installs to those that a release removes. `note_new` does so for a
+# `noted COMMAND…` adds the packages that a command installs to those that an undo removes. `note_new` does so for a
 # command that was interrupted. rpm has keys as packages of one name.
 . ./node/add/places.sh
 installed_rpms() { rpm -qa --qf '%{NAME} %{VERSION}\n' | sed 's/^gpg-pubkey /gpg-pubkey-/; s/ .*//' | sort -u; }

@@ -1,6 +1,6 @@
 # shellcheck disable=SC2154 # a part of ../prepare.sh
-# Make room for plain programs: the unit of the kubelet, which tells `programs/files` where they belong, and the standard
-# network plugins of the control plane, if they fit.
+# Prepare for binaries without packages: write the kubelet's unit, from which `programs/files` learns where they belong,
+# and copy the standard CNI plugins from the control plane node, if the architecture matches.
 # Source: Kubernetes' documentation, "Installing kubeadm", "Without a package manager"; the units of kubernetes/release.
 place=/usr/bin
 [ -w "$place" ] || place=/opt/bin
