@@ -83,7 +83,9 @@ def _hosts(text: str) -> str:
     try:
         return decode_text(path.read_bytes())
     except OSError as err:
-        raise BadUsage(f"--machines {text}: {err.strerror}", remedy="pass a file, or a comma-separated list of hosts") from err
+        raise BadUsage(
+            f"--machines {text}: {err.strerror}", remedy="pass a file, or a comma-separated list of hosts"
+        ) from err
     except UnicodeDecodeError as err:
         raise BadUsage(f"--machines {text}: not a text file", remedy="list one host per line") from err
 

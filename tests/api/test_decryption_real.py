@@ -14,8 +14,8 @@ from orchestrator.engine.clock import SystemClock
 from orchestrator.etcd.backup.repository import VerifiedSnapshot
 from orchestrator.etcd.backup.snapshot.snapshot import examine
 from orchestrator.etcd.decryption import check, facts
+from orchestrator.etcd.decryption.key_test import KeyTestResult, try_keys
 from orchestrator.etcd.decryption.samples import find_wrong_secrets
-from orchestrator.etcd.decryption.trial import TrialResult, try_keys
 from orchestrator.etcd.drill.temporary_server import ServerLocation
 from tests.api.test_served_real import SECRETS, Encrypting, definition, saved, served
 from tests.fakes import scripts
@@ -31,7 +31,7 @@ def _state(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
 
 
-def trial(snapshot, file):
+def key_test(snapshot, file):
     directories = (gobuild.etcd(versions.KUBERNETES[VERSION].etcd), programs.control_plane(VERSION))
     verified = VerifiedSnapshot(snapshot, str(snapshot), examine(snapshot), None)
     location = ServerLocation(here=True, programs=directories)
@@ -39,7 +39,7 @@ def trial(snapshot, file):
 
 
 class Member:
-    """A view that asks the control plane's etcd with the real script."""
+    """A reader that queries the control plane's etcd with the real script."""
 
     def __init__(self, plane):
         self.client = f"{plane.etcd_binaries}/etcdctl --endpoints=http://{tier.ADDRESS}:{plane.ports.etcd} -w json"
@@ -79,8 +79,8 @@ def test_right_key_passes_and_another_secret_under_its_name_is_found(tmp_path, k
     assert with_right.unreadable(stored) == ()
     assert find_wrong_secrets(with_right, "", stored) == []
     assert len(find_wrong_secrets(with_wrong, "", stored)) == 1
-    assert trial(snapshot, right) == TrialResult()
-    assert '"k1"' in trial(snapshot, wrong).problem.text
+    assert key_test(snapshot, right) == KeyTestResult()
+    assert '"k1"' in key_test(snapshot, wrong).problem.text
 
 
 def test_kms_plugin_that_is_down_is_found(tmp_path):
@@ -89,10 +89,10 @@ def test_kms_plugin_that_is_down_is_found(tmp_path):
             client.ask("POST", SECRETS, {"metadata": {"name": "db"}})
             snapshot = saved(plane, tmp_path / "s.db")
         file = tmp_path / "plane/encryption.yaml"
-        with_plugin = trial(snapshot, file)
+        with_plugin = key_test(snapshot, file)
 
-    without_plugin = trial(snapshot, file)
+    without_plugin = key_test(snapshot, file)
 
     assert facts.parse_configuration(file.read_text()).unreadable(check.stored_in_snapshot(snapshot)) == ()
-    assert with_plugin == TrialResult()
+    assert with_plugin == KeyTestResult()
     assert '"lab"' in without_plugin.problem.text

@@ -1,4 +1,4 @@
-"""A cluster with one control plane and a bare host, in memory: what the scripts of `node add` do is done here."""
+"""A cluster with one control plane node and a fresh host, in memory. It simulates the scripts of `node add`."""
 
 from pathlib import Path
 from types import SimpleNamespace
@@ -41,7 +41,7 @@ def node(name, role="", **changes):
 
 
 def offers(version, *, update="@@update 0\n", key=""):
-    """What a package repository with one version answers. `key` is when its key ends, in seconds since 1970."""
+    """Return the output for a repository with one version. `key` is when its key expires, in seconds since 1970."""
     packages = "".join(f" {name} | {version}-1.1 | https://p ./ Packages\n" for name in KUBERNETES)
     return f"{update}@@madison\n{packages}" + (
         section("key /etc/apt/keyrings/k.gpg", Signer("k").key(key)) if key else ""
@@ -49,10 +49,10 @@ def offers(version, *, update="@@update 0\n", key=""):
 
 
 class Joining:
-    """The cluster and its hosts, for those who read and those who change.
+    """The cluster and its hosts, as both reader and writer.
 
     Args:
-        pem: The certificate of the cluster's authority.
+        pem: The cluster's CA certificate.
 
     Attributes:
         marks: Host -> how far a plan came there.

@@ -1,4 +1,4 @@
-"""Fresh machines in memory: what a rebuild's scripts do there is done here, and told when they are asked."""
+"""Fresh machines in memory. They simulate the scripts of a rebuild."""
 
 from pathlib import Path
 
@@ -21,8 +21,8 @@ class NewMachine:
     """One host.
 
     Attributes:
-        heads: What it tells of itself beside names and versions.
-        changes: Of what it tells.
+        heads: The sections that it reports, apart from names and versions.
+        changes: Overrides for what it reports.
         ran: Which scripts, with their words.
         files: Path -> contents, mode and owner.
         fails: The script that does not work.
@@ -55,7 +55,7 @@ class NewMachine:
 
 
 class NewMachines:
-    """All of them, for those who read and those who change; the API is away unless `nodes` says otherwise."""
+    """All machines, as both reader and writer. The API is down unless `nodes_there` is set."""
 
     def __init__(self, kept, *machines):
         self.machines = {m.name: m for m in machines}

@@ -1,7 +1,7 @@
-"""Three members of etcd, one of them lost: its host is a directory, on which the real scripts run.
+"""Three etcd members, one of them lost. Its host is a directory, in which the real scripts run.
 
-Its kubelet is simple: a static pod runs while its manifest is in the kubelet's directory. etcd is as strict as it is in
-truth: it joins only with the very list of members, on an empty directory; it lists members only where it votes.
+Its kubelet is simple: a static pod runs while its manifest is in the kubelet's directory. etcd is as strict as the real
+one: it only joins with the exact member list and an empty directory, and only voters list the members.
 """
 
 import json

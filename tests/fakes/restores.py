@@ -1,4 +1,4 @@
-"""Plans of restores, with what a test does not care about."""
+"""Restore plans, with defaults for what a test does not care about."""
 
 from orchestrator.etcd.restore import plan as planner
 from orchestrator.etcd.restore.steps import CompareParams, StageParams

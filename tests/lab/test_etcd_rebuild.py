@@ -1,4 +1,4 @@
-"""Control planes that are gone with all that was on them, made anew of a recovery set and a snapshot."""
+"""Control plane nodes that were lost with their disks, rebuilt from a recovery set and a snapshot."""
 
 import base64
 import json
@@ -233,21 +233,21 @@ def figures(what, said):
 JSON = ("--yes", "--log-format", "json")
 
 
-def test_one_control_plane_with_encryption_at_rest_comes_back_and_workers_find_it(tmp_path):
+def test_single_encrypted_control_plane_is_rebuilt_and_workers_reconnect(tmp_path):
     with own("nm-one", tmp_path / "home", Shape(1, 2)) as site:
         encrypted(site)
         Place(site.real, "kept").create(deployment("old", 2, serving("old")))
         site.real.kubectl("-n", "kept", "rollout", "status", "deployment/old", "--timeout=120s")
         site.backup()
         alive = site.rebuild("--yes", code=20)
-        assert "the cluster is not gone" in alive.stderr
+        assert "--onto" in alive.stderr
 
         site.erase()
         site.new_host_keys(site.planes[0])
         fresh = site.access.ssh(site.planes[0], STATE)
         site.rebuild("--dry-run", code=3)
         asked = site.rebuild(code=20)
-        assert "has to be confirmed" in asked.stderr
+        assert "--yes" in asked.stderr
         assert site.access.ssh(site.planes[0], STATE) == fresh
         assert list((site.snapshots / "staging").iterdir()) == []
 
@@ -264,7 +264,7 @@ def test_one_control_plane_with_encryption_at_rest_comes_back_and_workers_find_i
 
         run = site.command.json("runs")["runs"]
         rebuilt = next(r["id"] for r in run if r["id"].startswith("rebuild-"))
-        site.command("release", rebuilt, "--yes", timeout_s=LONG_S)
+        site.command("undo", rebuilt, "--yes", timeout_s=LONG_S)
         left = site.access.ssh(site.planes[0], STATE)
         ours = re.compile("/etc/kubernetes|/opt/keys|/var/lib/kubelet")
         assert [line for line in left.splitlines() if ours.search(line)] == []
@@ -278,7 +278,7 @@ KILLED = (
 )  # fmt: skip
 
 
-def test_killed_at_each_step_it_is_resumed_to_its_end(tmp_path):
+def test_rebuild_killed_at_each_step_can_be_resumed(tmp_path):
     with own("nm-kill", tmp_path / "home", Shape(1, 1)) as site:
         encrypted(site)
         site.backup()
@@ -308,7 +308,7 @@ def begun(site, process, action):
     return False
 
 
-def test_what_is_not_fresh_or_not_the_same_is_refused_and_left_as_it_is(tmp_path):
+def test_used_or_mismatched_machine_is_refused_and_left_unchanged(tmp_path):
     with own("nm-no", tmp_path / "home", Shape(1, 1)) as site:
         site.real.kubectl("create", "namespace", "kept")
         site.backup()
@@ -321,24 +321,24 @@ def test_what_is_not_fresh_or_not_the_same_is_refused_and_left_as_it_is(tmp_path
         nobody = site.rebuild("--yes", code=2, onto=[worker])
         unnamed = site.command("etcd", "restore", "last", "--recovery-set", "x", code=2)
 
-        assert "it is not fresh" in used.stderr
-        assert "etcd runs" in used.stderr
-        assert "no etcd member in the snapshot" in nobody.stderr
-        assert "needs --onto" in unnamed.stderr
+        assert "/etc/kubernetes/admin.conf" in used.stderr
+        assert "etcd is running" in used.stderr
+        assert f'--onto "{worker}"' in nobody.stderr
+        assert "--onto" in unnamed.stderr
         assert site.access.ssh(plane, SETTLED) == before
 
         site.erase()
         site.access.ssh(plane, "hostname elsewhere; mv /usr/bin/kubectl /root/")
         other = site.rebuild("--yes", code=20)
-        assert "its host name is elsewhere" in other.stderr
-        assert "kubectl is not installed" in other.stderr
+        assert "elsewhere" in other.stderr
+        assert "kubectl" in other.stderr
 
         site.access.ssh(plane, f"hostname {plane}; mv /root/kubectl /usr/bin/; mv /usr/bin/kubeadm /root/")
         site.access.ssh(plane, "printf '#!/bin/sh\\necho v1.34.3\\n' > /usr/bin/kubeadm; chmod 755 /usr/bin/kubeadm")
         newer = site.rebuild("--yes", code=20)
-        assert "kubeadm is v1.34.3, the set is of v1.33.4" in newer.stderr
+        assert all(word in newer.stderr for word in ("kubeadm", "v1.34.3", "v1.33.4"))
 
-        # What fails in the middle says how far it is, and goes away again.
+        # A failure midway reports its progress, and can be undone.
         failing = (
             '#!/bin/sh\ncase "$*" in *certs*) echo "it does not sign" >&2; exit 1;; esac\nexec /root/kubeadm "$@"\n'
         )
@@ -346,8 +346,8 @@ def test_what_is_not_fresh_or_not_the_same_is_refused_and_left_as_it_is(tmp_path
         fresh = site.access.ssh(plane, STATE)
         failed = site.rebuild("--yes", code=11)
         assert "it does not sign" in failed.stderr
-        assert "go back: orchestrator release" in failed.stderr
-        site.command("release", "last", "--yes", timeout_s=LONG_S)
+        assert "orchestrator undo" in failed.stderr
+        site.command("undo", "last", "--yes", timeout_s=LONG_S)
         assert [x for x in site.access.ssh(plane, STATE).splitlines() if x not in fresh.splitlines()] in (
             [],
             ["run-lock"],
@@ -358,7 +358,7 @@ def test_what_is_not_fresh_or_not_the_same_is_refused_and_left_as_it_is(tmp_path
         site.works("after")
 
 
-def test_a_set_and_a_snapshot_do_without_this_tool(tmp_path):
+def test_documented_manual_rebuild_works(tmp_path):
     with own("nm-hand", tmp_path / "home", Shape(1, 1)) as site:
         encrypted(site)
         site.backup()
@@ -383,7 +383,7 @@ def test_a_set_and_a_snapshot_do_without_this_tool(tmp_path):
         site.works("after")
 
 
-def test_three_control_planes_come_back_of_one_set_and_a_worker_that_is_gone_is_told(tmp_path):
+def test_three_control_plane_nodes_are_rebuilt_from_one_set_and_a_missing_worker_is_reported(tmp_path):
     with own("nm-three", tmp_path / "home", Shape(3, 2)) as site:
         encrypted(site)
         site.backup()
@@ -416,7 +416,7 @@ def test_three_control_planes_come_back_of_one_set_and_a_worker_that_is_gone_is_
         assert site.plain() == []
 
 
-def test_some_of_three_control_planes_come_back_and_the_other_joins_them_anew(tmp_path):
+def test_two_of_three_control_plane_nodes_are_rebuilt_and_the_third_joins_again(tmp_path):
     with own("nm-some", tmp_path / "home", Shape(3, 1)) as site:
         site.real.kubectl("create", "namespace", "kept")
         site.backup()
@@ -426,7 +426,7 @@ def test_some_of_three_control_planes_come_back_and_the_other_joins_them_anew(tm
         said = site.rebuild(*JSON, onto=some)
 
         figures("two of three control planes", said)
-        assert f"{other} is not rebuilt, but has a node object" in said.stderr
+        assert f"delete node {other}" in said.stderr
         site.real.kubectl("delete", "node", other)
         join_anew(site.access, other, some[0])
         site.works("after")
@@ -435,7 +435,7 @@ def test_some_of_three_control_planes_come_back_and_the_other_joins_them_anew(tm
         site.backup()
 
 
-def test_where_no_api_server_starts_a_snapshot_is_read_by_its_image_and_its_keys(tmp_path):
+def test_snapshot_is_read_with_the_hosts_image_and_keys_while_the_api_server_is_down(tmp_path):
     with own("nm-read", tmp_path / "home", Shape(1, 0)) as site:
         encrypted(site)
         site.backup()
@@ -448,7 +448,7 @@ def test_where_no_api_server_starts_a_snapshot_is_read_by_its_image_and_its_keys
         assert site.access.ssh(site.planes[0], "pidof kube-apiserver || true") == ""
         assert (drill["ok"], drill["apiServer"]["version"], drill["apiServer"]["unread"]) == (True, f"v{VERSION}", {})
         assert yaml.safe_load(taken.stdout)["data"] == {"a": base64.b64encode(b"kept").decode()}
-        assert f"where {site.planes[0]} is, the saved node list tells" in taken.stderr
+        assert "saved node list" in taken.stderr
         left = site.access.ssh(site.planes[0], "ls -d /var/lib/orchestrator/served-* /var/tmp/orchestrator.* || true")
         assert left == ""
         assert site.plain() == []
@@ -468,7 +468,7 @@ def reaching(site, plugin):
             process.terminate()
 
 
-def test_what_a_kms_encrypts_is_read_on_the_control_plane_and_on_a_new_one(tmp_path):
+def test_kms_encrypted_data_is_readable_on_the_old_and_the_rebuilt_node(tmp_path):
     provider = kms.provider("unix:///etc/kubernetes/enc/kms.sock")
     with own("nm-kms", tmp_path / "home", Shape(1, 0)) as site, kms.running(tmp_path / "kms") as plugin:
         with reaching(site, plugin):
@@ -502,7 +502,7 @@ mount -o loop /root/etcd.img /var/lib/etcd
 """
 
 
-def test_a_disk_of_etcd_s_own_stays_the_new_machines_and_goes_back_with_the_plan(tmp_path):
+def test_dedicated_etcd_disk_survives_the_rebuild_and_its_undo(tmp_path):
     with own("nm-disk", tmp_path / "home", Shape(1, 0)) as site:
         plane = site.planes[0]
         site.real.kubectl("create", "namespace", "kept")
@@ -519,7 +519,7 @@ def test_a_disk_of_etcd_s_own_stays_the_new_machines_and_goes_back_with_the_plan
             ]  # fmt: skip
             assert site.command.json("etcd", "status", "--ssh")["hosts"][0]["mount"]
             rebuilt = next(r["id"] for r in site.command.json("runs")["runs"] if r["id"].startswith("rebuild-"))
-            site.command("release", rebuilt, "--yes", timeout_s=LONG_S)
+            site.command("undo", rebuilt, "--yes", timeout_s=LONG_S)
             kept = site.access.ssh(plane, "mountpoint /var/lib/etcd; ls -A /var/lib/etcd; ls /var/lib/etcd/.rebuilt-*")
             assert re.search(r"is a mountpoint\n\.rebuilt-\S+\nlost\+found\nmember\n$", kept), kept
         finally:

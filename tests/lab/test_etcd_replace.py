@@ -1,4 +1,4 @@
-"""A real cluster of three control planes gets a lost member of etcd back, whatever became of it, while it serves."""
+"""Replacing a lost etcd member on a real cluster with three control plane nodes, while the API stays up."""
 
 import json
 import signal
@@ -148,7 +148,7 @@ def killed_at_each_step(site, process, after_s):
         process = site.command.start("resume", "last", "--log-format", "json")
 
 
-def test_a_member_whose_data_are_gone_is_replaced_while_the_api_serves(site):
+def test_member_without_data_is_replaced_while_the_api_stays_up(site):
     node = site.victim()
     site.written("before")
     site.break_(node, LOST)
@@ -166,11 +166,11 @@ def test_a_member_whose_data_are_gone_is_replaced_while_the_api_serves(site):
     assert all(site.has(plane, name) for plane in site.planes for name in ("before", "meanwhile"))
     site.real.until_ready(node)
 
-    assert "etcd.before-replace" in site.access.ssh(node, LEFT)  # the old data, until somebody says that it is good
+    assert "etcd.before-replace" in site.access.ssh(node, LEFT)  # the old data is kept until the cleanup
     run = site.command.json("runs")["runs"][0]["id"]
-    refused = site.command("release", run, "--yes", code=20)
-    assert "they cannot be used again" in refused.stderr
-    site.command(*REPLACE, "--confirm", run, "--yes", "--ssh")
+    refused = site.command("undo", run, "--yes", code=20)
+    assert f"resume {run}" in refused.stderr
+    site.command("etcd", "cleanup", run, "--yes", "--ssh")
     assert {plane: site.access.ssh(plane, LEFT).split() for plane in site.planes} == {p: [] for p in site.planes}
 
 
@@ -190,7 +190,7 @@ def test_a_member_that_was_broken_when_its_host_booted_is_replaced(site):
     assert site.access.ssh(node, LEFT).split() == []
 
 
-def test_a_member_whose_data_are_corrupt_is_replaced_though_its_alarm_bars_all_writes(site):
+def test_corrupt_member_is_replaced_although_its_alarm_blocks_all_writes(site):
     node = site.victim()
     other = next(plane for plane in site.planes if plane != node)
     site.real.kubectl("create", "configmap", "weather", "--from-literal=it=right-as-rain")
@@ -204,14 +204,14 @@ def test_a_member_whose_data_are_corrupt_is_replaced_though_its_alarm_bars_all_w
 
     progress.say(done.stderr)
     assert "corrupt" in barred.stderr
-    assert f"none is taken of {node}" in sound.stderr
+    assert node in sound.stderr
     key = "get /registry/configmaps/default/weather --consistency=s"
     assert all("right-as-rain" in site.ctl(plane, key) for plane in site.planes)
     site.written("after-the-alarm")
     site.real.until_ready(node)
 
 
-def test_killed_at_each_step_a_member_of_an_old_state_is_replaced(site):
+def test_outdated_member_is_replaced_when_killed_at_each_step(site):
     node = site.victim()
     site.access.ssh(node, KEEP)
     site.written("later")
@@ -227,7 +227,7 @@ def test_killed_at_each_step_a_member_of_an_old_state_is_replaced(site):
     assert site.has(node, "later")
 
 
-def test_killed_in_each_step_a_member_that_was_removed_already_is_replaced(site):
+def test_removed_member_is_replaced_when_killed_during_each_step(site):
     node = site.victim()
     other = next(plane for plane in site.planes if plane != node)
     listed = json.loads(site.ctl(other, "member list -w json"))["members"]
@@ -243,7 +243,7 @@ def test_killed_in_each_step_a_member_that_was_removed_already_is_replaced(site)
     assert answers.longest_outage_s <= AWAY_S, answers.outages
 
 
-def test_a_learner_that_never_got_its_vote_gets_it(site):
+def test_learner_that_was_never_promoted_is_promoted(site):
     node = site.victim()
     site.break_(node, LOST)
     process = site.command.start(*REPLACE, node, *HOW)
@@ -257,12 +257,12 @@ def test_a_learner_that_never_got_its_vote_gets_it(site):
 
     said = site.command(*REPLACE, node, "--yes", "--ssh", timeout_s=300)
 
-    assert "an earlier run" in refused.stderr
-    assert "it is only promoted" in said.stderr
+    assert "orchestrator runs" in refused.stderr
+    assert "learner" in said.stderr
     site.command("resume", site.command.json("runs")["runs"][1]["id"], timeout_s=300)  # there is nothing left to do
 
 
-def test_before_its_member_is_taken_out_a_release_starts_the_old_one_again(site):
+def test_undo_before_the_removal_restarts_the_old_member(site):
     node = site.victim(leads=True)
     refused = site.command(*REPLACE, node, "--yes", "--ssh", code=20)
     before = site.members()[node]["id"]
@@ -271,15 +271,15 @@ def test_before_its_member_is_taken_out_a_release_starts_the_old_one_again(site)
     until_told(site.command, process, "member.aside")
     process.send_signal(signal.SIGINT)
     ended(site.command, process, code=130)
-    site.command("release", "last", "--yes", timeout_s=300)
+    site.command("undo", "last", "--yes", timeout_s=300)
 
-    assert "is healthy" in refused.stderr
+    assert "--accept HealthyMember" in refused.stderr
     until("the old one", lambda: site.well() and site.members()[node]["id"] == before)
     assert site.access.ssh(node, LEFT).split() == []
     site.real.until_ready(node)
 
 
-def test_certificates_that_are_missing_are_named_with_what_makes_them(site):
+def test_missing_certificate_is_reported_with_the_command_that_creates_it(site):
     node = site.victim()
     site.access.ssh(node, "mv /etc/kubernetes/pki/etcd/peer.crt /root/peer.crt")
     try:
@@ -291,8 +291,8 @@ def test_certificates_that_are_missing_are_named_with_what_makes_them(site):
     assert "kubeadm init phase certs etcd-server" in " ".join(refused.stderr.split())
 
 
-def test_a_machine_that_is_gone_is_taken_out_and_another_joins_by_the_lines_of_the_page(site):
-    """docs/how-to/disaster-recovery.md, “Is the machine gone, too?”; the other machine has the name of the first."""
+def test_documented_manual_replacement_of_a_machine_works(site):
+    """docs/how-to/etcd-members.md, "Replace the machine". The new machine has the same name as the old one."""
     node = site.victim()
     other = next(plane for plane in site.planes if plane != node)
     number = int(site.members()[node]["id"], 16)

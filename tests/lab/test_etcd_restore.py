@@ -1,4 +1,4 @@
-"""A real cluster taken back to a snapshot, and back from that again, with a client that asks its API all the time."""
+"""Restoring a real cluster from a snapshot, and undoing that, while a client keeps polling the API."""
 
 import json
 import shutil
@@ -107,9 +107,7 @@ def ready_of(place, name):
     return any(c["type"] == "Ready" and c["status"] == "True" for c in conditions)
 
 
-def test_a_restore_brings_the_state_back_the_cluster_works_by_itself_and_the_old_data_go_when_confirmed(
-    real, place, orchestrator, world
-):
+def test_restore_brings_the_state_back_and_cleanup_deletes_the_old_data(real, place, orchestrator, world):
     changed(real, place)
     with ApiClient(Access(real.cluster)) as client:
         done = orchestrator("etcd", "restore", "last", "--yes", "-o", "json", timeout_s=300)
@@ -124,16 +122,13 @@ def test_a_restore_brings_the_state_back_the_cluster_works_by_itself_and_the_old
     report = json.loads(done.stdout)["restore"]
     told_rightly(report, place.name)
     [old] = report["oldData"]
-    assert beside(real) == [old["path"]]  # until somebody says that the new ones are good
+    assert beside(real) == [old["path"]]  # kept until the cleanup
     assert old["sizeBytes"] > 1e6
     orchestrator(*report["diff"].split()[1:])
     assert orchestrator.json("resume", "last")["restore"]["groups"] == report["groups"]
     orchestrator(*report["confirm"].split()[1:], "--yes")
     assert beside(real) == []
-    assert (
-        "there is no comparison"
-        in orchestrator.json("resume", orchestrator.json("runs")["runs"][1]["id"])["restore"]["unknown"]
-    )
+    assert "comparison" in orchestrator.json("resume", orchestrator.json("runs")["runs"][1]["id"])["restore"]["unknown"]
 
 
 #: What controllers and kubelets write all the time, or have to write anew after a restore.
@@ -153,7 +148,7 @@ def everything(real):
     return found
 
 
-def test_every_object_of_every_kind_is_as_it_was(real, place, orchestrator, world):
+def test_every_object_of_every_kind_is_restored(real, place, orchestrator, world):
     before = everything(real)
     changed(real, place)
 
@@ -164,7 +159,7 @@ def test_every_object_of_every_kind_is_as_it_was(real, place, orchestrator, worl
     progress.say(f"{len(before)} objects of {len(kinds)} kinds")
     assert len(kinds) > 20
     assert {key: (before.get(key), after.get(key)) for key in before | after if before.get(key) != after.get(key)} == {}
-    orchestrator("etcd", "restore", "--confirm", orchestrator.json("runs")["runs"][0]["id"], "--yes")
+    orchestrator("etcd", "cleanup", orchestrator.json("runs")["runs"][0]["id"], "--yes")
 
 
 def told_rightly(report, namespace):
@@ -180,24 +175,22 @@ def told_rightly(report, namespace):
     assert report["findings"] == []
 
 
-def test_a_restore_is_taken_back_with_what_was_written_before_it_and_then_its_leftovers_go(
-    real, place, orchestrator, world
-):
+def test_undo_brings_back_the_state_before_the_restore_and_blocks_the_cleanup(real, place, orchestrator, world):
     changed(real, place)
     between = objects(real, "namespaces", "secrets", "deployments")
     orchestrator("etcd", "restore", "last", "--yes", timeout_s=300)
     run = orchestrator.json("runs")["runs"][0]["id"]
 
-    orchestrator("release", run, "--yes", timeout_s=300)
+    orchestrator("undo", run, "--yes", timeout_s=300)
 
     assert objects(real, "namespaces", "secrets", "deployments") == between
     place.create(pod("released", serving("released")))  # who watches hears of new things
     until("a new pod to run", lambda: ready_of(place, "released"))
-    refused = orchestrator("etcd", "restore", "--confirm", run, "--yes", code=20)
-    assert "its old data are still needed" in refused.stderr
+    refused = orchestrator("etcd", "cleanup", run, "--yes", code=20)
+    assert run in refused.stderr
 
 
-def test_what_fails_before_etcd_is_started_is_swung_back(real, place, orchestrator, world):
+def test_failure_before_etcd_starts_is_undone_automatically(real, place, orchestrator, world):
     changed(real, place)
     between = objects(real, "namespaces", "secrets", "deployments")
     # The old data cannot be moved aside.
@@ -226,7 +219,7 @@ def test_a_host_that_booted_with_a_broken_etcd_is_restored(real, place, orchestr
 
     done = orchestrator("etcd", "restore", "last", "--yes", timeout_s=300)
 
-    assert "the API does not answer" in done.stderr
+    assert "API is down" in done.stderr
     assert objects(real, *KINDS) == world
     works(real, place, "after-boot")
     orchestrator("etcd", "restore", "--confirm", "last", "--yes", "--ssh")
@@ -236,25 +229,25 @@ def test_a_host_that_booted_with_a_broken_etcd_is_restored(real, place, orchestr
 @pytest.mark.parametrize(
     ("words", "code", "said"),
     [
-        ((), 2, "name a snapshot"),
-        (("nothing",), 2, "there is no snapshot"),
-        (("last", "--accept", "anything"), 2, 'invalid --accept "anything"'),
-        (("last", "--dead", "nobody"), 2, "no such control plane"),
-        (("--confirm", "nothing"), 2, "there is no run"),
+        ((), 2, "etcd list"),
+        (("nothing",), 2, "nothing"),
+        (("last", "--accept", "anything"), 2, '--accept "anything"'),
+        (("last", "--skip-node", "nobody"), 2, '--skip-node "nobody"'),
+        (("--confirm", "nothing"), 2, "nothing"),
     ],
 )
-def test_what_cannot_be_meant_is_refused_and_nothing_is_touched(kept, words, code, said):
+def test_invalid_arguments_are_refused(kept, words, code, said):
     done = kept("etcd", "restore", *words, code=code)
 
     assert said in done.stderr
 
 
-def test_nobody_is_taken_back_unasked_and_a_dry_run_leaves_nothing(real, kept):
+def test_restore_needs_confirmation_and_a_dry_run_leaves_nothing(real, kept):
     before = beside(real)
 
     done = kept("etcd", "restore", "last", code=20)
     kept("etcd", "restore", "last", "--dry-run", code=3)
 
-    assert "has to be confirmed" in done.stderr
+    assert "--yes" in done.stderr
     assert list((kept.home / "state/orchestrator/snapshots/staging").iterdir()) == []
     assert beside(real) == before

@@ -86,7 +86,7 @@ class TestSnapshotWithEncryptedSecrets:
         ctr = on_plane(site, "command -v ctr").strip()
         on_plane(site, f"mv {ctr} /root/ctr")
         try:
-            assert "etcd, etcdctl and etcdutl" in refusal(site, "--dry-run")
+            assert all(word in refusal(site, "--dry-run") for word in ("etcdctl", "etcdutl", "/usr/local/bin"))
         finally:
             on_plane(site, f"mv /root/ctr {ctr}")
 

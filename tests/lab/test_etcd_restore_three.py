@@ -1,4 +1,4 @@
-"""Restores of three members: failed on purpose, killed, without a dead control plane, to a path of their own."""
+"""Restores of three members: failed on purpose, killed, without a dead control plane, into a new directory."""
 
 import json
 import time
@@ -62,7 +62,7 @@ def serves(site, command, expected, count=3):
 
 def confirmed(site, command):
     run = command.json("runs")["runs"][0]["id"]
-    command("etcd", "restore", "--confirm", run, "--yes", timeout_s=LONG_S)
+    command("etcd", "cleanup", run, "--yes", timeout_s=LONG_S)
     assert beside(site) == {}
 
 
@@ -79,7 +79,7 @@ BARRIERS = {
 
 
 @pytest.mark.parametrize("barrier", BARRIERS)
-def test_what_fails_on_one_of_three_before_etcd_is_started_is_swung_back_on_all(site, orchestrator, barrier):
+def test_failure_on_one_node_before_etcd_starts_is_undone_on_all(site, orchestrator, barrier):
     program, words = BARRIERS[barrier]
     fails = f'case "$*" in {words}) echo "{program}: not today" >&2; exit 1;; esac'
     with site.real.ahead_of(site.planes[1], program, fails):
@@ -115,7 +115,7 @@ def told(command):
 
 
 @pytest.mark.parametrize("moment", KILLED)
-def test_killed_at_a_barrier_a_restore_is_resumed_to_its_end_and_tells_what_was_lost(site, orchestrator, moment):
+def test_restore_killed_at_any_step_is_resumed_and_reports_what_was_lost(site, orchestrator, moment):
     action, before = KILLED[moment]
     process = orchestrator.start("etcd", "restore", "last", "--yes", "--log-format", "json")
 
@@ -152,7 +152,7 @@ def manifest(site, node):
     return site.real.ssh(node, "cat /etc/kubernetes/manifests/etcd.yaml")
 
 
-# kubeadm writes the manifest from the cluster's own settings, into a directory for rehearsals.
+# kubeadm writes the manifest from the cluster's own settings, into a dry-run directory.
 WRITTEN = r"""set -e
 dir=$(mktemp -d); export KUBEADM_INIT_DRYRUN_DIR=$dir
 kubectl --kubeconfig=/etc/kubernetes/admin.conf -n kube-system get configmap kubeadm-config \
@@ -163,7 +163,7 @@ rm -rf "$dir"
 """
 
 
-def test_restored_to_a_path_of_their_own_manifest_and_kubeadm_follow_and_go_back(site, orchestrator):
+def test_new_path_updates_the_manifest_and_kubeadm_config_and_can_be_undone(site, orchestrator):
     new = ("--data-dir-mode", "new-path", "--yes")
     before = {name: manifest(site, name) for name in site.planes}
     orchestrator("etcd", "restore", "last", *new, timeout_s=LONG_S)
@@ -173,7 +173,7 @@ def test_restored_to_a_path_of_their_own_manifest_and_kubeadm_follow_and_go_back
     assert data_dir(site) == "/var/lib/etcd-from-backup"
     serves(site, orchestrator, {"kept"})
 
-    orchestrator("release", "last", "--yes", timeout_s=LONG_S)
+    orchestrator("undo", "last", "--yes", timeout_s=LONG_S)
     assert {name: manifest(site, name) for name in site.planes} == before
     assert data_dir(site) == "/var/lib/etcd"
     serves(site, orchestrator, {"later"})
@@ -182,7 +182,7 @@ def test_restored_to_a_path_of_their_own_manifest_and_kubeadm_follow_and_go_back
 
     orchestrator("etcd", "restore", "last", *new, timeout_s=LONG_S)
     refused = orchestrator("etcd", "restore", "last", *new, code=20, timeout_s=LONG_S)
-    assert "cannot be the new directory" in refused.stderr
+    assert "/var/lib/etcd-from-backup" in refused.stderr
     confirmed(site, orchestrator)
     for name in site.planes:
         assert site.real.ssh(name, "ls -d /var/lib/etcd*").split() == ["/var/lib/etcd-from-backup"]
@@ -195,7 +195,7 @@ def test_restored_to_a_path_of_their_own_manifest_and_kubeadm_follow_and_go_back
 # ---- a node that only one of both states has --------------------------------------------------------------------
 
 
-def test_a_node_that_joined_since_is_told_of_and_known_again_once_its_kubelet_starts(site, orchestrator):
+def test_node_that_joined_after_the_snapshot_is_reported_and_registers_again(site, orchestrator):
     worker = site.workers[0]
     site.real.kubectl("delete", "node", worker)
     orchestrator("etcd", "backup", timeout_s=LONG_S)
@@ -215,11 +215,11 @@ def test_a_node_that_joined_since_is_told_of_and_known_again_once_its_kubelet_st
 # ---- dead for good: the last test, for the cluster has two members afterwards -----------------------------------
 
 
-def test_with_a_control_plane_dead_for_good_the_others_are_restored_as_a_cluster_of_two(site, orchestrator):
+def test_skipping_a_dead_node_restores_a_cluster_of_two(site, orchestrator):
     dead = site.planes[2]
     lab("power", dead, "off")
-    refused = orchestrator("etcd", "restore", "last", "--dead", dead, "--yes", code=20, timeout_s=LONG_S)
-    assert "only" in refused.stderr
+    refused = orchestrator("etcd", "restore", "last", "--skip-node", dead, "--yes", code=20, timeout_s=LONG_S)
+    assert "--accept OneMemberLost" in refused.stderr
     words = ("--dead", dead, "--accept", "one-member-lost", "--yes", "-o", "json")
     found = json.loads(orchestrator("etcd", "restore", "last", *words, timeout_s=LONG_S).stdout)["restore"]
 

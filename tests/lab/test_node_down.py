@@ -378,12 +378,12 @@ def test_the_forecast_tells_what_the_node_has_when_it_is_back(alone):
     assert returning & alone.elsewhere == {"daemonset"}
 
 
-def test_a_machine_that_runs_or_may_run_is_not_given_up(given_up):
-    assert "may still run" in given_up.running
-    assert "if only its network is cut, it runs on" in given_up.silent
+def test_machine_that_may_be_running_is_refused(given_up):
+    assert f"drain {WORKER}" in given_up.running
+    assert "--fenced" in given_up.silent
 
 
-def test_after_node_lost_everything_moves_at_once_but_what_has_its_disk_there(given_up):
+def test_node_lost_moves_everything_except_pods_with_local_disks(given_up):
     progress.say(given_up.away.table())
 
     line = given_up.away
@@ -399,7 +399,7 @@ def test_after_node_lost_everything_moves_at_once_but_what_has_its_disk_there(gi
 def test_a_lost_node_takes_pods_again_after_node_found(given_up, real):
     progress.say(given_up.back.table())
 
-    assert "has not returned" in given_up.absent
+    assert "NodeUnreachable" in given_up.absent
     assert "node.kubernetes.io/out-of-service" in [taint["key"] for taint in given_up.tainted]
     assert f"node/{WORKER} returned" in given_up.found
     assert given_up.back.at("statefulset-disk", "new pod ready on this node")

@@ -1,4 +1,4 @@
-"""Real nodes leave a cluster for good: a worker, and, after a fourth one joined, the control plane that leads etcd."""
+"""Removing real nodes: a worker, and, after a fourth control plane node has joined, the etcd leader."""
 
 import shutil
 import time
@@ -25,7 +25,7 @@ iptables-save | grep -e KUBE- || true
 """
 
 
-def test_what_would_be_removed_is_shown_and_the_last_control_plane_stays(real, orchestrator):
+def test_dry_run_shows_the_steps_and_the_last_control_plane_node_is_refused(real, orchestrator):
     (orchestrator.home / ".ssh").mkdir(mode=0o700)
     shutil.copy(ssh.config(real.cluster), orchestrator.home / ".ssh" / "config")
 
@@ -40,7 +40,7 @@ def test_what_would_be_removed_is_shown_and_the_last_control_plane_stays(real, o
         "host.tidy",
         "remove.node",
     ]
-    assert "no control plane would be left" in refused.stderr
+    assert "--role control-plane" in refused.stderr
     assert not real.node(WORKER)["spec"].get("unschedulable")
 
 
@@ -69,7 +69,7 @@ def test_a_worker_leaves_and_its_host_can_join_again(site):
     site.real.until_ready(worker)
 
 
-def test_a_fourth_control_plane_joins_and_the_leaders_leaves_though_killed_at_each_step(site):
+def test_etcd_leader_is_removed_from_four_nodes_when_killed_at_each_step(site):
     three, app = set(site.planes), application.deploy(site.access)
     with (
         machine("rm-fourth", site.real.cluster, site.command) as fourth,

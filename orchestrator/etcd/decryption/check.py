@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
@@ -41,7 +42,7 @@ def stored_in_etcd(reader: ClusterReader, node: str, *, prefix: str = "") -> tup
     prefix = _normalize(prefix)
     parts = sections(reader.ask(node, facts.LIST_STORED, prefix))
     if "end" not in parts:
-        raise FactUnreadable(f"{node}: etcd did not list its keys", remedy=SO("etcd status"))
+        raise FactUnreadable(f"{node}: etcd did not list its keys", remedy=suggest.orchestrator("etcd status"))
     lines = (line.partition(" ") for line in parts.text("keys").splitlines())
     starts = {key.encode(): start.encode() for start, _, key in lines}  # a page repeats the last key of the one before
     return facts.group_stored(starts.items(), prefix)

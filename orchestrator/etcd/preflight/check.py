@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from orchestrator.accepting import accept_flag
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.protocols import ClusterReader

@@ -6,10 +6,10 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.etcd.hosts import EtcdHost
 from orchestrator.kube.expiry import of_certificate
-from orchestrator.kube.failures import RENEWAL
 from orchestrator.shell import script
 from orchestrator.text import shorten
 
@@ -85,11 +85,15 @@ def api_check_obstacles(node: str, answer: str, error: str, *, now: float) -> It
         yield PreflightFailure("NoKubeconfig", f"{cannot_check}: {path} is missing", remedy)
     elif expired:
         yield PreflightFailure(
-            "ExpiredCertificate", f"certificates on {node} have expired: {', '.join(expired)}", str(SO("certificates renew"))
+            "ExpiredCertificate",
+            f"certificates on {node} have expired: {', '.join(expired)}",
+            str(suggest.orchestrator("certificates renew")),
         )
     elif _CLIENT_ERROR.search(error):
         yield PreflightFailure(
-            "ApiCheck", f"{cannot_check}: {shorten(error, _ERROR_CHARACTERS)}", str(SO("certificates"))
+            "ApiCheck",
+            f"{cannot_check}: {shorten(error, _ERROR_CHARACTERS)}",
+            str(suggest.orchestrator("certificates")),
         )
 
 

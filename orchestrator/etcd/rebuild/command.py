@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from orchestrator import suggest
+from orchestrator.accepting import accepted_names
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.kubeadm import cluster_name
 from orchestrator.engine import runs
@@ -32,8 +34,8 @@ from orchestrator.etcd.rebuild.encryption import require_keys_in_set
 from orchestrator.etcd.rebuild.facts import REBUILD, machine_problems, parse_machine
 from orchestrator.etcd.rebuild.steps import BringParams, MemberDataParams, is_plain
 from orchestrator.etcd.restore.command import PreparedPlan, cleared_after_error
-from orchestrator.etcd.restore.summary import rebuild_summary
 from orchestrator.etcd.restore.plan import RAISED, initial_cluster
+from orchestrator.etcd.restore.summary import rebuild_summary
 from orchestrator.kube.model import Node
 from orchestrator.output.text import count
 from orchestrator.steps.static_pod_steps import ControlPlane
@@ -105,9 +107,7 @@ def prepare(
         token = f"rebuilt-{secrets.token_hex(8)}"
         data = MemberDataParams(cluster=initial_cluster(planes), token=token, bump=RAISED, trailer=library.trailer)
         plan = planner.rebuild(planes, upload, data, snapshot=source.shown, revision=source.snapshot.revision + RAISED)
-        summary = rebuild_summary(
-            plan, source.shown, source.record, cluster=app.cluster_label, accepted=accept, now=app.clock.wall()
-        )
+        summary = rebuild_summary(plan, source.shown, source.record, accepted=accept, now=app.clock.wall())
         return PreparedPlan(name, plan, warnings, summary)
 
 
@@ -120,12 +120,12 @@ def _refuse_if_cluster_answers(app: Connection, say: Callable[[str], None]) -> N
     except ApiError as err:
         raise Refused(
             f"an API server responds ({err}), and --onto is only for a control plane that is gone",
-            remedy=SO("etcd status"),
+            remedy=suggest.orchestrator("etcd status"),
         ) from err
     raise Refused(
         f"the API is up and lists {count(len(nodes), 'node')}, and --onto is only for a control plane that is gone",
         remedy="to restore the cluster's state, remove --onto\n"
-        f"to replace a lost control plane node: {SO('node add HOST --role control-plane')}",
+        f"to replace a lost control plane node: {suggest.orchestrator('node add HOST --role control-plane')}",
     )
 
 
@@ -137,13 +137,17 @@ def _read_snapshot(library: Repository, wanted: str, name: str, identities: Sequ
     path = Path(wanted)
     if "/" in wanted or path.is_file():
         if not path.is_file():
-            raise BadUsage(f"no such file: {wanted}", remedy=f"pass a file, or a name from `{SO('etcd list')}`")
+            raise BadUsage(
+                f"no such file: {wanted}", remedy=f"pass a file, or a name from `{suggest.orchestrator('etcd list')}`"
+            )
         record, stored, shown = read_record(path), path.absolute(), path.name
         file = str(stored)
     else:
         held = library.find(wanted)
         if held.wrong:
-            raise SnapshotInvalid(f"{held.url}: {held.wrong}", remedy=f"use another snapshot: {SO('etcd list')}")
+            raise SnapshotInvalid(
+                f"{held.url}: {held.wrong}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
+            )
         record, shown = held.record, held.record.name
         file = f"{STAGING}/{name}{records.DATA}{record.data.file.partition(records.DATA)[2]}"
         stored = default_directory() / file
@@ -246,7 +250,8 @@ def _check_machines(
         raise Refused(
             "\n".join(problems),
             remedy="use fresh machines with the old names, addresses and versions\n"
-            f"to clean a former node, run `kubeadm reset` on it; to undo an earlier rebuild: {SO('undo RUN')}",
+            "to clean a former node, run `kubeadm reset` on it; to undo an earlier rebuild: "
+            f"{suggest.orchestrator('undo RUN')}",
         )
     if not recovery.info.restore_tool:
         image = recovery.info.manifests["etcd"].image
@@ -257,7 +262,8 @@ def _warnings(source: _Source, recovery: RecoverySet, members: Sequence[NewMembe
     names = {m.name for m in members}
     warnings = [f"all control plane nodes get the manifests and settings of {recovery.info.node}"]
     warnings += [
-        f"{m.name} is not rebuilt, but has a Node object: join it later, or run `{SK('delete node', m.name)}`"
+        f"{m.name} is not rebuilt, but has a Node object: join it later, or run "
+        f"`{suggest.kubectl('delete node', m.name)}`"
         for m in source.snapshot.members
         if m.name not in names
     ]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from orchestrator.accepting import accept_flag
 from orchestrator.errors import Refused
 from orchestrator.etcd.backup.recovery_archive import RecoverySet
 from orchestrator.etcd.backup.recovery_set import encryption_config_path

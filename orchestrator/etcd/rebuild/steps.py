@@ -9,6 +9,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import IO, Any
 
+from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.host import STATE
@@ -285,4 +286,4 @@ class WaitForNodes:
 def _without_heartbeat(silent: Sequence[str]) -> str:
     if not silent:
         return ""
-    return f"no heartbeat from {', '.join(silent)}; if permanently gone, run: {SK('delete node', *silent)}"
+    return f"no heartbeat from {', '.join(silent)}; if permanently gone, run: {suggest.kubectl('delete node', *silent)}"

@@ -6,11 +6,12 @@ from typing import Annotated
 
 import typer
 
+from orchestrator import suggest
 from orchestrator.cli import perform
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import PATIENCE_S, Common
-from orchestrator.cli.output import say, warn
+from orchestrator.cli.output import say
 from orchestrator.errors import BadUsage
 from orchestrator.etcd.replace_member import command as replacements
 from orchestrator.etcd.replace_member import plan as planner
@@ -51,12 +52,14 @@ def replace_member(
     app = application(common, patience_s=PATIENCE_S)
     if bool(node) == bool(confirm):
         problem = "a node cannot be combined with --confirm" if confirm else "no node was given"
-        raise BadUsage(problem, remedy=f"pass the node of the lost member. To find it: {SO('etcd status')}")
+        raise BadUsage(
+            problem, remedy=f"pass the node of the lost member. To find it: {suggest.orchestrator('etcd status')}"
+        )
     if confirm:
         delete_old_data(app, confirm, common.output, kinds=[planner.KIND])
         return
     prepared = replacements.prepare(app, node.removeprefix("node/").removeprefix("nodes/"), tuple(accept or ()), say)
     announce(app, prepared)
-    outcome = perform.run_plan(app, prepared.plan, summary=prepared.summary)
+    outcome = perform.run_plan(app, prepared.plan, summary=prepared.summary_for(app.cluster_label))
     text = result_text(prepared.plan, outcome.run, outcome.took_s) if outcome.run else ""
     perform.finish(app, outcome, common.output, "cared for", shown="repaired", table=text)

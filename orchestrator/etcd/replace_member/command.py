@@ -8,8 +8,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from urllib.parse import urlsplit
 
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag, accepted_names
 from orchestrator.cluster.connection import Connection
-from orchestrator.cluster.facts.kubeadm import cluster_name
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.topology import Topology
@@ -137,7 +138,7 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         hosts=etcds.recorded_hosts(app, hosts, failed),
     )
     warnings = (f"the member on {node} is a learner that only needs promoting",) if joined else _warnings(state)
-    return PreparedPlan(name, plan, warnings, summary(plan, app.cluster_label, accept))
+    return PreparedPlan(name, plan, warnings, summary(plan, accept))
 
 
 def _depends(host: EtcdHost) -> bool:
@@ -187,21 +188,24 @@ def refuse_own_api_server(app: Connection, node: Node, why: str) -> None:
 def _replace_machine_hint(node: str) -> str:
     return (
         "fix the machine or the connection. If it is permanently gone, replace it\n"
-        f"turn its power off, then: {SO('node lost', node, '--fenced')}\n"
-        f"remove it: {SO('node remove', node, '--accept', 'NodeUnreachable')}\n"
-        f"add a new one: {SO('node add HOST --role control-plane')}"
+        f"turn its power off, then: {suggest.orchestrator('node lost', node, '--fenced')}\n"
+        f"remove it: {suggest.orchestrator('node remove', node, '--accept', 'NodeUnreachable')}\n"
+        f"add a new one: {suggest.orchestrator('node add HOST --role control-plane')}"
     )
 
 
 def _moved_manifest_hint(node: str) -> str:
     return (
         f"an earlier run may have moved it to /etc/kubernetes/orchestrator-* on {node}. "
-        f"Resume or undo that run: {SO('runs')}"
+        f"Resume or undo that run: {suggest.orchestrator('runs')}"
     )
 
 
 def _status_or_restore_hint() -> str:
-    return f"check the members: {SO('etcd status')}\nif quorum is lost: {SO('etcd restore last')}"
+    return (
+        f"check the members: {suggest.orchestrator('etcd status')}\n"
+        f"if quorum is lost: {suggest.orchestrator('etcd restore last')}"
+    )
 
 
 def _read_state(
@@ -217,7 +221,7 @@ def _read_state(
     if services and not host.managed:
         others = ", ".join(name for name, other in hosts.items() if other.managed)
         what = "its etcd is not a systemd service" if host.how else "it has no etcd member"
-        raise Refused(f"{node}: {what}", remedy=f"the members are on {others}: {SO('etcd status')}")
+        raise Refused(f"{node}: {what}", remedy=f"the members are on {others}: {suggest.orchestrator('etcd status')}")
     if not host.managed:
         where = f"runs on other machines ({host.servers})" if host.external else "is not a static pod there"
         raise Refused(f"{node} has no etcd.yaml: etcd {where}", remedy=_moved_manifest_hint(node))
@@ -238,7 +242,8 @@ def _read_state(
         if name not in gone and not complete:
             raise Refused(
                 f"{name} is unreachable: {error}",
-                remedy=f"the hosts of all working members must be reachable: {SO('hosts check', name)}",
+                remedy="the hosts of all working members must be reachable: "
+                f"{suggest.orchestrator('hosts check', name)}",
             )
     if not facts.members:
         raise Refused(
@@ -274,7 +279,7 @@ def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
         )
     for alarm in facts.alarms:
         if alarm.startswith(NOSPACE):
-            raise Refused(f"etcd has an active alarm: {alarm}", remedy=SO("etcd disarm"))
+            raise Refused(f"etcd has an active alarm: {alarm}", remedy=suggest.orchestrator("etcd disarm"))
         # Source: etcd, `corrupt.go`: if no majority has equal hashes, the alarm is on member 0.
         if alarm.rpartition(" ")[2] not in ("0", *state.ids):
             raise Refused(f"another member has an active alarm: {alarm}", remedy="replace that member first")
@@ -282,7 +287,7 @@ def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
     if not membership.tolerates_new_member(voters) and NO_SPARE not in accept:
         raise Refused(
             f"only {voters} other member is left: once the new one votes, the API goes down if either of them fails",
-            remedy=f"take a backup, and add a third member soon: {SO('etcd backup')}\nthen run:",
+            remedy=f"take a backup, and add a third member soon: {suggest.orchestrator('etcd backup')}\nthen run:",
             with_flags=[accept_flag(NO_SPARE)],
         )
 
@@ -294,7 +299,8 @@ def _refuse_different_keys(reader: ClusterReader, state: ClusterState) -> None:
         listed = ", ".join(f"{name} {f'{h.hash:x}' if h else 'unknown'}" for name, h in sorted(known.items()))
         raise Refused(
             f"the other members do not have the same keys: {listed}",
-            remedy=f"check the members: {SO('etcd status')}\nif no majority has the same keys: {SO('etcd restore last')}",
+            remedy=f"check the members: {suggest.orchestrator('etcd status')}\n"
+            f"if no majority has the same keys: {suggest.orchestrator('etcd restore last')}",
         )
 
 
@@ -322,7 +328,7 @@ def _refuse_needless(reader: ClusterReader, state: ClusterState, accept: Sequenc
         return
     raise Refused(
         f"the member on {state.node} is healthy: it responds, votes, and has the same keys as the others",
-        remedy=f"to find the broken member: {SO('etcd status')}\nto replace this one anyway, run:",
+        remedy=f"to find the broken member: {suggest.orchestrator('etcd status')}\nto replace this one anyway, run:",
         with_flags=[accept_flag(HEALTHY)],
     )
 
@@ -353,7 +359,8 @@ def _check_host(state: ClusterState) -> None:
     needed = 2 * max(s.db_size_bytes for s in state.others) + _LOG_BYTES
     if host.place and host.place.disk.free_bytes < needed:
         raise Refused(
-            f"{node}: {host.place.path} has {size(host.place.disk.free_bytes)} free, but the new data needs {size(needed)}",
+            f"{node}: {host.place.path} has {size(host.place.disk.free_bytes)} free, but the new data needs "
+            f"{size(needed)}",
             remedy=f"free some space on {node}",
         )
 

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from orchestrator import suggest
 from orchestrator.engine.plan import Plan
 from orchestrator.etcd.backup.take_snapshot import SnapshotParams
 from orchestrator.etcd.replace_member.steps import PromoteLearnerParams, SetDataAsideParams, StopMemberParams
 from orchestrator.etcd.restore.summary import layout
 from orchestrator.steps.static_pod_steps import SERVERS
+from orchestrator.text import elapsed
 
 
-def summary(plan: Plan, cluster: str, accepted: Collection[str]) -> str:
+def summary(plan: Plan, accepted: Collection[str]) -> str:
     """Return the text above the confirmation."""
     node = next(plan.steps_of(PromoteLearnerParams)).node
     stopped = {name for step in plan.steps_of(StopMemberParams) for name in step.params.names}
@@ -24,7 +26,7 @@ def summary(plan: Plan, cluster: str, accepted: Collection[str]) -> str:
         ]
     steps.append("Promote the learner once it is in sync")
     downtime = f"only the API server on {node}, until the new member votes" if stops_api_server else "none"
-    return layout([f"Replace the etcd member on {node} of cluster {cluster}", f"Downtime:  {downtime}"], steps, accepted)
+    return layout([plan.title, f"Downtime:  {downtime}"], steps, accepted)
 
 
 def result_text(plan: Plan, run: str, took_s: float) -> str:
@@ -32,8 +34,8 @@ def result_text(plan: Plan, run: str, took_s: float) -> str:
     node = next(plan.steps_of(PromoteLearnerParams)).node
     lines = [
         f"Replaced the etcd member on {node} in {elapsed(took_s)}. It is in sync, and votes.",
-        f"Backup: the pre-replace snapshot in `{SO('etcd list')}`",
+        f"Backup: the pre-replace snapshot in `{suggest.orchestrator('etcd list')}`",
     ]
     if any(plan.steps_of(SetDataAsideParams)):
-        lines.append(f"To delete the old data on {node}: {SO('etcd cleanup', run)}")
+        lines.append(f"To delete the old data on {node}: {suggest.orchestrator('etcd cleanup', run)}")
     return "\n".join(lines)

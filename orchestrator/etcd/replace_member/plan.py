@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.engine.plan import P, Past, Plan, PlanBuilder, Step
 from orchestrator.errors import Refused
 from orchestrator.etcd.backup.records import RecordedHost
@@ -94,7 +95,7 @@ def undo(run: str, plan: Plan, previous: Past) -> Plan:
     if _has_changed_members(plan, previous):
         raise Refused(
             f"the old data on {node} belongs to a member that was removed, so it cannot be used again",
-            remedy=f"complete the run: {SO('resume', run)}",
+            remedy=f"complete the run: {suggest.orchestrator('resume', run)}",
         )
     build = _Build(member, of_run=run)
     build.add(node, steps.ListedMemberParams(), FILE_S)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import check_result
@@ -150,7 +151,7 @@ class RemoveMember(MemberListStep):
         if not facts["old"]:
             return Done("already removed from the etcd cluster")
         if facts["lacking"]:
-            return Blocked("; ".join(facts["lacking"]), str(SO("etcd status")))
+            return Blocked("; ".join(facts["lacking"]), str(suggest.orchestrator("etcd status")))
         then = f"remove member {', '.join(facts['old'])}"
         if facts["runs"]:
             return Blocked(f"{step.node}: etcd is running", "resume the run", until=step.params.stopped, then=then)
@@ -316,7 +317,9 @@ class PromoteLearner(MemberListStep):
         if not previous:
             return Needed("once the new member is in sync")
         if not facts["new"]:
-            return Blocked(f"{step.node} is not in the member list", "somebody removed it: undo the run, and start again")
+            return Blocked(
+                f"{step.node} is not in the member list", "somebody removed it: undo the run, and start again"
+            )
         why = "promote it to a voter"
         if facts["behind"] is None:
             unit = dict(word.split("=", 1) for word in step.params.units).get("etcd")
@@ -350,7 +353,7 @@ class RequireListedMember(MemberListStep):
             change = f"member {', '.join(removed)} was removed" if removed else f"member {facts['new']} was added"
             return Blocked(
                 f"{change}: the old data on {step.node} no longer belongs to a member, so it cannot be used again",
-                f"this run can only be completed: {SO('resume', step.params.of_run)}",
+                f"this run can only be completed: {suggest.orchestrator('resume', step.params.of_run)}",
             )
         return Done("the list of members has not changed")
 
@@ -410,7 +413,7 @@ class ForgetMemberData(MemberHostStep):
         if not facts["before"]:
             return Done("there is no old data")
         if "etcd" not in facts["processes"]:
-            return Blocked(f"{step.node}: etcd is not running", str(SO("etcd status")))
+            return Blocked(f"{step.node}: etcd is not running", str(suggest.orchestrator("etcd status")))
         return Needed(f"delete the old data ({size(facts['before_bytes'])})")
 
 
@@ -420,7 +423,8 @@ def without_quorum(facts: Facts) -> Blocked | None:
         return None
     return Blocked(
         "cannot list the etcd members: quorum is lost",
-        f"check the members: {SO('etcd status')}\nif quorum does not return: {SO('etcd restore last')}",
+        f"check the members: {suggest.orchestrator('etcd status')}\n"
+        f"if quorum does not return: {suggest.orchestrator('etcd restore last')}",
     )
 
 
@@ -433,6 +437,10 @@ def change_members(writer: ClusterWriter, step: Step[Any], facts: Facts, run: St
     if done.rc and any(text in error for text in _RETRY_LATER):
         run.emit("etcd.waiting", why=error.strip()[-256:])
     else:
-        check_result(host, done, remedy=f"check `{SO('etcd status')}` and etcd's log on {host.name}, then resume")
+        check_result(
+            host,
+            done,
+            remedy=f"check `{suggest.orchestrator('etcd status')}` and etcd's log on {host.name}, then resume",
+        )
     for name in (step.node, *step.params.others):
         writer.host(name)

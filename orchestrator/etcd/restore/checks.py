@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
+from orchestrator import suggest
 from orchestrator.kube.model import Node, Pod, Workload
 from orchestrator.kube.workloads import Application, Owners, applications
 from orchestrator.text import names
@@ -63,7 +64,8 @@ def _nodes(world: RestoredCluster) -> Iterator[RestoreFinding]:
         yield RestoreFinding(
             "NodeDead",
             f"{name} was skipped as permanently gone, but its Node object still exists",
-            f"delete it with `{SK('delete node', name)}`. Before the machine joins again, run `kubeadm reset` on it to remove its old etcd data",
+            f"delete it with `{suggest.kubectl('delete node', name)}`. Before the machine joins again, run `kubeadm "
+            "reset` on it to remove its old etcd data",
         )
     for node in world.nodes:
         if node.name in world.dead:
@@ -71,14 +73,14 @@ def _nodes(world: RestoredCluster) -> Iterator[RestoreFinding]:
         back = node.name in world.nodes_back
         if node.name in world.silent:
             text = f"the kubelet on {node.name} has sent no heartbeat since the restore"
-            delete = f"if the machine is gone: {SK('delete node', node.name)}"
+            delete = f"if the machine is gone: {suggest.kubectl('delete node', node.name)}"
             if back:
                 yield RestoreFinding("NodeBack", f"{text}; the node had been deleted", delete, passes=True)
             else:
                 yield RestoreFinding("NodeSilent", text, f"check the machine and its kubelet; {delete}", passes=True)
         elif not node.ready:
             why = f" ({node.ready_reason})" if node.ready_reason else ""
-            remedy = str(SK("describe node", node.name))
+            remedy = str(suggest.kubectl("describe node", node.name))
             yield RestoreFinding("NodeNotReady", f"{node.name} is not Ready{why}", remedy, passes=True)
     for name in (n for n in world.nodes_lost if n not in world.known):
         # Source: kubelet, `registerWithAPIServer`: a kubelet registers its node only when it starts.
@@ -121,7 +123,7 @@ def _pods(world: RestoredCluster) -> Iterator[RestoreFinding]:
         yield RestoreFinding(
             "NotBack",
             f"workloads are missing ready pods: {names([_number(a, quiet) for a in short])}",
-            f"they may have been missing before the restore. To see why: {SK('get pods -A')}",
+            f"they may have been missing before the restore. To see why: {suggest.kubectl('get pods -A')}",
             passes=any(a.ready + _on(a, quiet) < (a.wanted or 0) for a in short),
         )
     named = {a.identity for a in short}
@@ -139,7 +141,8 @@ def _pods(world: RestoredCluster) -> Iterator[RestoreFinding]:
         yield RestoreFinding(
             "PodsNotReady",
             f"pods are not ready: {names([f'{p.key} ({p.waiting_why})' if p.waiting_why else p.key for p in rest])}",
-            f"their kubelets restart them. To see why: {SK('describe pod', rest[0].name, '-n', rest[0].namespace)}",
+            "their kubelets restart them. To see why: "
+            f"{suggest.kubectl('describe pod', rest[0].name, '-n', rest[0].namespace)}",
             passes=any(p.node not in quiet for p in rest),
         )
 

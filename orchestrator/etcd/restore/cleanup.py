@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Plan
@@ -22,16 +23,18 @@ def cleanup_plan(app: Connection, name: str, kinds: Collection[str] = KINDS) -> 
     run = journal.read(runs.directory(runs.resolve(name)))
     if run.plan.kind not in kinds:
         commands = " or ".join(f"`etcd {kind}`" for kind in kinds)
-        raise BadUsage(f"{run.run} is not a run of {commands}", remedy=f"to find the run: {SO('runs')}")
+        raise BadUsage(
+            f"{run.run} is not a run of {commands}", remedy=f"to find the run: {suggest.orchestrator('runs')}"
+        )
     if run.last == "released":
         raise Refused(
             f"{run.run} was undone, so its old data is in use again",
-            remedy=f"to see which directories are left: {SO('help disaster-recovery')}",
+            remedy=f"to see which directories are left: {suggest.orchestrator('help disaster-recovery')}",
         )
     if not run.ended:
         raise Refused(
             f"{run.run} has not finished, so its old data is still needed",
-            remedy=f"finish it first: {SO('resume', run.run)}",
+            remedy=f"finish it first: {suggest.orchestrator('resume', run.run)}",
         )
     app.use_cluster_of_run(run)
     return _PLANNERS[run.plan.kind](run.run, run.plan)

@@ -12,6 +12,7 @@ from typing import Annotated, Any
 
 import typer
 
+from orchestrator import suggest
 from orchestrator.cli import perform
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
@@ -28,6 +29,7 @@ from orchestrator.etcd.restore import plan as planner
 from orchestrator.etcd.restore import verify
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output import bodies
+from orchestrator.text import elapsed
 
 #: The part of a hint from the first clause that mentions `resume`.
 _RESUME = re.compile(r"(?:^|[,;\n])[^,;\n]*\bresume\b.*", re.DOTALL)
@@ -57,28 +59,37 @@ def restore(
     skip_nodes: Annotated[
         list[str] | None,
         typer.Option(
-            "--skip-node", "--dead", metavar="NODE",
+            "--skip-node",
+            "--dead",
+            metavar="NODE",
             help="Restore without this control plane node, which is permanently gone. Can be repeated.",
         ),
     ] = None,
     accept: Annotated[
         list[str] | None,
         typer.Option(
-            "--accept", metavar="NAME",
-            help="Override a safety check: OtherCluster, OneMemberLost, UndecryptableData or FailedPreflight. Can be repeated.",
+            "--accept",
+            metavar="NAME",
+            help="Override a safety check: OtherCluster, OneMemberLost, UndecryptableData or FailedPreflight. Can be "
+            "repeated.",
         ),
     ] = None,
     onto: Annotated[
         list[str] | None,
         typer.Option(
-            "--onto", metavar="NODE", rich_help_panel=_REBUILD,
+            "--onto",
+            metavar="NODE",
+            rich_help_panel=_REBUILD,
             help="Rebuild this control plane node on a new machine. Can be repeated.",
         ),
     ] = None,
     recovery_set: Annotated[
         Path | None,
         typer.Option(
-            "--recovery-set", metavar="FILE", rich_help_panel=_REBUILD, show_default="the one next to the snapshot",
+            "--recovery-set",
+            metavar="FILE",
+            rich_help_panel=_REBUILD,
+            show_default="the one next to the snapshot",
             help="The recovery set for --onto.",
         ),
     ] = None,
@@ -86,14 +97,19 @@ def restore(
     mode: Annotated[
         DataDirMode,
         typer.Option(
-            "--data-dir-mode", metavar="MODE", rich_help_panel=_ADVANCED,
+            "--data-dir-mode",
+            metavar="MODE",
+            rich_help_panel=_ADVANCED,
             help="swap: replace the data directory, and keep the old one. new-path: restore into a new directory.",
         ),
     ] = DataDirMode.SWAP,
     data_dir: Annotated[
         str,
         typer.Option(
-            "--data-dir", metavar="PATH", rich_help_panel=_ADVANCED, show_default=restores.NEW_PATH,
+            "--data-dir",
+            metavar="PATH",
+            rich_help_panel=_ADVANCED,
+            show_default=restores.NEW_PATH,
             help="The directory for --data-dir-mode new-path.",
         ),
     ] = "",
@@ -118,7 +134,7 @@ def restore(
     app = application(common, patience_s=PATIENCE_S)
     if bool(snapshot) == bool(confirm):
         problem = "a snapshot cannot be combined with --confirm" if confirm else "no snapshot was given"
-        raise BadUsage(problem, remedy=f"pass `last`, a file, or a name from `{SO('etcd list')}`")
+        raise BadUsage(problem, remedy=f"pass `last`, a file, or a name from `{suggest.orchestrator('etcd list')}`")
     if confirm:
         delete_old_data(app, confirm, common.output, kinds=[planner.KIND])
         return
@@ -149,7 +165,7 @@ def restore(
     outcome = perform.run_plan_or_clean_up(
         app,
         prepared.plan,
-        summary=prepared.summary,
+        summary=prepared.summary_for(app.cluster_label),
         clear=partial(restores.clear, prepared.name),
         failed=partial(undo_failed_restore, app),
     )
@@ -162,7 +178,7 @@ def announce(app: App, prepared: restores.PreparedPlan) -> None:
     for warning in prepared.warnings:
         warn(f"warning: {warning}")
     if app.settings.dry_run is not DryRun.NONE:
-        say(prepared.summary)
+        say(prepared.summary_for(app.cluster_label))
 
 
 @command(
@@ -201,12 +217,12 @@ def _rebuild(app: App, prepared: restores.PreparedPlan, output: Output) -> None:
 
     clear = partial(restores.clear, prepared.name)
     outcome = perform.run_plan_or_clean_up(
-        app, prepared.plan, summary=prepared.summary, clear=clear, failed=add_progress
+        app, prepared.plan, summary=prepared.summary_for(app.cluster_label), clear=clear, failed=add_progress
     )
     lines = [
         f"Rebuilt {', '.join(prepared.plan.nodes())} in {elapsed(outcome.took_s)}. The API is up.",
-        f"To check etcd: {SO('etcd status')}",
-        f"To erase these machines again: {SO('undo', outcome.run)}",
+        f"To check etcd: {suggest.orchestrator('etcd status')}",
+        f"To erase these machines again: {suggest.orchestrator('undo', outcome.run)}",
     ]
     perform.finish(app, outcome, output, "rebuilt", table="\n".join(lines) if outcome.run else "")
 

@@ -6,10 +6,12 @@ import contextlib
 import re
 import secrets
 import shutil
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag, accepted_names
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
@@ -46,15 +48,14 @@ from orchestrator.etcd.restore.hosts import (
     control_plane,
     members_without_host,
     read_hosts,
-    skip_hint,
     refuse_hosts_of_other_cluster,
+    skip_hint,
 )
 from orchestrator.etcd.restore.kubeadm_version import plan_version
-from orchestrator.etcd.restore.summary import restore_summary
 from orchestrator.etcd.restore.origin import OTHER_CLUSTER, origin_warnings, refuse_other_cluster
 from orchestrator.etcd.restore.steps import CompareParams, QuorumParams, StageParams
+from orchestrator.etcd.restore.summary import restore_summary
 from orchestrator.kube.versions import parse
-from orchestrator.output.bodies import iso
 from orchestrator.steps.static_pod_steps import RESTORE, SERVERS
 
 #: Added to the live revision if it is known, to cover what clients have seen since it was read.
@@ -82,7 +83,11 @@ class PreparedPlan:
     name: str  # the plan's name, by which `clear` finds its files
     plan: Plan
     warnings: tuple[str, ...]  # what the operator needs to know before the run starts
-    summary: str  # the text above the confirmation
+    summary: str  # the text above the confirmation, without the cluster's name
+
+    def summary_for(self, cluster: str) -> str:
+        """Return the text above the confirmation."""
+        return f"Cluster {cluster}: {self.summary}"
 
 
 def prepare(
@@ -167,9 +172,7 @@ def prepare(
         plan = planner.restore(
             planes, restored, comparison, revision=revision, source=source, hosts=around, moved=moved, version=version
         )
-        summary = restore_summary(
-            plan, verified, cluster=app.cluster_label, accepted=options.accept, now=app.clock.wall()
-        )
+        summary = restore_summary(plan, verified, accepted=options.accept, now=app.clock.wall())
         return PreparedPlan(name, plan, (*_warnings(options, source, snapshot, record, everyone), *warnings), summary)
 
 
@@ -264,7 +267,7 @@ def _cluster_name(reader: ClusterReader, record: Record | None, in_snapshot: str
 
 
 def _by_hand() -> str:
-    return f"restore by hand with `etcdutl snapshot restore`: {SO('help disaster-recovery')}"
+    return f"restore by hand with `etcdutl snapshot restore`: {suggest.orchestrator('help disaster-recovery')}"
 
 
 def _check_servers(hosts: Mapping[str, EtcdHost]) -> None:
@@ -360,7 +363,7 @@ def _refuse_needless(hosts: Mapping[str, EtcdHost], gone: Sequence[str], options
         raise Refused(
             f"etcd has quorum and needs no restore: {healthy} of {members} members are healthy, only {', '.join(lost)} "
             f"{'is' if len(lost) == 1 else 'are'} lost",
-            remedy=f"replace the lost member instead: {SO('etcd replace-member', lost[0])}\n"
+            remedy=f"replace the lost member instead: {suggest.orchestrator('etcd replace-member', lost[0])}\n"
             "or, to lose everything written since the snapshot, run:",
             with_flags=[accept_flag(ONE_MEMBER)],
         )

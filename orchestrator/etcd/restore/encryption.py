@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag
 from orchestrator.cluster.connection import Connection
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import HostError
@@ -32,7 +34,7 @@ def require_decryption(
     prefix = next((host.prefix for host in hosts.values() if host.prefix), "")
     stored = check.stored_in_snapshot(snapshot.path, trailer=snapshot.trailer, prefix=prefix)
     remedies = (
-        f"the snapshot's recovery set contains the old keys: {SO('help disaster-recovery')}",
+        f"the snapshot's recovery set contains the old keys: {suggest.orchestrator('help disaster-recovery')}",
         f"to restore anyway, add {accept_flag(check.ACCEPT)}",
     )
     keys = check.require_keys(app.reader, stored, servers, what=_WHAT, more_remedies=remedies)

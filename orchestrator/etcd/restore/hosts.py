@@ -6,6 +6,8 @@ import contextlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag
 from orchestrator.cluster import topology
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
@@ -91,7 +93,7 @@ def _add_service_hosts(
     if not hosts:
         raise etcds.no_control_plane(unreached)
     for name in (n for n in unreached if n not in dead):
-        remedy = f"test the connection: {SO('hosts check', name)}\n{skip_hint(name)}"
+        remedy = f"test the connection: {suggest.orchestrator('hosts check', name)}\n{skip_hint(name)}"
         raise HostUnreachable(f"{name} is unreachable: {unreached[name]}", remedy=remedy)
     left = {name: host for name, host in hosts.items() if name not in dead}
     return left, (*hosts, *unreached, *members_without_host(cluster.app.reader, left))
@@ -167,7 +169,8 @@ def _refuse_later_members(
     for name, (node, url) in later.items():
         if name not in dead:
             raise Refused(
-                f"etcd member {name} ({url}) is listed in {hosts[node].settings} on {node}, but not in the snapshot's record, so it would keep its old data",
+                f"etcd member {name} ({url}) is listed in {hosts[node].settings} on {node}, but not in the snapshot's "
+                "record, so it would keep its old data",
                 remedy=f"use a snapshot from after it joined\n{skip_hint(name)}",
             )
 
@@ -191,7 +194,7 @@ def _refuse_unknown_members(
         if name not in dead:
             raise Refused(
                 f"the host of etcd member {name} is unknown while the API is down, so it would keep its old data",
-                remedy=f"use a snapshot with a record: {SO('etcd list')}\n{skip_hint(name)}",
+                remedy=f"use a snapshot with a record: {suggest.orchestrator('etcd list')}\n{skip_hint(name)}",
             )
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
 from orchestrator.cluster.facts.kubeadm import load_configuration, with_version
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -52,7 +53,7 @@ def plan_version(
     warning = f"the control plane stays at {running}, but kube-proxy and CoreDNS revert to the snapshot's versions"
     if reader.layout(servers[0].node).kubectl:
         return running, [warning]
-    edit = SK("-n kube-system edit configmap kubeadm-config")
+    edit = suggest.kubectl("-n kube-system edit configmap kubeadm-config")
     return None, [f"{warning}; afterwards, set the running version with `{edit}`"]
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Collection, Mapping
 
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag
 from orchestrator.errors import Refused
 from orchestrator.etcd.backup.repository import VerifiedSnapshot
 from orchestrator.etcd.backup.snapshot.contents import config_map
@@ -25,7 +27,7 @@ def refuse_other_cluster(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapsh
     # Control plane nodes may have been replaced since the snapshot: one common name or peer URL is enough.
     # etcd's cluster ID does not help, because each restore creates a new one.
     snapshot, record = verified.snapshot, verified.record
-    remedy = f"to see the cluster of each snapshot: {SO('etcd list')}\nto restore it anyway, run:"
+    remedy = f"to see the cluster of each snapshot: {suggest.orchestrator('etcd list')}\nto restore it anyway, run:"
     override = [accept_flag(OTHER_CLUSTER)]
     for name, host in hosts.items():
         if record and host.authority and record.authority and host.authority != record.authority:
@@ -35,8 +37,8 @@ def refuse_other_cluster(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapsh
             raise Refused(
                 f"the snapshot is from before a CA replacement, or from another cluster at the same addresses:\n"
                 f"  {cas}\n  {_OLD_CA}",
-                remedy=f"use a snapshot from after the replacement: {SO('etcd list')}\n"
-                f"or restore it as follows, and then run `{SO('certificates replace-ca')}`:",
+                remedy=f"use a snapshot from after the replacement: {suggest.orchestrator('etcd list')}\n"
+                f"or restore it as follows, and then run `{suggest.orchestrator('certificates replace-ca')}`:",
                 with_flags=override,
             )
     members = [host for host in hosts.values() if host.how]
@@ -67,7 +69,7 @@ def origin_warnings(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, a
     if current and recorded and recorded not in current:
         warnings.append(
             f"the snapshot has a different CA than the hosts. If it predates a CA replacement, {_OLD_CA}. "
-            f"To fix that, run afterwards: {SO('certificates replace-ca')}"
+            f"To fix that, run afterwards: {suggest.orchestrator('certificates replace-ca')}"
         )
     return warnings
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from orchestrator import suggest
 from orchestrator import text as words
 from orchestrator.etcd.backup.snapshot.diff import RestoreDiff
 from orchestrator.etcd.restore.checks import RestoreFinding
@@ -41,8 +42,8 @@ def report(
         diff=diff,
         findings=tuple(findings),
         old_data=tuple(old_data),
-        confirm=str(SO("etcd cleanup", run)),
-        release=str(SO("undo", run)),
+        confirm=str(suggest.orchestrator("etcd cleanup", run)),
+        release=str(suggest.orchestrator("undo", run)),
     )
 
 
@@ -84,7 +85,10 @@ def _findings(report: RestoreReportShape) -> list[str]:
 def _result(report: RestoreReportShape, took_s: float | None) -> list[str]:
     took = "" if took_s is None else f" in {words.elapsed(took_s)}"
     problems = f"See the {count(len(report.findings), 'problem')} under ATTENTION."
-    lines = [f"Restored {report.snapshot or 'etcd'}{took}.", problems if report.findings else "Nodes and pods are healthy."]
+    lines = [
+        f"Restored {report.snapshot or 'etcd'}{took}.",
+        problems if report.findings else "Nodes and pods are healthy.",
+    ]
     if report.before:
         lines.append(f"Backup of the previous state: {report.before}")
     kept: dict[str, list[str]] = {}

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from orchestrator import suggest
 from orchestrator.cluster.facts import kubeadm, pod_logs
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -160,7 +161,9 @@ class ForgetOldData(HostStep):
         if not facts["before"] and not facts["forgotten"]:
             return Done("there is no old data")
         if "etcd" not in facts["processes"] or not facts["pointed"]:
-            return Blocked(f"{step.node}: etcd is not running on the restored data", str(SO("etcd status")))
+            return Blocked(
+                f"{step.node}: etcd is not running on the restored data", str(suggest.orchestrator("etcd status"))
+            )
         return Needed(f"delete the old data ({size(facts['before_bytes'])})")
 
 
@@ -338,8 +341,9 @@ class RequireKeptData(HostStep):
             return Done("the old data is already back in place")
         snapshot = "the pre-restore snapshot" if step.params.snapshot else "another snapshot"
         return Blocked(
-            f"{step.node}: {step.params.of_run} cannot be undone, because its old data was deleted; nothing was changed",
-            f"restore {snapshot} instead. To find it: {SO('etcd list')}",
+            f"{step.node}: {step.params.of_run} cannot be undone, because its old data was deleted; nothing was "
+            "changed",
+            f"restore {snapshot} instead. To find it: {suggest.orchestrator('etcd list')}",
         )
 
     def apply(self, writer: ClusterWriter, step: Step[KeptParams], facts: Facts, run: StepContext) -> None:

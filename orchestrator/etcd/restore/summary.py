@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 
+from orchestrator.accepting import shown_name
 from orchestrator.engine.plan import Plan
 from orchestrator.etcd.backup.records import Record
 from orchestrator.etcd.backup.repository import VerifiedSnapshot
@@ -16,9 +17,7 @@ from orchestrator.output.text import ago
 _DATA_LOSS = "Data loss: everything written to the cluster after the snapshot"
 
 
-def restore_summary(
-    plan: Plan, verified: VerifiedSnapshot, *, cluster: str, accepted: Collection[str], now: float
-) -> str:
+def restore_summary(plan: Plan, verified: VerifiedSnapshot, *, accepted: Collection[str], now: float) -> str:
     """Describe a restore: which snapshot, what is lost, and what happens in which order."""
     params = next(plan.steps_of(CompareParams)).params
     if verified.record:
@@ -35,7 +34,7 @@ def restore_summary(
         "Start etcd, then the control plane",
     ]
     head = [
-        f"Restore cluster {cluster} from {params.snapshot}",
+        f"restore etcd from {params.snapshot}",
         f"Taken:     {taken}",
         _DATA_LOSS,
         "Downtime:  the API, usually less than a minute; pods keep running",
@@ -43,12 +42,10 @@ def restore_summary(
     return layout(head, steps, accepted)
 
 
-def rebuild_summary(
-    plan: Plan, snapshot: str, record: Record | None, *, cluster: str, accepted: Collection[str], now: float
-) -> str:
+def rebuild_summary(plan: Plan, snapshot: str, record: Record | None, *, accepted: Collection[str], now: float) -> str:
     """Describe a rebuild on new machines."""
     head = [
-        f"Rebuild cluster {cluster} from {snapshot}",
+        f"rebuild the control plane from {snapshot}",
         f"Taken:     {_time(record.at, now) if record else 'unknown'}",
         _DATA_LOSS,
     ]

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable, Iterable
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
@@ -31,7 +31,7 @@ def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], 
     if step and (path := comparison_path(app.read_only, step.params.plan)).is_file():
         changes = diff.decode(path.read_bytes(), str(path))
     shown = step.params.shown if step else ()
-    command = str(SO("etcd diff", changes.before, *shown)) if changes.before and shown else ""
+    command = str(suggest.orchestrator("etcd diff", changes.before, *shown)) if changes.before and shown else ""
     findings = _wait_for_findings(app, run, changes, step.params.dead if step else (), say)
     return report(run, step.params.snapshot if step else "", changes, command, findings, _old_data(app, plan))
 
@@ -53,7 +53,7 @@ def _wait_for_findings(
         try:
             current = findings(probe())
         except ApiError as err:
-            remedy = f"to print this report again: {SO('resume', run)}"
+            remedy = f"to print this report again: {suggest.orchestrator('resume', run)}"
             text = f"the cluster could not be read: {err}"
             current = (RestoreFinding("ApiUnread", text, remedy, passes=err.retryable),)
         passing = [finding.text for finding in current if finding.passes]

@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from orchestrator import suggest
 from orchestrator.cli import perform
 from orchestrator.cli.context import application, split
 from orchestrator.cli.declare import command
@@ -14,6 +15,7 @@ from orchestrator.cli.options import Common
 from orchestrator.cli.output import say, warn
 from orchestrator.node.add import command as additions
 from orchestrator.output.text import count
+from orchestrator.text import elapsed
 
 
 @command(
@@ -60,11 +62,11 @@ def add(
     prepared = additions.prepare(app, options, say)
     for warning in prepared.warnings:
         warn(f"warning: {warning}")
-    outcome = perform.run_plan(app, prepared.plan, summary=prepared.text)
+    outcome = perform.run_plan(app, prepared.plan, summary=f"Cluster {app.cluster_label}: {prepared.text}")
     nodes = prepared.plan.nodes()
     lines = [
         *(f"node/{node} added" for node in nodes),
         f"Added {count(len(nodes), 'node')} in {elapsed(outcome.took_s)}. All health checks passed.",
-        f"To undo: {SO('node remove', *nodes)}",
+        f"To undo: {suggest.orchestrator('node remove', *nodes)}",
     ]
     perform.finish(app, outcome, common.output, "added", table="\n".join(lines) if outcome.run else "")

@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 
 import yaml
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.host import parse_clock
 from orchestrator.cluster.facts.kubeadm import parse_edited
@@ -45,6 +46,7 @@ from orchestrator.programs.sources import DNF, FILES, SOURCES
 from orchestrator.steps.packages import host_facts
 from orchestrator.steps.stage_files import StageFilesParams
 from orchestrator.steps.static_pods import find_misplaced_data
+from orchestrator.text import elapsed
 from orchestrator.upgrade.preflight.facts import Severity
 from orchestrator.upgrade.preflight.hosts import CLOCK_ERROR_S, ending_keys, unusable_repository
 
@@ -95,9 +97,7 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
     if options.role == planner.CONTROL_PLANE:
         hosts = {node.name: host_facts(reader, node.name) for node in planes}
         misplaced = find_misplaced_data(reader, hosts, reader.kubeadm_configuration())
-        notes = (
-            f"{name}: {text}. Fix that before adding a member:\n{out}" for name, (text, out) in misplaced.items()
-        )
+        notes = (f"{name}: {text}. Fix that before adding a member:\n{out}" for name, (text, out) in misplaced.items())
         edited = (*_edited(reader, source.name, version), *notes)
     files = ReleaseFiles(options.files, say)
     machines, of_hosts = _machines(app, options, name, nodes, cluster, _parsed(version))
@@ -106,14 +106,14 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
     request = planner.AddRequest(version, names, options.labels, options.taints, options.accept)
     return PreparedAddition(
         planner.add_nodes(name, machines, request),
-        _summary(app.cluster_label, machines, request),
+        _summary(machines, request),
         (*edited, *of_hosts, *_warnings(nodes, machines, cluster)),
     )
 
 
-def _summary(cluster: str, machines: Sequence[planner.NewMachine], request: planner.AddRequest) -> str:
-    """Return the text above the confirmation."""
-    lines = [f"Add {count(len(machines), 'node')} to {cluster}, with Kubernetes {request.version}"]
+def _summary(machines: Sequence[planner.NewMachine], request: planner.AddRequest) -> str:
+    """Return the text above the confirmation, without the cluster's name."""
+    lines = [f"add {count(len(machines), 'node')} with Kubernetes {request.version}"]
     for machine in machines:
         role = "worker" if machine.role == planner.WORKER else "control plane node"
         lines.append(f"  {machine.host} joins as {role} {machine.name}")
@@ -187,7 +187,7 @@ def read_version(reader: ClusterReader, planes: Sequence[str]) -> str:
 def _parsed(version: str) -> Version:
     if found := parse(version):
         return found
-    raise FactUnreadable(f'invalid Kubernetes version "{version}"', remedy=SO("status"))
+    raise FactUnreadable(f'invalid Kubernetes version "{version}"', remedy=suggest.orchestrator("status"))
 
 
 def _cluster(reader: ClusterReader, plane: str, role: str) -> ClusterToJoin:
@@ -201,7 +201,7 @@ def _cluster(reader: ClusterReader, plane: str, role: str) -> ClusterToJoin:
     if role == planner.CONTROL_PLANE and not _configuration(reader).get("controlPlaneEndpoint"):
         raise Refused(
             "a second control plane node needs a shared address, but kubeadm-config has no controlPlaneEndpoint",
-            remedy=f'follow "Shared address" in `{SO("help nodes")}`',
+            remedy=f'follow "Shared address" in `{suggest.orchestrator("help nodes")}`',
         )
     return cluster
 
@@ -212,7 +212,7 @@ def _edited(reader: ClusterReader, plane: str, version: str) -> tuple[str, ...]:
     old, new = (set(re.findall(rf"^[{sign}] +- --([a-z0-9-]+)", diff, re.MULTILINE)) for sign in "-+")
     flags = sorted(old - new)
     if _ENCRYPTION in flags:
-        edit = SK("-n kube-system edit configmap kubeadm-config")
+        edit = suggest.kubectl("-n kube-system edit configmap kubeadm-config")
         raise Refused(
             f"--{_ENCRYPTION} is only set in the manifest on {plane}, so a new API server could not read Secrets",
             remedy=f"add it to apiServer.extraArgs and extraVolumes: {edit}",
@@ -233,7 +233,7 @@ def _machines(
     reader, hosts = app.reader, tuple(dict.fromkeys(options.hosts))
     names_taken = [node.name for node in nodes]
     if known := [host for host in hosts if host in names_taken]:
-        raise Refused(f"{', '.join(known)}: already a node of the cluster", remedy=SK("get nodes"))
+        raise Refused(f"{', '.join(known)}: already a node of the cluster", remedy=suggest.kubectl("get nodes"))
     app.machines.add_nodes([node_at_destination(host, host) for host in hosts])
     states = run_all(hosts, lambda host: read_machine(reader, host, plan))
     reached = run_all(hosts, lambda host: _reach(reader, host, cluster.endpoint))
@@ -338,7 +338,8 @@ def _source_of_packages(
     if version not in available.versions:
         raise Refused(
             f"{version} is not in the package repository of {plane} or of {', '.join(borrowing)}",
-            remedy=f"add a repository with {version} to these hosts, or upgrade first: {SO('upgrade plan')}",
+            remedy=f"add a repository with {version} to these hosts, or upgrade first: "
+            f"{suggest.orchestrator('upgrade plan')}",
         )
     found_keys = ending_keys(host, available.keys, line, now)
     return tuple(f"{plane}: {f.text}, and new nodes get this key. To renew it: {f.remedy}" for f in found_keys)

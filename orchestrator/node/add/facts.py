@@ -6,6 +6,7 @@ import re
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
+from orchestrator import suggest
 from orchestrator.addresses import is_loopback_url
 from orchestrator.cluster.facts.host import cgroup_version, go_architecture
 from orchestrator.cluster.facts.sections import define, sections
@@ -126,9 +127,9 @@ def _used(machine: HostState, nodes: Collection[str], ca: str) -> Iterator[tuple
     if machine.authority and machine.authority != ca:
         yield "it belongs to another cluster", RESET
     if machine.authority and machine.name in nodes:
-        yield f"it is already the node {machine.name}", str(SK("get nodes"))
+        yield f"it is already the node {machine.name}", str(suggest.kubectl("get nodes"))
     if machine.others:
-        yield "an earlier run did not finish there", f"resume or undo that run: {SO('runs')}"
+        yield "an earlier run did not finish there", f"resume or undo that run: {suggest.orchestrator('runs')}"
     if machine.occupied:
         yield f"it is in use: found {', '.join(machine.occupied)}", RESET
     if machine.bridge:
@@ -243,7 +244,7 @@ def parse_cluster(node: str, answer: str) -> ClusterToJoin:
     """Parse the answer to `CLUSTER`."""
     parts = sections(answer)
     if "end" not in parts:
-        raise FactUnreadable(f"{node}: its API server does not respond", remedy=SO("status"))
+        raise FactUnreadable(f"{node}: its API server does not respond", remedy=suggest.orchestrator("status"))
     settings = parts.text("kubelets")
     resolver = re.search(r"^resolvConf: *(/\S+)", settings, re.MULTILINE)
     proxy = parts.text("proxy")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import Refused
@@ -16,7 +17,7 @@ def find_source_node(reader: ClusterReader, nodes: Sequence[Node]) -> Node:
     if source is None:
         raise Refused(
             "no control plane node is Ready, and nodes can only be added to kubeadm clusters",
-            remedy=f"check `{SO('status')}`; for a managed cluster, add nodes through its provider",
+            remedy=f"check `{suggest.orchestrator('status')}`; for a managed cluster, add nodes through its provider",
         )
     if source.container_runtime and not source.container_runtime.startswith("containerd://"):
         raise Refused(

@@ -8,9 +8,10 @@ from typing import Any
 
 from msgspec import structs
 
+from orchestrator import suggest
 from orchestrator.accepting import accepted_subjects
-from orchestrator.engine.plan import Past, Plan, PlanBuilder, Step
 from orchestrator.drain.params import AT_RISK
+from orchestrator.engine.plan import Past, Plan, PlanBuilder, Step
 from orchestrator.errors import Refused
 from orchestrator.hosts.locate import node_at_destination
 from orchestrator.node.add.steps import JoinParams, LabelParams, PrepareParams, UndoParams
@@ -138,7 +139,7 @@ def undo(run: str, plan: Plan, previous: Past) -> Plan:
         names = [step.node for step in begun]
         raise Refused(
             f"{run} has finished, and cannot be undone: {', '.join(names)} joined the cluster",
-            remedy=SO("node remove", *names),
+            remedy=suggest.orchestrator("node remove", *names),
         )
     for step in reversed(begun):
         if step.node not in serving:

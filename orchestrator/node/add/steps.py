@@ -13,6 +13,7 @@ from dataclasses import asdict
 from typing import Any
 from urllib.parse import urlsplit
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.kubeadm import parse_complaints
 from orchestrator.cluster.facts.packages import pattern
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -200,7 +201,7 @@ class JoinCluster:
             return Blocked(f"a node named {step.node} already exists", _OTHER_HOST)
         if facts["lacking"] and facts["trace"] != "running":
             why = f"etcd cannot accept a new member: {'; '.join(facts['lacking'])}"
-            return Blocked(why, f"check `{SO('etcd status')}` and fix etcd, then resume")
+            return Blocked(why, f"check `{suggest.orchestrator('etcd status')}` and fix etcd, then resume")
         return Needed(f"as a {'control plane node' if step.params.control_plane else 'worker'}", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[JoinParams], facts: Facts, run: StepContext) -> None:
@@ -365,7 +366,8 @@ class UndoMachine:
         if facts["joining"] and facts["pods"]:
             return Blocked(
                 f"{step.node} runs {count(len(facts['pods']), 'pod')}, such as {facts['pods'][0]}",
-                f"drain it with `{SO('drain', step.node, '--ignore-daemonsets')}`, then undo the run again",
+                f"drain it with `{suggest.orchestrator('drain', step.node, '--ignore-daemonsets')}`, then undo the run "
+                "again",
             )
         return Needed("remove what was installed, and the node" if facts["joining"] else "remove what was installed")
 
@@ -405,7 +407,7 @@ def _remove_members(writer: ClusterWriter, step: Step[Any]) -> None:
     for member in _members(writer, step)[0]:
         plane = writer.host(step.params.control_planes[0])
         done = plane.run(["sh", "-c", ETCDCTL, "sh", "20s", "member", "remove", f"{member:x}"], timeout_s=SHORT_S)
-        check_result(plane, done, remedy=f"check `{SO('etcd status')}`, then try again")
+        check_result(plane, done, remedy=f"check `{suggest.orchestrator('etcd status')}`, then try again")
 
 
 def _run(writer: ClusterWriter, step: Step[Any], shell: str, *words: str, timeout_s: float = SHORT_S) -> Completed:

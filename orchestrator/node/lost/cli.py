@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from orchestrator import suggest
 from orchestrator.cli import perform
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
@@ -15,6 +16,7 @@ from orchestrator.cli.output import warn
 from orchestrator.kube.durations import duration
 from orchestrator.node.lost import command as losses
 from orchestrator.node.lost import plan as planner
+from orchestrator.text import elapsed
 
 Node = Annotated[str, typer.Argument(metavar="NODE", help="The node's name.", autocompletion=complete_nodes)]
 
@@ -60,7 +62,7 @@ def lost(
     advice += [] if outcome.exit_code else losses.return_advice(app, name)
     lines = [
         f"Moved the pods and volumes off {name} in {elapsed(outcome.took_s)}.",
-        f"If the machine comes back: {SO('node found', name)}",
+        f"If the machine comes back: {suggest.orchestrator('node found', name)}",
     ]
     table = "\n".join(lines) if outcome.run else ""
     perform.finish(app, outcome, common.output, "evacuated", more=more, table=table, text="\n".join(advice))

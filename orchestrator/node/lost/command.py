@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.drain.placement import cordon_of
 from orchestrator.drain.unmanaged import Unmanaged, unmanaged
@@ -33,7 +34,7 @@ def prepare(app: Connection, name: str, *, fenced: bool, timeout_s: float | None
 def summary(node: str, cluster: str) -> str:
     """Return the text above the confirmation."""
     return (
-        f"Mark {node} of {cluster} as lost\n"
+        f"Cluster {cluster}: mark {node} as lost\n"
         "  1. Set the out-of-service taint\n"
         "  2. Kubernetes deletes the node's pods and detaches its volumes\n"
         "  3. Wait until the workloads are ready on other nodes\n"
@@ -46,10 +47,11 @@ def etcd_advice(app: Connection, node: str) -> str:
     problem = f"The etcd member {node} still counts toward quorum."
     if rancher.distribution([app.reader.node(node)]):
         # Source: k3s, `pkg/etcd/member_controller.go`, `onRemove`.
-        return f"{problem}\nTo remove it with the node: {SK('delete node', node)}"
+        return f"{problem}\nTo remove it with the node: {suggest.kubectl('delete node', node)}"
     return (
-        f"{problem}\nTo remove it with the node: {SO('node remove', node, '--accept', 'NodeUnreachable')}\n"
-        f"To replace it, once the machine is repaired: {SO('etcd replace-member', node)}"
+        f"{problem}\n"
+        f"To remove it with the node: {suggest.orchestrator('node remove', node, '--accept', 'NodeUnreachable')}\n"
+        f"To replace it, once the machine is repaired: {suggest.orchestrator('etcd replace-member', node)}"
     )
 
 
@@ -57,7 +59,7 @@ def return_advice(app: Connection, name: str) -> list[str]:
     """Return what to do if the machine came back while its pods were moving."""
     if not app.reader.node(name).ready:
         return []
-    return [f"{name} is Ready again, but gets no pods until you run `{SO('node found', name)}`."]
+    return [f"{name} is Ready again, but gets no pods until you run `{suggest.orchestrator('node found', name)}`."]
 
 
 def etcd_member(app: Connection, name: str) -> str:
@@ -76,4 +78,4 @@ def describe(app: Connection, name: str) -> str:
     running = count(sum(not p.finished for p in pods), "pod")
     if (cordon := cordon_of(node)) is None:
         return f"It has {running}, and accepts new ones."
-    return f"It has {running}, and is still {cordon}.\nTo allow new pods: {SO('uncordon', name)}"
+    return f"It has {running}, and is still {cordon}.\nTo allow new pods: {suggest.orchestrator('uncordon', name)}"

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from orchestrator.drain import placement
 from orchestrator.kube.model import Answer, LeaseRenewal, Node, Pod, Taint, Workload
 from orchestrator.kube.workloads import Owners
+from orchestrator.text import elapsed
 
 #: Says that the machine has no power. Kubernetes then deletes its pods without its kubelet, and detaches its volumes.
 #: Source: non-graceful node shutdown, Kubernetes 1.36. `pkg/controller/podgc/gc_controller.go`, gcTerminating: every

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
@@ -50,12 +51,14 @@ class TakeOut:
             return Blocked(
                 f"{node} may still be running, and could write to volumes that another machine mounts: "
                 + "; ".join(facts["signs"]),
-                f"turn its power off, wait a minute, and try again\nif the node works, drain it instead: {SO('drain', node)}",
+                "turn its power off, wait a minute, and try again\n"
+                f"if the node works, drain it instead: {suggest.orchestrator('drain', node)}",
             )
         if not step.params.fenced:
             return Blocked(
                 f"{node} does not respond ({'; '.join(facts['silent'])}), but it may be running without a network",
-                f"turn its power off, then confirm that: {SO('node lost', node, '--fenced').keeping_options()}",
+                "turn its power off, then confirm that: "
+                f"{suggest.orchestrator('node lost', node, '--fenced').keeping_options()}",
             )
         return Needed("the machine does not respond, and is powered off", again=True)
 
@@ -138,7 +141,7 @@ class TakeBack:
             return Blocked(
                 f"{step.node} has not returned: {'; '.join(facts['absent'])}",
                 "start the machine, wait until the node is Ready, and try again\n"
-                f"or remove the node: {SO('node remove', step.node, '--accept', 'NodeUnreachable')}",
+                f"or remove the node: {suggest.orchestrator('node remove', step.node, '--accept', 'NodeUnreachable')}",
             )
         if facts["old"]:
             return Needed(f"once the old pods have stopped: {', '.join(facts['old'][:MOST])}", again=True)

@@ -6,6 +6,8 @@ from typing import Annotated
 
 import typer
 
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag, accepted_names
 from orchestrator.cli import perform
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
@@ -19,6 +21,7 @@ from orchestrator.kube.durations import duration
 from orchestrator.node.remove import command as removals
 from orchestrator.node.remove.plan import RemoveRequest
 from orchestrator.output.text import count
+from orchestrator.text import elapsed
 
 
 @command(
@@ -79,6 +82,6 @@ def remove(
     lines = [
         *(f"node/{name} removed" for name in names),
         f"Removed {count(len(names), 'node')} in {elapsed(outcome.took_s)}.",
-        f"To join a host again: {SO('node add HOST --role ROLE')}",
+        f"To join a host again: {suggest.orchestrator('node add HOST --role ROLE')}",
     ]
     perform.finish(app, outcome, common.output, "removed", table="\n".join(lines) if outcome.run else "")

@@ -6,6 +6,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from urllib.parse import urlsplit
 
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.kubeadm import control_plane_endpoint
 from orchestrator.cluster.facts.sections import sections
@@ -28,7 +30,14 @@ from orchestrator.node.distribution import refuse_rancher
 from orchestrator.node.lost.facts import leaving, out_of_service
 from orchestrator.node.remove import plan as planner
 from orchestrator.node.remove.plan import RemoveRequest, RemoveTarget
-from orchestrator.node.remove.steps import LEFT, SERVER, LeaveEtcdParams, ResetHostParams, ask_api_servers, repair_api_hint
+from orchestrator.node.remove.steps import (
+    LEFT,
+    SERVER,
+    LeaveEtcdParams,
+    ResetHostParams,
+    ask_api_servers,
+    repair_api_hint,
+)
 from orchestrator.output.text import count
 
 #: The name for --accept that removes a node whose host is down.
@@ -84,7 +93,7 @@ def summary(plan: Plan, cluster: str) -> str:
     accepted = [] if is_reachable else [UNREACHABLE]
     for drain in list(plan.steps_of(DrainParams))[:1]:
         accepted += [f"{AT_RISK}={subject}" for subject in drain.params.despite]
-    lines = [f"Permanently remove from {cluster}: {', '.join(nodes)}"]
+    lines = [f"Cluster {cluster}: permanently remove {', '.join(nodes)}"]
     if len(nodes) > 1:
         lines.append(f"For each of the {len(nodes)} nodes, one at a time:")
     lines += [f"  {number}. {step}" for number, step in enumerate(steps, start=1)]
@@ -107,7 +116,7 @@ def _control_planes(
     if not others:
         raise Refused(
             f"{named}: no control plane node would be left",
-            remedy=f"add another one first: {SO('node add HOST --role control-plane')}",
+            remedy=f"add another one first: {suggest.orchestrator('node add HOST --role control-plane')}",
         )
     endpoint = control_plane_endpoint(app.reader.kubeadm_configuration())
     for node in planes:
@@ -125,7 +134,9 @@ def _control_planes(
         own = [m for m in facts.members if _belongs(m, node)]
         gone += [f"{m.id:x}" for m in own]
         if own and (why := lacks_quorum_after(facts, gone)):
-            raise Refused(f"{node.name} cannot leave etcd: {why}", remedy=f"fix etcd first: {SO('etcd status')}")
+            raise Refused(
+                f"{node.name} cannot leave etcd: {why}", remedy=f"fix etcd first: {suggest.orchestrator('etcd status')}"
+            )
         peers = tuple(url for m in own for url in m.peer_urls)
         targets[node.name] = RemoveTarget(node.name, node.name, peers, tuple(f"{m.id:x}" for m in own))
     return targets, _tolerance(facts, gone) if gone else []
@@ -141,7 +152,7 @@ def _refuse_kubelets_servers(reader: ClusterReader, planes: Sequence[Node], stay
             raise Refused(
                 f"{count(len(users), 'kubelet')} would lose the API, because /etc/kubernetes/kubelet.conf points to "
                 f"{plane.name} on {', '.join(users[:5])}",
-                remedy=f'follow "Shared address" in `{SO("help nodes")}`',
+                remedy=f'follow "Shared address" in `{suggest.orchestrator("help nodes")}`',
             )
 
 
@@ -154,7 +165,7 @@ def _read_others(reader: ClusterReader, names: Sequence[str]) -> EtcdFacts:
     if facts.stacked and not facts.members:
         raise Refused(
             "cannot list the etcd members: none responds on the remaining control plane nodes, or quorum is lost",
-            remedy=SO("etcd status"),
+            remedy=suggest.orchestrator("etcd status"),
         )
     return facts
 
@@ -186,13 +197,14 @@ def _check_host(reader: ClusterReader, node: Node, *, unreachable: bool) -> None
         if not unreachable:
             raise Refused(
                 f"{name} is unreachable: {err}",
-                remedy=f"if it is permanently gone, turn its power off, and move its pods: {SO('node lost', name, '--fenced')}\nthen run:",
+                remedy="if it is permanently gone, turn its power off, and move its pods: "
+                f"{suggest.orchestrator('node lost', name, '--fenced')}\nthen run:",
                 with_flags=[accept_flag(UNREACHABLE)],
             ) from err
         if not node.lost:
             raise Refused(
                 f"{name} is unreachable, but still up, because its kubelet reports to the API: {err}",
-                remedy=f"fix the connection: {SO('hosts check', name)}",
+                remedy=f"fix the connection: {suggest.orchestrator('hosts check', name)}",
             ) from err
         return
     if unreachable:
@@ -212,7 +224,8 @@ def _refuse_second_start(reader: ClusterReader, node: Node) -> None:
     if pods := [pod for pod in left if pod.controller and pod.controller.kind != "DaemonSet"]:
         raise Refused(
             f"{node.name} may still be running, and its {count(len(pods), 'pod')} would start a second time elsewhere",
-            remedy=f"turn its power off, run `{SO('node lost', node.name, '--fenced')}`, and try again",
+            remedy=f"turn its power off, run `{suggest.orchestrator('node lost', node.name, '--fenced')}`, and try "
+            "again",
         )
 
 
@@ -231,8 +244,10 @@ def _refuse_homeless(
     kept = (each for each in forecast.applications if despite.isdisjoint((Verdict.NEVER, each.name)))
     if left := [fate.name for each in kept for fate in each.fates if fate.shut_out]:
         raise Refused(
-            f"{node.name} cannot be removed: {count(len(left), 'pod')} would fit on no other node: {', '.join(left[:5])}"
+            f"{node.name} cannot be removed: {count(len(left), 'pod')} would fit on no other node: "
+            f"{', '.join(left[:5])}"
             f" ({why_no_node(staying)})",
-            remedy=f"uncordon a node, or add one: {SO('node add HOST --role worker')}\n"
-            f"to remove it anyway, add {accept_flag(AT_RISK, 'blocked')}",
+            remedy=f"uncordon a node, or add one: {suggest.orchestrator('node add HOST --role worker')}\n"
+            "to remove it anyway, run:",
+            with_flags=[accept_flag(AT_RISK, "blocked")],
         )

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.facts.sections import define, sections
@@ -43,7 +44,7 @@ RESET = script(__file__, "reset_host.sh")
 
 def repair_api_hint() -> str:
     """Return the hint for a removal that would leave no working API server."""
-    return f"fix another API server first: {SO('doctor')}"
+    return f"fix another API server first: {suggest.orchestrator('doctor')}"
 
 
 def ask_api_servers(reader: ClusterReader, names: Sequence[str]) -> tuple[str, list[str]]:
@@ -124,7 +125,10 @@ class LeaveEtcd(MemberListStep):
         if not facts["old"]:
             return Done("the node has no etcd member")
         if facts["risk"]:
-            return Blocked(f"{step.node} cannot leave etcd: {facts['risk']}", f"fix etcd first: {SO('etcd status')}")
+            return Blocked(
+                f"{step.node} cannot leave etcd: {facts['risk']}",
+                f"fix etcd first: {suggest.orchestrator('etcd status')}",
+            )
         if facts["last_api"]:
             return Blocked(facts["last_api"], repair_api_hint())
         lead = "transfer leadership, then " if facts["leads"] else ""
@@ -136,7 +140,11 @@ class LeaveEtcd(MemberListStep):
             run.guard()
             host = writer.host(step.node)  # only the leader can transfer leadership
             argv = ["sh", "-c", ETCDCTL, "sh", "20s", "move-leader", facts["heir"]]
-            check_result(host, host.run(argv, timeout_s=60.0), remedy=f"check `{SO('etcd status')}`, then resume")
+            check_result(
+                host,
+                host.run(argv, timeout_s=60.0),
+                remedy=f"check `{suggest.orchestrator('etcd status')}`, then resume",
+            )
         for name in asked.params.others:
             writer.host(name)  # drops cached facts
         facts = self.probe(writer, step)
@@ -285,8 +293,8 @@ def _lost_part(reader: ClusterReader, step: Step[ReturnNodeParams]) -> str:
     """Return which part of the node was removed, and what to do next; "" if it is intact."""
     node, p = step.node, step.params
     if not find_node(reader, node):
-        return f"it has left the cluster; to join it again: {SO('node add HOST --role ROLE')}"
-    remedy = f"; to complete the removal: {SO('node remove', node)}"
+        return f"it has left the cluster; to join it again: {suggest.orchestrator('node add HOST --role ROLE')}"
+    remedy = f"; to complete the removal: {suggest.orchestrator('node remove', node)}"
     if p.reset:
         left = sections(reader.ask(node, LEFT)).get("left", ())
         started = reader.job_status(node, JobId(p.plan, p.reset)).state != "absent"

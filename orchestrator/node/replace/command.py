@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.errors import Refused
 from orchestrator.hosts.locate import network_address
@@ -41,7 +42,7 @@ def find_machines(
             replaced = next(node.name for node, name in zip(old, names, strict=True) if name == taken[0])
             raise Refused(
                 f"{taken[0]} is already a node: an earlier run created it to replace {replaced}",
-                remedy=SO("node remove", replaced),
+                remedy=suggest.orchestrator("node remove", replaced),
             )
         if old:  # refuse now, before any machine is created
             find_source_node(app.reader, nodes)

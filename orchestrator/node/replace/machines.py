@@ -37,7 +37,9 @@ def check(machines: Machines, strategy: str, *, hooks: bool) -> None:
     if machines.hosts and machines.create:
         raise BadUsage("--machines and --create-machine cannot be combined", remedy="use only one of them")
     if strategy == "replace" and not machines:
-        raise BadUsage("--strategy replace needs new machines", remedy="add --machines HOST,… or --create-machine COMMAND")
+        raise BadUsage(
+            "--strategy replace needs new machines", remedy="add --machines HOST,… or --create-machine COMMAND"
+        )
     if machines.destroy and not machines:
         remedy = "add --machines HOST,… or --create-machine COMMAND"
         raise BadUsage("--destroy-machine needs new machines to replace the old ones", remedy=remedy)

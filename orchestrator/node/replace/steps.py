@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.cluster import created
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.decoding import decoder
@@ -96,7 +97,9 @@ class DestroyMachine:
         work = " ".join(step.params.argv)[:120]
         if facts["node"]:
             text = f"{step.node} is still a node, so its machine is not destroyed"
-            return Blocked(text, str(SO("node remove", step.node)), until=step.params.removed, then=work)
+            return Blocked(
+                text, str(suggest.orchestrator("node remove", step.node)), until=step.params.removed, then=work
+            )
         return Needed(work)
 
     def apply(self, writer: ClusterWriter, step: Step[DestroyParams], facts: Facts, run: StepContext) -> None:

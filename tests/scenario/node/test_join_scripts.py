@@ -1,4 +1,4 @@
-"""Scripts that join a host, and put it back, on a host that is a directory: what they leave, and who may read it."""
+"""The scripts that join a host and undo that, in a temporary root: what they leave, and who can read it."""
 
 import tarfile
 
@@ -23,7 +23,7 @@ def host(tmp_path):
     return made
 
 
-def test_a_release_removes_the_secrets_that_came_with_the_certificates_and_restores_what_they_replaced(host, tmp_path):
+def test_undo_removes_copied_secrets_and_restores_the_files_they_replaced(host, tmp_path):
     new, replaced = tmp_path / "etc/encryption/the keys.yaml", tmp_path / "etc/audit.yaml"
     new.parent.mkdir(parents=True)
     new.write_text("secret")
@@ -42,7 +42,7 @@ def test_a_release_removes_the_secrets_that_came_with_the_certificates_and_resto
     assert replaced.read_text() == "of the host"
 
 
-def test_kubeadm_is_told_which_of_two_runtimes_is_meant(host):
+def test_kubeadm_reset_gets_the_cri_socket(host):
     host.program("kubeadm", 'echo "$@" >> ROOT/kubeadm')
     host.write("/var/lib/orchestrator/add-1/added/joining")
 

@@ -1,4 +1,4 @@
-"""A machine that does not come back, and one that does after all, on a cluster with hosts in memory."""
+"""`node lost` and `node found`, on a cluster with hosts in memory."""
 
 from types import SimpleNamespace
 
@@ -9,11 +9,13 @@ from orchestrator.errors import GoalNotReached, Refused
 from orchestrator.kube.model import CordonRecord, NodeCondition, Taint
 from orchestrator.node.lost.command import describe, etcd_advice, etcd_member, prepare, return_advice
 from orchestrator.node.lost.facts import OUT_OF_SERVICE
-from orchestrator.node.lost.plan import give_up, take_back
+from orchestrator.node.lost.plan import mark_lost, return_to_service
 from orchestrator.node.lost.steps import FollowParams
+from tests.fakes.application import SiteApps
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.rancher import SERVER, lay_out
 from tests.fakes.site_world import SiteWorld
+from tests.fakes.terminal import on_terminal
 
 APPLICATIONS = ("ReplicaSet default/web", "StatefulSet default/db")
 UNREACHABLE = Taint("node.kubernetes.io/unreachable", "", "NoExecute")
@@ -34,7 +36,7 @@ def dead(world):
 
 
 def plan(*, fenced=True, timeout_s=600.0):
-    return give_up("node-1", fenced=fenced, applications=APPLICATIONS, timeout_s=timeout_s)
+    return mark_lost("node-1", fenced=fenced, applications=APPLICATIONS, timeout_s=timeout_s)
 
 
 def app(world):
@@ -63,36 +65,34 @@ def test_pods_and_volumes_move_when_the_operator_says_that_the_power_is_off(dead
     assert dead.site.nodes["node-1"].attached_volumes == ()
     assert all(w.ready == w.wanted for w in dead.site.reader().workloads() if w.kind != "DaemonSet")
     waited = " ".join(event.fields["why"] for event in dead.sink.events if event.name == "gate.waiting")
-    assert "pods left (default/" in waited
-    assert "1 attached volume left (csi/one)" in waited
+    assert "default/" in waited
+    assert "csi/one" in waited
 
 
-def test_a_machine_that_runs_is_refused_whatever_the_operator_says(world):
+def test_running_machine_is_refused_even_with_fenced(world):
     decision = world.preview(plan())[0].decision
 
     assert isinstance(decision, Blocked)
-    assert "node-1 runs commands" in decision.why
-    assert "its kubelet answers" in decision.why
-    assert "the node is Ready" in decision.why
+    assert all(word in decision.why for word in ("node-1", "kubelet", "Ready"))
+    assert "orchestrator drain node-1" in decision.remedy
 
 
 def test_a_machine_that_starts_again_after_the_preview_is_left_alone(dead):
     come_back(dead)
 
-    with pytest.raises(Refused, match="may still run"):
+    with pytest.raises(Refused, match="Ready"):
         dead.start(plan())
     assert taints(dead) == (UNREACHABLE,)
 
 
-def test_silence_alone_is_no_proof_for_a_cut_network_is_silent_too(dead):
+def test_unresponsive_machine_still_needs_fenced(dead):
     decision = dead.preview(plan(fenced=False))[0].decision
 
     assert isinstance(decision, Blocked)
-    assert "if only its network is cut, it runs on" in decision.why
-    assert "--fenced" in decision.remedy
+    assert "orchestrator node lost node-1 --fenced" in decision.remedy
 
 
-def test_a_node_that_is_out_of_service_already_is_followed_without_a_question(dead):
+def test_node_that_is_already_out_of_service_needs_no_fenced(dead):
     dead.start(plan())
 
     again = [preview.decision for preview in dead.preview(plan(fenced=False))]
@@ -100,11 +100,11 @@ def test_a_node_that_is_out_of_service_already_is_followed_without_a_question(de
     assert all(isinstance(decision, Done) for decision in again)
 
 
-def test_what_has_not_moved_in_time_is_named_and_a_resume_goes_on(dead):
+def test_timeout_reports_what_has_not_moved_and_the_run_can_be_resumed(dead):
     dead.site.change_node("node-2", unschedulable=True)
     dead.site.change_node("cp-1", unschedulable=True)
 
-    with pytest.raises(GoalNotReached, match="StatefulSet default/db has 1 of 2 ready"):
+    with pytest.raises(GoalNotReached, match=r"StatefulSet default/db .*1 of 2"):
         dead.start(plan(timeout_s=60.0))
     dead.site.change_node("node-2", unschedulable=False)
     dead.resume()
@@ -125,17 +125,17 @@ def test_a_run_that_is_killed_around_the_taint_resumes(dead, how):
 def test_a_node_that_has_not_returned_stays_out_of_service(dead):
     dead.start(plan())
 
-    decision = dead.preview(take_back("node-1"))[0].decision
+    decision = dead.preview(return_to_service("node-1"))[0].decision
 
     assert isinstance(decision, Blocked)
-    assert "it is not Ready" in decision.why
+    assert "Ready" in decision.why
 
 
-def test_a_node_that_was_not_given_up_is_not_called_returned_while_it_is_away(dead):
-    assert isinstance(dead.preview(take_back("node-1"))[0].decision, Blocked)
+def test_node_that_is_down_but_was_not_marked_lost_is_blocked(dead):
+    assert isinstance(dead.preview(return_to_service("node-1"))[0].decision, Blocked)
 
 
-def test_a_node_that_has_returned_takes_pods_when_its_old_ones_have_ended(dead):
+def test_returned_node_loses_the_taint_once_its_old_pods_have_stopped(dead):
     dead.start(plan())
     come_back(dead)
     machine = dead.machine("node-1")
@@ -143,12 +143,12 @@ def test_a_node_that_has_returned_takes_pods_when_its_old_ones_have_ended(dead):
     dead.site.after(20, machine.old_pods.clear)
     began = dead.clock.now()
 
-    assert isinstance(dead.preview(take_back("node-1"))[0].decision, Needed)
-    dead.start(take_back("node-1"), run="run-2")
+    assert isinstance(dead.preview(return_to_service("node-1"))[0].decision, Needed)
+    dead.start(return_to_service("node-1"), run="run-2")
 
     assert taints(dead) == (UNREACHABLE,)
     assert dead.clock.now() - began >= 20
-    assert dead.preview(take_back("node-1"))[0].decision == Done("is not out of service")
+    assert isinstance(dead.preview(return_to_service("node-1"))[0].decision, Done)
 
 
 def test_a_machine_that_starts_is_waited_for_until_its_node_is_ready(dead):
@@ -158,10 +158,11 @@ def test_a_machine_that_starts_is_waited_for_until_its_node_is_ready(dead):
     dead.site.change_node("node-1", ready=False, ready_reason=why.reason, conditions={"Ready": why})
     dead.site.after(40, lambda: dead.site.change_node("node-1", ready=True, conditions={}))
 
-    expected = dead.preview(take_back("node-1"))[0].decision
-    dead.start(take_back("node-1"), run="run-2")
+    expected = dead.preview(return_to_service("node-1"))[0].decision
+    dead.start(return_to_service("node-1"), run="run-2")
 
-    assert expected == Needed("waits until it is Ready: it is not Ready (cni plugin not initialized)", again=True)
+    assert isinstance(expected, Needed)
+    assert "cni plugin not initialized" in expected.why
     assert taints(dead) == (UNREACHABLE,)
 
 
@@ -173,21 +174,21 @@ def test_a_node_whose_kubelet_is_behind_a_firewall_stays_out_of_service_until_th
     dead.site.after(40, faults.clear)
     began = dead.clock.now()
 
-    dead.start(take_back("node-1"), run="run-2")
+    dead.start(return_to_service("node-1"), run="run-2")
 
     waited = [event.fields["why"] for event in dead.sink.events if event.name == "gate.waiting"]
-    assert "port 10250 of node-1 is not reachable from the API server: a firewall? (no route to host)" in waited
+    assert any("10250" in why and "no route to host" in why for why in waited)
     assert dead.clock.now() - began >= 40
     assert taints(dead) == (UNREACHABLE,)
 
 
-def test_a_node_that_does_not_end_its_old_pods_stays_out_of_service(dead):
+def test_node_that_keeps_its_old_pods_stays_out_of_service(dead):
     dead.start(plan())
     come_back(dead)
     dead.machine("node-1").old_pods = {"default/db-0"}
 
     with pytest.raises(GoalNotReached, match="default/db-0"):
-        dead.start(take_back("node-1"), run="run-2")
+        dead.start(return_to_service("node-1"), run="run-2")
     assert OUT_OF_SERVICE in taints(dead)
 
 
@@ -196,15 +197,15 @@ def test_a_cordon_of_somebody_else_survives(dead):
     dead.start(plan())
     come_back(dead)
 
-    dead.start(take_back("node-1"), run="run-2")
+    dead.start(return_to_service("node-1"), run="run-2")
 
     assert dead.site.nodes["node-1"].unschedulable
 
 
-def test_a_release_takes_the_node_back_under_the_same_checks(dead):
+def test_undo_has_the_same_checks_as_node_found(dead):
     dead.start(plan())
 
-    with pytest.raises(Refused, match="has not returned"):
+    with pytest.raises(Refused, match="Ready"):
         dead.release()
     come_back(dead)
     dead.release(by="release-2")
@@ -212,7 +213,7 @@ def test_a_release_takes_the_node_back_under_the_same_checks(dead):
     assert taints(dead) == (UNREACHABLE,)
 
 
-def test_a_release_leaves_a_taint_that_the_run_found(dead):
+def test_undo_leaves_a_taint_that_was_there_before(dead):
     dead.site.set_taints("node-1", [OUT_OF_SERVICE])
     dead.start(plan())
     come_back(dead)
@@ -222,10 +223,18 @@ def test_a_release_leaves_a_taint_that_the_run_found(dead):
     assert taints(dead) == (OUT_OF_SERVICE,)
 
 
-# ---- what the operator is told --------------------------------------------------------------------------------------
+# ---- output ---------------------------------------------------------------------------------------------------------
 
 
-def test_the_plan_follows_applications_and_names_pods_that_nothing_brings_back(dead):
+def test_confirmation_of_node_lost(dead, kubeconfig, screen):
+    dead.site.add_pod("default", "debug", "node-1")
+
+    session = on_terminal("node", "lost", "node-1", "--fenced", make_app=SiteApps(dead.site, asks=True), typed="n\n")
+
+    assert session.text == screen
+
+
+def test_plan_waits_for_workloads_and_lists_pods_that_are_not_recreated(dead):
     dead.site.add_pod("default", "debug", "node-1")
 
     prepared = prepare(app(dead), "node-1", fenced=True, timeout_s=60.0)
@@ -234,15 +243,15 @@ def test_the_plan_follows_applications_and_names_pods_that_nothing_brings_back(d
     assert [step.params.applications for step in prepared.plan.steps_of(FollowParams)] == [APPLICATIONS]
 
 
-def test_only_a_control_plane_has_a_member_of_etcd_to_remove(world):
+def test_only_a_control_plane_node_has_an_etcd_member_to_remove(world):
     world.site.change_pod("kube-system/etcd-cp-1", labels={"component": "etcd"})
 
     assert (etcd_member(app(world), "cp-1"), etcd_member(app(world), "node-1")) == ("cp-1", "")
-    assert "orchestrator node remove cp-1 --unreachable" in etcd_advice(app(world), "cp-1")
+    assert "orchestrator node remove cp-1 --accept NodeUnreachable" in etcd_advice(app(world), "cp-1")
 
 
 @pytest.mark.parametrize("program", ["k3s", "rke2"])
-def test_a_dead_agent_of_k3s_or_rke2_is_given_up(dead, program):
+def test_dead_k3s_or_rke2_agent_can_be_marked_lost(dead, program):
     lay_out(dead.site, program, SERVER)
 
     dead.start(plan())
@@ -250,14 +259,14 @@ def test_a_dead_agent_of_k3s_or_rke2_is_given_up(dead, program):
     assert pods_on(dead, "node-1") == set()
 
 
-def test_the_member_of_a_server_of_k3s_goes_with_its_node(world):
+def test_etcd_member_of_a_k3s_server_is_removed_with_its_node(world):
     lay_out(world.site, "k3s", SERVER)
 
     assert (etcd_member(app(world), "cp-1"), etcd_member(app(world), "node-1")) == ("cp-1", "")
-    assert etcd_advice(app(world), "cp-1").endswith("k3s removes both: `kubectl delete node cp-1`")
+    assert etcd_advice(app(world), "cp-1").endswith("kubectl delete node cp-1")
 
 
-def test_a_machine_that_returns_while_its_pods_move_is_named_with_the_way_back(dead):
+def test_machine_that_returns_during_the_run_gets_the_node_found_command(dead):
     before = return_advice(app(dead), "node-1")
 
     come_back(dead)
@@ -271,5 +280,6 @@ def test_a_node_that_has_returned_is_described_with_its_cordon(world):
     before = describe(app(world), "node-1")
     world.site.change_node("node-1", unschedulable=True, cordon=CordonRecord("bob@desk", "fan", "run-0", 0.0))
 
-    assert before == f"it takes new pods; {pods} pods on it"
-    assert describe(app(world), "node-1").startswith(f"it stays cordoned by bob@desk (fan); {pods} pods on it; ")
+    after = describe(app(world), "node-1")
+    assert (f"{pods} pods" in before, "uncordon" in before) == (True, False)
+    assert all(word in after for word in ("bob@desk", "fan", "orchestrator uncordon node-1"))

@@ -1,4 +1,4 @@
-"""What a new machine tells of itself, on a host that is a directory."""
+"""What a new machine reports about itself, in a temporary root."""
 
 import pytest
 
@@ -34,18 +34,18 @@ def flags(host, server, resolver="", dual_stack=()):
     return parse_flags(host.run(KUBELET_FLAGS.script, server, resolver, *dual_stack).stdout.decode())
 
 
-def test_a_kubelet_is_told_its_address_if_its_default_route_does_not_lead_to_the_cluster(host):
+def test_kubelet_gets_node_ip_if_the_default_route_does_not_lead_to_the_cluster(host):
     assert flags(host, "192.168.56.10") == {"node-ip": "192.168.56.12"}
     assert flags(host, "10.0.2.2") == {}
 
 
-def test_a_kubelet_without_a_default_route_is_told_its_address(host):
+def test_kubelet_gets_node_ip_without_a_default_route(host):
     host.write("/default", "")
 
     assert flags(host, "10.0.2.2") == {"node-ip": "10.0.2.15"}
 
 
-def test_an_address_that_somebody_gave_the_hostname_stays(host):
+def test_address_of_the_hostname_is_kept(host):
     host.write("/hosts", "10.0.2.15 STREAM node-4\n")
 
     assert flags(host, "192.168.56.10") == {}
@@ -73,14 +73,14 @@ def test_address_of_the_hostname_also_stays_in_a_dual_stack_cluster(host):
     assert flags(host, "192.168.56.10", dual_stack=("192.168.56.10", "fd00::10")) == {"node-ip": "10.0.2.15,fd00::12"}
 
 
-def test_a_kubelet_reads_the_name_servers_of_its_host_if_the_file_of_the_cluster_is_not_there(host):
+def test_kubelet_uses_the_hosts_resolv_conf_if_the_clusters_file_is_missing(host):
     there = host.write("/resolved.conf")
 
     assert flags(host, "10.0.2.2", str(there)) == {}
     assert flags(host, "10.0.2.2", "/run/nowhere.conf") == {"resolv-conf": "/etc/resolv.conf"}
 
 
-def test_one_look_finds_what_would_be_in_the_way(host):
+def test_one_query_finds_all_obstacles(host):
     host.program("systemctl", 'case "$*" in *--wait) ;; *) echo starting ;; esac')
     host.program("containerd", "echo containerd github.com/containerd/containerd 1.4.13~ds1 1")
     host.program(

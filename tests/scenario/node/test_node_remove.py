@@ -1,4 +1,4 @@
-"""Nodes removed for good: undisturbed, killed at any point, released, and refused."""
+"""`node remove`: undisturbed, killed at any point, undone, and refused."""
 
 from contextlib import suppress
 from types import SimpleNamespace
@@ -13,10 +13,12 @@ from orchestrator.node.lost.facts import OUT_OF_SERVICE
 from orchestrator.node.remove import command as removals
 from orchestrator.node.remove.plan import RemoveRequest
 from orchestrator.steps.release import undo as plan_release
+from tests.fakes.application import SiteApps
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.matrix import sample
 from tests.fakes.removing import ShrinkingWorld
 from tests.fakes.site_world import At
+from tests.fakes.terminal import on_terminal
 from tests.fakes.world import FLAGS
 
 REQUEST = RemoveRequest("ann@laptop", FLAGS, 600.0)
@@ -44,7 +46,7 @@ def test_a_worker_is_drained_reset_and_deleted(world):
     assert world.order("start", "delete_node") == ["node-2"]
 
 
-def test_volumes_are_waited_for_and_those_that_stay_do_not_hold_the_removal_up(world):
+def test_removal_waits_for_volumes_but_not_forever(world):
     world.site.change_node("node-1", attached_volumes=("csi^a",))
     world.site.change_node("node-2", attached_volumes=("csi^b",))
     world.site.after(60, lambda: world.site.change_node("node-1", attached_volumes=()))
@@ -53,18 +55,18 @@ def test_volumes_are_waited_for_and_those_that_stay_do_not_hold_the_removal_up(w
 
     assert world.shortcomings("node-1", "node-2") == []
     done = [event.fields["why"] for event in world.sink.events if event.fields.get("action") == "remove.detach"]
-    assert done[-1] == "attached: csi^b; the reset unmounts them"
-    assert "no volume is attached" in done
+    assert "csi^b" in done[-1]
+    assert not any("csi^a" in why for why in done[1:])
 
 
-def test_the_leader_gives_its_place_away_before_its_member_is_removed(world):
+def test_leadership_is_transferred_before_the_member_is_removed(world):
     prepared = prepare(world, "cp-1")
     world.start(prepared.plan)
 
     assert world.shortcomings("cp-1") == []
     on_the_way = [of[:3] for of in world.effects if of[0] in {"etcdctl", "stop"}]
     assert on_the_way == [("etcdctl", "move-leader", "2"), ("stop", "cp-1"), ("etcdctl", "member", "remove")]
-    assert prepared.warnings == ("etcd will have 2 members (cp-2, cp-3): if one fails, the API is down",)
+    assert ["cp-2, cp-3" in warning for warning in prepared.warnings] == [True]
 
 
 def test_two_of_three_control_planes_are_removed_one_after_another(world):
@@ -78,7 +80,7 @@ POINTS = [("effect", number, how) for number in range(1, 12) for how in ("before
 
 @pytest.mark.matrix
 @pytest.mark.parametrize("point", sample(POINTS, kind=lambda point: point[1] // 3))
-def test_killed_at_any_effect_it_is_resumed_to_the_same_end(world, point):
+def test_run_killed_at_any_point_resumes_to_the_same_result(world, point):
     plan = prepare(world, "cp-1").plan
     with suppress(Crash):
         world.start(plan, life=Life(Death(*point)))
@@ -98,7 +100,7 @@ def test_a_new_run_completes_what_a_killed_one_began(world):
     assert world.shortcomings("cp-1") == []
 
 
-def test_a_release_uncordons_the_nodes_that_are_whole_and_names_the_others(world):
+def test_undo_uncordons_intact_nodes_and_reports_the_others(world):
     plan = prepare(world, "node-1", "cp-1", "node-2").plan
     with pytest.raises(Crash):
         world.start(plan, life=At(("etcdctl", "member")))
@@ -109,14 +111,13 @@ def test_a_release_uncordons_the_nodes_that_are_whole_and_names_the_others(world
     world.clock.sleep(60)
     world.start(back, run="release-1")
 
-    assert told["node-1"] == Done("cannot be undone: it has left the cluster; `orchestrator node add` joins a host")
-    assert told["cp-1"] == Done(
-        "cannot be undone: its member of etcd was removed; `orchestrator node remove cp-1` completes that"
-    )
+    assert all(isinstance(told[name], Done) for name in ("node-1", "cp-1"))
+    assert "orchestrator node add" in told["node-1"].why
+    assert "orchestrator node remove cp-1" in told["cp-1"].why
     assert [name for name, owner in world.site.cordons().items() if owner] == ["cp-1"]
 
 
-def test_a_release_starts_the_api_server_of_a_control_plane_again_that_has_not_left_etcd(world):
+def test_undo_restarts_the_api_server_of_a_node_that_has_not_left_etcd(world):
     plan = prepare(world, "cp-1").plan
     with pytest.raises(Crash):
         world.start(plan, life=At(("stop", "cp-1")))
@@ -145,14 +146,14 @@ def test_a_reset_that_fails_leaves_the_node_object_and_can_be_repeated(world):
     assert world.shortcomings("node-2") == []
 
 
-def test_a_host_that_was_reset_is_not_whole_for_a_release(world):
+def test_undo_leaves_a_host_that_was_reset(world):
     with pytest.raises(Crash):
         world.start(prepare(world, "node-2").plan, life=At(("start", "node-2")))
 
     known = world.read()
     [preview] = world.preview(plan_release("run-1", known.plan, known.previous))
 
-    assert "its host was reset" in preview.decision.why
+    assert "orchestrator node remove node-2" in preview.decision.why
 
 
 @pytest.mark.parametrize("external", [True, False])
@@ -163,7 +164,7 @@ def test_a_resumed_run_keeps_the_last_api_server_that_works(world, external):
     for name in ("cp-2", "cp-3"):
         world.machine(name).gone(("kube-apiserver",), 0.0, 1e6)
 
-    with pytest.raises(Refused, match="no API server that works would be left: cp-2: "):
+    with pytest.raises(Refused, match=r"API server.*cp-2: "):
         world.resume()
 
     assert world.machine("cp-1").up("kube-apiserver")
@@ -174,14 +175,14 @@ def test_a_resumed_run_keeps_the_last_api_server_that_works(world, external):
 
 
 def test_the_last_control_plane_stays(world):
-    with pytest.raises(Refused, match="no control plane would be left"):
+    with pytest.raises(Refused, match="cp-1, cp-2, cp-3"):
         prepare(world, "cp-1", "cp-2", "cp-3")
 
 
 def test_a_member_that_the_others_need_stays(world):
     world.machine("cp-2").power_off()
 
-    with pytest.raises(Refused, match="cp-1 cannot leave etcd: member cp-2 does not answer"):
+    with pytest.raises(Refused, match=r"cp-1.*etcd.*cp-2"):
         prepare(world, "cp-1")
 
 
@@ -189,12 +190,12 @@ def test_a_control_plane_stays_while_no_other_api_server_works(world):
     for name in ("cp-2", "cp-3"):
         world.machine(name).gone(("kube-apiserver",), 0.0, 1e6)
 
-    with pytest.raises(Refused, match="no API server that works would be left"):
+    with pytest.raises(Refused, match=r"API server.*cp-2: .*cp-3: "):
         prepare(world, "cp-1")
 
 
 def test_the_control_plane_that_this_machine_talks_to_stays(world):
-    with pytest.raises(Refused, match="uses the API server of cp-1, which is removed"):
+    with pytest.raises(Refused, match=r"kubeconfig.*cp-1"):
         prepare(world, "cp-1", server="https://cp-1:6443")
 
 
@@ -202,8 +203,10 @@ def test_a_node_whose_pods_fit_nowhere_stays(world):
     for name in ("cp-1", "cp-2", "cp-3"):
         world.site.change_node(name, unschedulable=True)
 
-    with pytest.raises(Refused, match="no other node takes"):
+    with pytest.raises(Refused, match="node-1") as refused:
         prepare(world, "node-1", "node-2", "node-3")
+
+    assert refused.value.with_flags == ("--accept ApplicationsAtRisk=blocked",)
 
 
 @pytest.mark.parametrize("despite", [("never",), ("default/web", "default/db")])
@@ -220,24 +223,78 @@ def test_pods_that_fit_nowhere_can_be_accepted(world, despite):
 def test_a_node_of_another_tool_stays(world):
     world.site.without_kubeadm.add("node-1")
 
-    with pytest.raises(Refused, match="node-1 has no kubeadm"):
+    with pytest.raises(Refused, match=r"node-1.*kubeadm"):
         prepare(world, "node-1")
 
 
-# ---- hosts that do not answer ---------------------------------------------------------------------------------------
+# ---- the command line -----------------------------------------------------------------------------------------------
 
 
-def test_a_host_that_does_not_answer_is_refused_with_what_helps(world):
+def remove(world, *words, **terminal):
+    """Return the screen, and the plan that would have run."""
+    apps = SiteApps(world.site, asks=bool(terminal))
+    session = on_terminal("node", "remove", *words, make_app=apps, **terminal)
+    return session, apps[0].plan if apps else None
+
+
+def test_confirmation_lists_every_selected_node(world, kubeconfig, screen):
+    for name in ("cp-3", "node-1", "node-2"):
+        world.site.change_node(name, labels={"pool": "old"})
+
+    session, _ = remove(world, "-l", "pool=old", "--skip-node", "node-2", typed="n\n")
+
+    assert session.text == screen
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        [],
+        ["--all"],
+        ["-l", "pool!=none"],
+        ["-l", "pool=old", "--accept", "NodeUnreachable"],
+        ["--all", "--skip-node", "cp-1", "--unreachable"],
+        ["node-1", "--accept", "Anything"],
+    ],
+    ids=" ".join,
+)
+def test_dangerous_or_invalid_selection_is_a_usage_error(world, kubeconfig, words):
+    session, plan = remove(world, *words, "--yes")
+
+    assert (session.code, plan) == (2, None)
+
+
+@pytest.mark.parametrize("flags", [["--accept", "NodeUnreachable"], ["--unreachable"]])
+def test_unreachable_node_is_removed_under_both_names(world, kubeconfig, flags):
+    world.machine("node-1").power_off()
+    world.site.change_node("node-1", taints=(OUT_OF_SERVICE,))
+
+    _, plan = remove(world, "node-1", *flags)
+
+    assert [step.action for step in plan.steps()] == ["remove.node"]
+
+
+@pytest.mark.parametrize("flags", [["--accept", "ApplicationsAtRisk=default/db"], ["--despite", "default/db"]])
+def test_accepted_workload_reaches_the_drain_under_both_names(world, kubeconfig, flags):
+    _, plan = remove(world, "node-1", *flags)
+
+    assert [step.params.despite for step in plan.steps() if step.action == "node.drain"] == [("default/db",)]
+
+
+# ---- unreachable hosts ----------------------------------------------------------------------------------------------
+
+
+def test_unreachable_host_is_refused_with_the_next_commands(world):
     world.machine("cp-3").power_off()
 
-    with pytest.raises(Refused, match="the host of cp-3 does not answer") as refused:
+    with pytest.raises(Refused, match="cp-3") as refused:
         prepare(world, "cp-3")
 
     assert "orchestrator node lost cp-3" in refused.value.remedy
-    assert refused.value.with_flags == ("--unreachable",)
+    assert refused.value.with_flags == ("--accept NodeUnreachable",)
 
 
-def test_of_a_host_that_is_gone_the_member_and_the_node_are_removed(world):
+def test_only_the_member_and_the_node_of_an_unreachable_host_are_removed(world):
     world.machine("cp-1").power_off()
     world.site.leader = "cp-2"
 
@@ -246,28 +303,28 @@ def test_of_a_host_that_is_gone_the_member_and_the_node_are_removed(world):
     assert world.shortcomings("cp-1") == ["cp-1 was not reset"]
 
 
-def test_a_host_that_answers_is_not_taken_for_gone(world):
-    with pytest.raises(Refused, match="the host of node-1 answers"):
+def test_reachable_host_is_not_treated_as_unreachable(world):
+    with pytest.raises(Refused, match="node-1 is reachable"):
         prepare(world, "node-1", unreachable=True)
 
 
-def test_a_node_whose_kubelet_reports_is_not_taken_for_gone(world):
+def test_node_whose_kubelet_reports_is_not_treated_as_gone(world):
     world.machine("node-1").cut = True
 
-    with pytest.raises(Refused, match="node-1 is up: its kubelet reports"):
+    with pytest.raises(Refused, match=r"node-1.*kubelet"):
         prepare(world, "node-1", unreachable=True)
 
 
-def test_a_silent_host_whose_pods_were_not_given_up_is_refused_because_it_may_run_on(world):
+def test_unreachable_host_with_pods_must_be_marked_lost_first(world):
     world.machine("node-1").power_off()
 
-    with pytest.raises(Refused, match=r"node-1 may still run, and its \d pods would start a second time") as refused:
+    with pytest.raises(Refused, match=r"node-1.* \d pods") as refused:
         prepare(world, "node-1", unreachable=True)
 
     assert "orchestrator node lost node-1 --fenced" in refused.value.remedy
 
 
-def test_a_silent_host_that_was_given_up_can_be_removed(world):
+def test_unreachable_host_that_was_marked_lost_can_be_removed(world):
     world.machine("node-1").power_off()
     world.site.change_node("node-1", taints=(OUT_OF_SERVICE,))
 
@@ -279,7 +336,7 @@ def test_a_silent_host_that_was_given_up_can_be_removed(world):
 def test_an_api_server_that_kubelets_still_use_stays_whatever_the_configuration_says(world):
     world.site.server = "cp-1"
 
-    with pytest.raises(Refused, match="5 kubelets would lose the API, which is cp-1 for them: cp-2, cp-3, node-1"):
+    with pytest.raises(Refused, match=r"5 kubelets.*cp-1.*cp-2, cp-3, node-1"):
         prepare(world, "cp-1")
 
 

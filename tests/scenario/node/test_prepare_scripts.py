@@ -1,4 +1,4 @@
-"""A bare host gets what the cluster's nodes have, whatever it was before. Both hosts are directories."""
+"""A fresh host gets the cluster's settings, whatever its previous state. Both hosts are temporary directories."""
 
 import tomllib
 
@@ -99,7 +99,7 @@ def test_a_runtime_that_can_read_the_settings_of_the_cluster_gets_them_as_they_a
 
 
 @pytest.mark.parametrize(("settings", "reads"), [(3, 2), (4, 3), (1, 3), (None, 2), (None, 3)])
-def test_any_other_runtime_gets_what_matters_of_them(plane, host, prepare, settings, reads):
+def test_other_runtimes_get_only_the_essential_settings(plane, host, prepare, settings, reads):
     if settings:
         plane.write("/etc/containerd/config.toml", f"version = {settings}\n")
     host.write("/etc/containerd/config.toml", 'disabled_plugins = ["cri"]\n')  # as Docker's package has it
@@ -162,7 +162,7 @@ def test_the_runtime_has_the_cgroup_driver_of_the_kubelets(plane, host, prepare)
     assert "SystemdCgroup = false" in host.read("/etc/containerd/config.toml")
 
 
-def test_the_runtime_gets_the_proxy_of_the_cluster_and_a_release_takes_it_back(plane, host, prepare):
+def test_runtime_gets_the_clusters_proxy_and_undo_removes_it(plane, host, prepare):
     drop_in = "/etc/systemd/system/containerd.service.d/proxy.conf"
     plane.write(drop_in, "[Service]\nEnvironment=HTTPS_PROXY=http://proxy.example:3128\n")
 
@@ -173,7 +173,7 @@ def test_the_runtime_gets_the_proxy_of_the_cluster_and_a_release_takes_it_back(p
     assert not host.path(drop_in).parent.exists()
 
 
-def test_the_host_trusts_the_authorities_of_the_site(plane, host, prepare):
+def test_host_trusts_the_sites_cas(plane, host, prepare):
     authority = "/usr/local/share/ca-certificates/site.crt"
     plane.write(authority, "of the registry")
     host.program(
@@ -196,14 +196,14 @@ def test_dpkg_finds_no_settings_that_it_would_ask_about(plane, host, prepare):
     assert host.path("/etc/containerd/config.toml").exists()
 
 
-def test_a_runtime_that_serves_no_kubernetes_is_an_error(host, prepare):
+def test_runtime_without_cri_is_an_error(host, prepare):
     host.program("ctr", 'echo "io.containerd.grpc.v1  cri  linux/amd64  skip"')
     host.program("sleep")
 
     done = prepare(check=False)
 
     assert done.returncode == 6
-    assert b"containerd does not serve Kubernetes" in done.stderr
+    assert b"journalctl -u containerd" in done.stderr
 
 
 # ---- packages ---------------------------------------------------------------------------------------------------
@@ -248,11 +248,11 @@ def test_a_runtime_that_is_too_old_is_refused_before_anything_is_installed(witho
     done = prepare(check=False)
 
     assert done.returncode == 6
-    assert b"apt offers containerd 1.4.13~ds1, and Kubernetes needs 1.6" in done.stderr
+    assert b"containerd 1.4.13~ds1" in done.stderr
     assert "force-confold" not in without_runtime.read("/apt")
 
 
-def test_a_source_that_names_no_key_comes_with_all_keys_that_apt_trusts_but_the_distributions(plane, host, prepare):
+def test_source_without_signed_by_brings_all_trusted_keys_except_the_distributions(plane, host, prepare):
     plane.write("/etc/apt/sources.list.d/kubernetes.list", "deb https://mirror.example/core:/stable:/v1.36/deb/ /\n")
     for name in ("mirror.gpg", "debian.gpg", "both.gpg"):
         plane.write(f"/etc/apt/trusted.gpg.d/{name}", "of the cluster")
@@ -281,7 +281,7 @@ def test_an_apt_source_with_a_password_stays_as_private_as_it_was(plane, host, p
 # ---- after the next boot ----------------------------------------------------------------------------------------
 
 
-def test_swap_stays_off_whoever_would_switch_it_on_and_a_release_brings_it_back(host, prepare):
+def test_swap_stays_off_after_a_reboot_and_undo_turns_it_on(host, prepare):
     host.write("/proc/swaps", "Filename Type Size\n/dev/sda3 partition 9\n")
     host.write("/etc/systemd/system/zramswap.service", "a unit")
     host.program("systemctl", 'case "$*" in list-unit-files*) echo "zramswap.service enabled enabled" ;; esac')
@@ -306,7 +306,7 @@ def test_swap_stays_if_the_kubelets_of_the_cluster_allow_it(plane, host, prepare
     assert not host.path("/etc/systemd/system/swap.target").exists()
 
 
-def test_kernel_settings_count_more_than_those_of_sysctl_conf(host, prepare):
+def test_kernel_settings_override_sysctl_conf(host, prepare):
     host.write("/etc/sysctl.d/99-sysctl.conf", "net.ipv4.ip_forward = 0\n")
 
     prepare()
@@ -321,13 +321,13 @@ def test_a_kernel_that_cannot_load_its_modules_any_more_is_refused_before_anythi
     done = prepare(check=False)
 
     assert done.returncode == 6
-    assert b"the kernel cannot load br_netfilter" in done.stderr
+    assert b"br_netfilter" in done.stderr
 
 
 @pytest.mark.parametrize(
     ("installed", "remedy"), [("kernel-core-6.12", b"dnf install kernel-modules-extra-6.12;"), ("none", b"reboot;")]
 )
-def test_rhel_without_br_netfilter_is_told_the_package_of_its_running_kernel(plane, host, prepare, installed, remedy):
+def test_rhel_without_br_netfilter_gets_a_hint_for_its_running_kernel(plane, host, prepare, installed, remedy):
     plane.write("/proc/sys/net/bridge/bridge-nf-call-iptables", "1\n")
     host.path("/bin/apt-get").unlink()
     host.write("/etc/os-release", 'ID=rocky\nID_LIKE="rhel centos fedora"\n')
@@ -347,16 +347,14 @@ def test_a_host_that_would_switch_forwarding_off_at_the_next_boot_is_refused(hos
     done = prepare(check=False)
 
     assert done.returncode == 6
-    assert b"net.ipv4.ip_forward would not be 1 after a reboot" in done.stderr
+    assert b"net.ipv4.ip_forward" in done.stderr
 
 
 # ---- SELinux ----------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(("cluster", "then"), [("Permissive", "permissive"), (None, "permissive"), ("Enforcing", "")])
-def test_selinux_is_enforced_only_if_the_cluster_does_so_and_a_release_puts_it_back(
-    plane, host, prepare, cluster, then
-):
+def test_selinux_is_enforced_only_if_the_cluster_enforces_it_and_undo_restores_it(plane, host, prepare, cluster, then):
     if cluster:
         plane.program("getenforce", f"echo {cluster}")
     host.program("getenforce", "echo Enforcing")

@@ -1,4 +1,4 @@
-"""What the script that resets a host removes, on a host that is a directory: all of this cluster, nothing of others."""
+"""What the reset script removes, in a temporary root: everything of this cluster, and nothing else."""
 
 import base64
 import os
@@ -62,7 +62,7 @@ def host(tmp_path):
     return Host(tmp_path)
 
 
-def test_rules_of_kube_proxy_and_the_network_configuration_go_and_other_rules_stay(host):
+def test_kube_proxy_rules_and_cni_configuration_are_removed_and_other_rules_stay(host):
     done = host.reset()
 
     assert done.returncode == 0, done.stderr
@@ -72,7 +72,7 @@ def test_rules_of_kube_proxy_and_the_network_configuration_go_and_other_rules_st
     assert (host.root / "nft").read_text().splitlines() == ["delete table ip kube-proxy", "delete table ip6 kube-proxy"]
 
 
-def test_the_bridge_of_pods_goes_and_bridges_of_the_host_stay(host):
+def test_pod_bridge_is_removed_and_host_bridges_stay(host):
     for name in ("cni0", "br0"):
         host.write(f"sys/class/net/{name}/address", "")
     host.write("var/lib/cni/networks/cbr0/10.244.1.2", "")
@@ -83,7 +83,7 @@ def test_the_bridge_of_pods_goes_and_bridges_of_the_host_stay(host):
     assert not (host.root / "var/lib/cni").exists()
 
 
-def test_a_kubeconfig_goes_only_if_it_is_of_this_cluster_alone(host):
+def test_kubeconfig_is_removed_only_if_it_has_no_other_cluster(host):
     host.kubeconfig("root", "this cluster")
     host.kubeconfig("home/ann", "this cluster", "another one")
 
@@ -100,7 +100,7 @@ def test_a_kubeconfig_goes_only_if_it_is_of_this_cluster_alone(host):
         ("instance-config.yaml", 'containerRuntimeEndpoint: "unix:///run/x.sock"\n'),
     ],
 )
-def test_kubeadm_is_told_the_runtime_that_the_kubelet_uses(host, file, text):
+def test_kubeadm_gets_the_kubelets_cri_socket(host, file, text):
     host.write(f"var/lib/kubelet/{file}", text)
 
     host.reset()
@@ -108,7 +108,7 @@ def test_kubeadm_is_told_the_runtime_that_the_kubelet_uses(host, file, text):
     assert (host.root / "kubeadm").read_text() == "reset --force --cleanup-tmp-dir --cri-socket=unix:///run/x.sock\n"
 
 
-def test_when_kubeadm_fails_the_script_ends_with_its_exit_code(host):
+def test_script_exits_with_kubeadms_exit_code(host):
     host.write("rc", "3")
 
     assert host.reset().returncode == 3

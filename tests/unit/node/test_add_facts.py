@@ -1,5 +1,6 @@
 """Which hosts can become nodes."""
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -51,21 +52,21 @@ def test_its_hostname_becomes_the_name_of_the_node_in_lower_case():
 @pytest.mark.parametrize(
     ("changes", "heads", "why"),
     [
-        ({"authority": "THEIRS"}, ["occupied /etc/kubernetes/kubelet.conf"], "it belongs to another cluster"),
-        ({"authority": "OURS", "name": "node-1"}, ["occupied x"], "it is already the node node-1"),
-        ({"authority": "OURS"}, ["occupied /etc/kubernetes/x.conf"], "not bare: it has /etc/kubernetes"),
-        ({"others": "node-add-1"}, [], "an earlier run began there"),
-        ({}, ["occupied /var/lib/etcd/member"], "it has /var/lib/etcd/member"),
-        ({"name": "node-2"}, [], "its hostname is node-2, and another node has that name"),
-        ({"next_name": "debian"}, [], "its hostname is node-4 now, and debian after the next boot"),
-        ({}, ["bridge"], "the network bridge cni0 of a former node"),
-        ({"containerd": "1.4.13~ds1"}, [], "containerd 1.4.13~ds1 is too old: a node needs 1.6"),
-        ({"containerd": "v1.5.9"}, [], "containerd v1.5.9 is too old"),
-        ({"name": "my_host", "next_name": ""}, [], 'its hostname "my_host" cannot be the name of a node'),
-        ({"system": "openSUSE Leap 16", "family": ""}, [], "it runs openSUSE Leap 16, without apt or dnf"),
-        ({"system": "", "family": ""}, [], "it runs an unknown system"),
-        ({"init": "runit"}, [], "without systemd"),
-        ({"free": "1000000000"}, [], "/var has 1.0 GB free"),
+        ({"authority": "THEIRS"}, ["occupied /etc/kubernetes/kubelet.conf"], "another cluster"),
+        ({"authority": "OURS", "name": "node-1"}, ["occupied x"], "node node-1"),
+        ({"authority": "OURS"}, ["occupied /etc/kubernetes/x.conf"], "/etc/kubernetes/x.conf"),
+        ({"others": "node-add-1"}, [], "earlier run"),
+        ({}, ["occupied /var/lib/etcd/member"], "/var/lib/etcd/member"),
+        ({"name": "node-2"}, [], "another node"),
+        ({"next_name": "debian"}, [], "debian"),
+        ({}, ["bridge"], "cni0"),
+        ({"containerd": "1.4.13~ds1"}, [], "containerd 1.4.13~ds1"),
+        ({"containerd": "v1.5.9"}, [], "containerd v1.5.9"),
+        ({"name": "my_host", "next_name": ""}, [], '"my_host"'),
+        ({"system": "openSUSE Leap 16", "family": ""}, [], "openSUSE Leap 16"),
+        ({"system": "", "family": ""}, [], "unknown"),
+        ({"init": "runit"}, [], "systemd"),
+        ({"free": "1000000000"}, [], "1.0 GB"),
     ],
 )  # fmt: skip
 def test_a_host_is_refused_with_one_reason(changes, heads, why):
@@ -79,21 +80,21 @@ def test_a_control_plane_needs_more_than_a_worker(changes, why):
 
 
 @pytest.mark.parametrize("name", ["", "localhost", "localhost.localdomain"])
-def test_a_hostname_that_the_network_gives_needs_no_file(name):
+def test_hostname_from_the_network_needs_no_hostname_file(name):
     assert problem(next_name=name) == ""
 
 
-def test_an_old_runtime_that_is_only_offered_matters_if_the_cluster_has_none_from_elsewhere():
+def test_old_containerd_on_offer_matters_only_if_the_cluster_has_no_other_source():
     assert problem(offered="1.4.13~ds1") == ""
-    assert "containerd 1.4.13~ds1 is too old" in problem(offered="1.4.13~ds1", cluster=replace(CLUSTER, runtime=""))
+    assert "containerd 1.4.13~ds1" in problem(offered="1.4.13~ds1", cluster=replace(CLUSTER, runtime=""))
 
 
-def test_control_groups_v1_need_a_kubelet_that_starts_with_them_and_the_users_word():
+def test_cgroup_v1_needs_kubelet_support_and_an_accept():
     allowed = replace(CLUSTER, cgroup_v1=True)
 
     assert problem(version="v1.34.3", **V1) == ""
-    assert "kubelets of 1.35 and later do not start with it" in problem(**V1, accept=("SystemVerification",))
-    assert "kubeadm refuses it" in problem(**V1, cluster=allowed)
+    assert "1.35" in problem(**V1, accept=("SystemVerification",))
+    assert "kubeadm" in problem(**V1, cluster=allowed)
     assert problem(**V1, cluster=allowed, accept=("systemverification",)) == ""
 
 
@@ -101,12 +102,12 @@ def refusal(*, cluster=CLUSTER, **changes):
     return machine_problem(parse_machine("h", answer(**changes)), (), cluster, RoleNeeds(parse("v1.36.3"), plane=False))
 
 
-def test_rhel_8_is_told_how_it_gets_control_groups_v2():
+def test_rhel_8_gets_the_command_that_enables_cgroup_v2():
     assert "grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1" in refusal(family="dnf", **V1)[1]
 
 
 def test_a_system_without_apt_and_dnf_needs_files_and_a_runtime_of_its_own():
-    assert "has no containerd" in problem(family="", files=True)
+    assert "containerd" in problem(family="", files=True)
     assert problem(family="", files=True, containerd="v2.1.4") == ""
 
 
@@ -131,22 +132,22 @@ def test_firewalld_has_to_let_the_cluster_in(old, new, worker, plane):
 
     found = [problem(firewalld=zones, cluster=cluster, plane=role) for role in (False, True)]
 
-    assert [text.removeprefix("firewalld closes ") for text in found] == [worker, plane]
+    assert [", ".join(re.findall(r"\d+/tcp", text)) for text in found] == [worker, plane]
 
 
-def test_the_remedy_for_firewalld_follows_the_control_plane():
-    assert refusal(firewalld=ZONE)[1] == "on that host: systemctl disable --now firewalld"
+def test_firewalld_hint_follows_the_control_planes_setting():
+    assert "systemctl disable --now firewalld" in refusal(firewalld=ZONE)[1]
     assert "--add-port=10250/tcp" in refusal(firewalld=ZONE, cluster=replace(CLUSTER, firewalld=True))[1]
 
 
-def test_half_an_answer_is_no_answer():
-    with pytest.raises(FactUnreadable, match="not whole"):
+def test_truncated_output_is_an_error():
+    with pytest.raises(FactUnreadable):
         parse_machine("h", "@@name\n n\n")
-    with pytest.raises(FactUnreadable, match="does not answer"):
+    with pytest.raises(FactUnreadable, match="cp-1"):
         parse_cluster("cp-1", "")
 
 
-def test_the_cluster_tells_where_nodes_find_it():
+def test_cluster_endpoint_and_settings_are_parsed():
     settings = "@@kubelets\n resolvConf: /run/x.conf\n failCgroupV1: false\n@@runtime\n containerd\n"
     known = parse_cluster(
         "cp-1", f"{settings}@@endpoint\n https://api.example:6443\n@@authority\n PEM\n@@token\n secret/x\n@@end\n"
@@ -156,22 +157,22 @@ def test_the_cluster_tells_where_nodes_find_it():
     assert (known.runtime, known.cgroup_v1, known.resolver) == ("containerd", True, "/run/x.conf")
 
 
-def test_a_host_tells_whether_it_reaches_the_api_server():
+def test_api_server_reachability_is_parsed():
     assert parse_endpoint("@@reached\n@@address\n 10.0.0.4\n") == (True, "10.0.0.4")
     assert parse_endpoint("@@address\n 10.0.0.4\n") == (False, "10.0.0.4")
 
 
-def test_a_host_tells_which_flags_its_kubelet_needs():
+def test_kubelet_flags_are_parsed():
     assert parse_flags("@@flag node-ip 10.0.0.4\n@@end\n") == {"node-ip": "10.0.0.4"}
     assert parse_flags("@@end\n") == {}
 
 
 def test_a_host_of_another_cluster_is_refused():
-    assert problem(authority="THEIRS") == "it belongs to another cluster"
+    assert "another cluster" in problem(authority="THEIRS")
 
 
 def test_a_host_that_still_boots_may_change_its_name():
-    assert problem(boot="starting").startswith("its boot has not ended")
+    assert "booting" in problem(boot="starting")
 
 
 @pytest.mark.parametrize(

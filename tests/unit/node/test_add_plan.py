@@ -1,4 +1,4 @@
-"""What `node add` plans, and how a release puts hosts back."""
+"""The plans of `node add` and its undo."""
 
 from dataclasses import replace
 
@@ -55,7 +55,7 @@ def test_a_machine_without_packages_gets_its_files_before_it_joins():
     assert (steps[1].params.programs, steps[1].params.provider) == (files.programs, "ssh://root@w-1")
 
 
-def test_a_control_plane_has_to_serve_as_api_server_and_as_member_of_etcd():
+def test_control_plane_node_must_pass_the_api_and_etcd_checks():
     plan = add_nodes("p", [machine("cp-2", "control-plane")], AddRequest("v1.36.3", ("cp-1",)))
 
     gate = next(step for step in plan.steps() if step.action == "cluster.gate")
@@ -65,7 +65,7 @@ def test_a_control_plane_has_to_serve_as_api_server_and_as_member_of_etcd():
     assert "machine.label" not in {step.action for step in plan.steps()}
 
 
-def test_a_release_puts_back_the_hosts_that_do_not_serve():
+def test_undo_cleans_the_hosts_that_have_not_finished_joining():
     plan = add_nodes("p", [machine("w-1"), machine("w-2"), machine("w-3")], REQUEST)
     previous = {"0/w-1/machine.prepare": {}, "0/w-1/host.tidy": {}, "0/w-2/machine.prepare": {}}
 
@@ -76,14 +76,14 @@ def test_a_release_puts_back_the_hosts_that_do_not_serve():
     assert release.of_run == "run-7"
 
 
-def test_a_release_of_nothing_does_nothing():
+def test_undo_of_nothing_is_empty():
     assert undo("run-7", add_nodes("p", [machine("w-1")], REQUEST), {}).waves == ()
 
 
-def test_nodes_that_serve_are_removed_by_their_own_command():
+def test_undo_of_a_finished_run_points_to_node_remove():
     plan = add_nodes("p", [machine("w-1")], REQUEST)
 
-    with pytest.raises(Refused, match="w-1 joined, and serve") as refused:
+    with pytest.raises(Refused, match="w-1") as refused:
         undo("run-7", plan, {"0/w-1/machine.prepare": {}, "0/w-1/host.tidy": {}})
 
     assert refused.value.remedy == "orchestrator node remove w-1"

@@ -1,24 +1,24 @@
-"""Plans that give up a lost node, and take it back."""
+"""The plans of `node lost` and `node found`."""
 
 from orchestrator.kube.model import Node
-from orchestrator.node.lost.plan import give_up, take_back, undo
+from orchestrator.node.lost.plan import mark_lost, return_to_service, undo
 
 
 def actions(plan):
     return [(step.node, step.action) for step in plan.steps()]
 
 
-def test_a_lost_node_is_taken_out_before_its_pods_are_followed():
-    plan = give_up("n1", fenced=True, applications=("shop/web",), timeout_s=60.0)
+def test_taint_is_set_before_waiting_for_the_pods():
+    plan = mark_lost("n1", fenced=True, applications=("shop/web",), timeout_s=60.0)
 
     assert actions(plan) == [("n1", "lost.out"), ("n1", "lost.follow")]
 
 
-def test_only_a_node_that_the_run_took_out_is_taken_back():
-    plan = give_up("n1", fenced=False, applications=(), timeout_s=None)
+def test_undo_only_removes_a_taint_that_the_run_set():
+    plan = mark_lost("n1", fenced=False, applications=(), timeout_s=None)
     first = next(plan.steps())
 
-    assert actions(undo("r-1", plan, {first.id: {"out": False}})) == actions(take_back("n1"))
+    assert actions(undo("r-1", plan, {first.id: {"out": False}})) == actions(return_to_service("n1"))
     assert actions(undo("r-1", plan, {first.id: {"out": True}})) == []
     assert actions(undo("r-1", plan, {})) == []
 

@@ -10,14 +10,14 @@ MACHINE = scripts.whole("node/add/machine.sh")
 
 
 @pytest.mark.parametrize("installed", [True, False])
-def test_authorities_are_trusted_once_the_package_for_that_is_there(tmp_path, installed):
+def test_cas_are_trusted_once_the_tool_is_installed(tmp_path, installed):
     if installed:
         program = tmp_path / "update-ca-certificates"
         program.write_text('#!/bin/sh\n: > "${0%/*}/trusted"\n')
         program.chmod(0o755)
 
     done = subprocess.run(
-        ["/bin/sh", "-c", f"{MACHINE}trust_authorities", "sh", "plan"], env={"PATH": str(tmp_path)}, check=False
+        ["/bin/sh", "-c", f"{MACHINE}trust_cas", "sh", "plan"], env={"PATH": str(tmp_path)}, check=False
     )
 
     assert done.returncode == 0

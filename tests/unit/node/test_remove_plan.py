@@ -1,4 +1,4 @@
-"""In which order nodes are removed for good, and what a release of that can still do."""
+"""The plan of `node remove`, and what its undo can still do."""
 
 from orchestrator.drain.params import DrainParams
 from orchestrator.engine.plan import PlanBuilder
@@ -62,14 +62,14 @@ def test_several_nodes_are_cordoned_together_and_then_removed_one_after_another(
     assert plan.title == "remove 2 nodes"
 
 
-def test_of_a_host_that_does_not_answer_only_the_member_and_the_node_go():
+def test_unreachable_host_only_has_its_member_and_node_removed():
     plan = remove("p", [RemoveTarget("cp-3", "cp-3", PLANE.peers, PLANE.ids, answers=False)], REQUEST)
 
     assert order(plan.steps()) == ["cp-3 remove.member", "cp-3 remove.node"]
     assert plan.title == "remove cp-3"
 
 
-def test_a_release_returns_each_node_that_the_run_touched_and_knows_what_cannot_be_undone():
+def test_undo_covers_each_touched_node_and_knows_what_cannot_be_undone():
     plan = remove("p", [WORKER, PLANE, RemoveTarget("worker-2")], REQUEST)
     previous = {
         "0/worker-1/node.cordon": found(),
@@ -86,7 +86,7 @@ def test_a_release_returns_each_node_that_the_run_touched_and_knows_what_cannot_
     assert {(params.of_run, params.plan) for params in back.values()} == {("run-7", "p")}
 
 
-def test_a_release_first_ends_the_moves_of_pods_that_the_drain_began():
+def test_undo_first_ends_the_pod_moves_that_the_drain_started():
     previous = {"0/worker-1/node.cordon": found(), "1/worker-1/node.drain": {"moves": 2}}
 
     assert order(undo("run-7", remove("p", [WORKER], REQUEST), previous).steps()) == [
@@ -95,5 +95,5 @@ def test_a_release_first_ends_the_moves_of_pods_that_the_drain_began():
     ]
 
 
-def test_a_run_that_did_not_begin_has_nothing_to_release():
+def test_undo_of_a_run_that_did_not_start_is_empty():
     assert undo("run-7", remove("p", [WORKER], REQUEST), {}).waves == ()

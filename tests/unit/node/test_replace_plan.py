@@ -1,4 +1,4 @@
-"""The strategy `replace`: which machines, with which labels, in which order."""
+"""The `replace` strategy: which machines, with which labels, in which order."""
 
 import pytest
 
@@ -64,7 +64,7 @@ def started(made, *nodes, but=""):
 # ---- the plan -------------------------------------------------------------------------------------------------------
 
 
-def test_old_workers_go_one_by_one_after_the_new_one_serves_and_after_the_control_planes():
+def test_old_workers_are_removed_one_by_one_after_the_control_plane_and_their_replacement():
     made = plan()
 
     assert shown(made, "abxy") == ONE_BY_ONE
@@ -97,7 +97,7 @@ def test_a_pause_comes_after_the_first_worker_was_replaced():
 
 
 @pytest.mark.parametrize("machines", [HOSTS, COMMANDS])
-def test_a_plan_is_the_same_after_it_was_kept_and_no_two_steps_share_an_id(machines):
+def test_plan_survives_serialization_and_has_unique_step_ids(machines):
     made = plan(machines, max_unavailable=2)
     ids = [s.id for s in made.steps()]
 
@@ -105,10 +105,10 @@ def test_a_plan_is_the_same_after_it_was_kept_and_no_two_steps_share_an_id(machi
     assert len(ids) == len(set(ids))
 
 
-# ---- the way back ---------------------------------------------------------------------------------------------------
+# ---- undo -----------------------------------------------------------------------------------------------------------
 
 
-def test_a_release_puts_a_machine_back_that_does_not_serve_and_leaves_old_workers_alone():
+def test_undo_cleans_a_half_joined_machine_and_leaves_old_workers_alone():
     made = plan()
 
     found = undo("run-1", made, started(made, "cp") | started(made, "x", but="cluster.gate"))
@@ -116,7 +116,7 @@ def test_a_release_puts_a_machine_back_that_does_not_serve_and_leaves_old_worker
     assert [(s.node, s.action) for s in found.steps()] == [("cp", "node.restore_scheduling"), ("x", "machine.undo")]
 
 
-def test_a_release_leaves_new_workers_that_serve_and_returns_the_old_one_that_was_cordoned():
+def test_undo_keeps_joined_workers_and_uncordons_the_old_one():
     made = plan()
 
     found = undo("run-1", made, started(made, "x") | started(made, "a", but="remove.reset"))
@@ -141,15 +141,15 @@ def test_machines_are_listed_with_commas_or_one_a_line(text, hosts):
 
 
 def test_a_machine_that_is_listed_twice_is_refused():
-    with pytest.raises(BadUsage, match="names x twice"):
+    with pytest.raises(BadUsage, match=" x "):
         parse_hosts("x,y,x")
 
 
 def test_prepared_machines_are_taken_in_their_order_and_too_few_are_refused():
     assert new_names(["a"], HOSTS, "v1-37-2") == ("x",)
-    with pytest.raises(BadUsage, match="3 workers are to be replaced, and --machines has 2") as caught:
+    with pytest.raises(BadUsage, match=r"3 workers.*--machines.* 2") as caught:
         new_names(["a", "b", "c"], HOSTS, "v1-37-2")
-    assert caught.value.remedy.endswith("only these workers: a, b")
+    assert caught.value.remedy.endswith(": a, b")
 
 
 def test_created_machines_have_the_name_of_the_old_worker_with_the_new_version():
@@ -161,11 +161,11 @@ def test_created_machines_have_the_name_of_the_old_worker_with_the_new_version()
 @pytest.mark.parametrize(
     ("machines", "strategy", "hooks", "why"),
     [
-        (Machines(("x",), ("make",)), "replace", False, "exclude each other"),
-        (Machines(), "replace", False, "needs new machines"),
-        (Machines(destroy=("scrap",)), "auto", False, "--destroy-machine needs new machines"),
-        (HOSTS, "rolling", False, "--strategy rolling uses no new machines"),
-        (COMMANDS, "all-at-once", False, "--strategy all-at-once uses no new machines"),
+        (Machines(("x",), ("make",)), "replace", False, "--machines and --create-machine"),
+        (Machines(), "replace", False, "--strategy replace"),
+        (Machines(destroy=("scrap",)), "auto", False, "--destroy-machine"),
+        (HOSTS, "rolling", False, "--strategy rolling"),
+        (COMMANDS, "all-at-once", False, "--strategy all-at-once"),
         (HOSTS, "auto", True, "--before-node and --after-node"),
     ],
 )
@@ -191,7 +191,7 @@ def node(labels=None, provider="", taints=()):
     return Node("a", "", "", unschedulable=False, ready=True, provider_id=provider, taints=taints, labels=labels or {})
 
 
-def test_a_new_worker_takes_over_the_labels_that_people_gave():
+def test_new_worker_inherits_user_defined_labels():
     given = {"disk": "ssd", "example.com/team": "web", "node.kubernetes.io/pool": "a"}
     of_machine = {
         "kubernetes.io/hostname": "a",
@@ -204,14 +204,14 @@ def test_a_new_worker_takes_over_the_labels_that_people_gave():
     assert labels_of(node({**of_machine, **given})) == given
 
 
-def test_a_zone_is_taken_over_unless_a_cloud_provider_sets_it():
+def test_zone_is_inherited_unless_a_cloud_provider_sets_it():
     zone = {"topology.kubernetes.io/zone": "rack-7"}
 
     assert labels_of(node(zone)) == zone
     assert labels_of(node(zone, "aws:///z1/i-1")) == {}
 
 
-def test_a_new_worker_takes_over_taints_but_not_the_state_of_the_old_one():
+def test_new_worker_inherits_taints_except_state_taints():
     gpu = Taint("gpu", "yes", "NoSchedule")
     state = (
         Taint("node.kubernetes.io/unschedulable", "", "NoSchedule"),

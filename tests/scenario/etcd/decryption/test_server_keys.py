@@ -17,7 +17,7 @@ FILE = configuration(provider("aescbc", k1=OLD))
 FLAG = "--encryption-provider-config"
 
 
-class View:
+class Reader:
     def __init__(self, host):
         self.host = host
 
@@ -69,7 +69,7 @@ def test_static_pod_has_the_file_that_its_manifest_mounts(host, flags, directory
     file = host.write("/srv/keys/enc.yaml", FILE)
     host.write(f"/etc/kubernetes/{directory}/kube-apiserver.yaml", manifest(host, *flags))
 
-    servers = check.require_keys(View(host), STORED, ["cp-1"], what="the snapshot")
+    servers = check.require_keys(Reader(host), STORED, ["cp-1"], what="the snapshot")
 
     assert servers["cp-1"].path == str(file)
 
@@ -88,7 +88,7 @@ def test_stopped_service_has_the_file_of_its_unit(host):
     )
 
     with pytest.raises(Refused) as caught:
-        check.require_keys(View(host), STORED, ["cp-1"], what="the snapshot")
+        check.require_keys(Reader(host), STORED, ["cp-1"], what="the snapshot")
 
     assert all(word in caught.value.remedy for word in ("cp-1", '"k1"', str(file)))
 
@@ -97,7 +97,7 @@ def test_missing_file_is_refused(host):
     host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", manifest(host, f"{FLAG}=/keys/enc.yaml"))
 
     with pytest.raises(Refused, match=r"srv/keys/enc\.yaml"):
-        check.require_keys(View(host), (), ["cp-1"], what="the snapshot")
+        check.require_keys(Reader(host), (), ["cp-1"], what="the snapshot")
 
 
 def test_given_manifest_counts_instead_of_the_present_one(host):
@@ -105,8 +105,8 @@ def test_given_manifest_counts_instead_of_the_present_one(host):
     host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", manifest(host, f"{FLAG}=/keys/enc.yaml"))
 
     with pytest.raises(Refused, match=FLAG):
-        check.require_keys(View(host), STORED, ["cp-1"], what="the data", manifests={"cp-1": manifest(host)})
+        check.require_keys(Reader(host), STORED, ["cp-1"], what="the data", manifests={"cp-1": manifest(host)})
 
 
 def test_host_without_an_api_server_is_left_out(host):
-    assert check.read_server_keys(View(host), STORED, ["etcd-1"]) == {}
+    assert check.read_server_keys(Reader(host), STORED, ["etcd-1"]) == {}

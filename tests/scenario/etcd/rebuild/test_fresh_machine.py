@@ -1,4 +1,4 @@
-"""What tells that a machine is in use already, before a control plane is rebuilt on it."""
+"""How a machine that is in use is detected, before a control plane node is rebuilt on it."""
 
 import subprocess
 
@@ -20,7 +20,7 @@ HEAD = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrn
         ("tcp", "   0: 0100007F:C350 0100007F:094B 01 00000000:00000000", ""),  # a client of an etcd elsewhere
     ],
 )  # fmt: skip
-def test_a_port_that_a_control_plane_needs_is_free_on_a_fresh_machine(tmp_path, table, line, said):
+def test_listening_control_plane_port_marks_the_machine_as_in_use(tmp_path, table, line, said):
     (tmp_path / "net").mkdir()
     (tmp_path / "net" / table).write_text(f"{HEAD}{line}\n")
     script = scripts.whole("etcd/rebuild/occupied.sh")

@@ -1,7 +1,8 @@
-"""Rebuilds in memory: what is looked at before one begins, what is refused, and what each step does on its machine."""
+"""Rebuilds in memory: the checks, the refusals, and what each step does on its machine."""
 
 import hashlib
 import io
+import re
 import tarfile
 from dataclasses import dataclass, replace
 from types import SimpleNamespace
@@ -107,21 +108,20 @@ def desk(tmp_path, monkeypatch):
     return Desk(tmp_path)
 
 
-# ---- before it begins -------------------------------------------------------------------------------------------
+# ---- preparation ------------------------------------------------------------------------------------------------
 
 
-def test_a_rebuild_is_planned_on_machines_that_are_reached_by_what_the_set_tells(desk):
+def test_rebuild_reaches_machines_at_the_addresses_in_the_snapshot(desk):
     found = desk.prepare()
 
     assert found.plan.nodes() == ALL
     assert [(n.name, n.internal_ip, n.provider_id) for n in desk.world.known] == [
         (f"cp-{n}", f"198.18.0.{10 + n}", f"kind://docker/x/cp-{n}") for n in (1, 2, 3)
     ]
-    assert "everything written since is lost" in found.warnings[0]
     assert all(machine.ran == [] for machine in desk.world.machines.values())
 
 
-def test_what_is_here_meanwhile_is_as_it_was_stored_and_goes_when_it_is_not_begun(desk):
+def test_staged_files_stay_encrypted_and_are_deleted_if_the_run_does_not_start(desk):
     found = desk.prepare()
 
     assert desk.staged == [f"{found.name}.db.zst.age", f"{found.name}.recovery.tar.zst.age"]
@@ -132,7 +132,7 @@ def test_what_is_here_meanwhile_is_as_it_was_stored_and_goes_when_it_is_not_begu
 def test_rebuild_is_refused_if_neither_the_set_nor_a_machine_has_a_restore_tool(desk):
     desk.store(found={path: text for path, text in texts().items() if path != "tools/etcdutl"})
 
-    with pytest.raises(Refused, match=r"has no etcdutl for registry\.k8s\.io/etcd:3\.6\.8-0"):
+    with pytest.raises(Refused, match=r"etcdutl.*registry\.k8s\.io/etcd:3\.6\.8-0"):
         desk.prepare()
 
 
@@ -140,18 +140,19 @@ def test_rebuild_is_refused_if_neither_the_set_nor_a_machine_has_a_restore_tool(
 def test_rebuild_is_refused_if_the_set_cannot_decrypt_the_snapshot(desk, value):
     desk.store(objects=[(SECRET, value)])
 
-    with pytest.raises(Refused, match=r'aescbc key "k[01]"'):
+    with pytest.raises(Refused, match=r'aescbc key "k[01]"') as refusal:
         desk.prepare()
 
-    assert desk.staged == []
-    assert desk.prepare(accept=["undecryptable-data"]).plan.nodes() == ALL
+    assert (desk.staged, refusal.value.with_flags) == ([], ("--accept UndecryptableData",))
+    for name in ("UndecryptableData", "undecryptable-data"):
+        assert desk.prepare(accept=[name]).plan.nodes() == ALL
 
 
 def test_rebuild_with_the_right_key_has_no_further_warning(desk):
     without_secrets = desk.prepare().warnings
     desk.store(objects=[(SECRET, encrypted("aescbc", "k1"))])
 
-    assert desk.prepare().warnings[1:] == without_secrets[1:]
+    assert desk.prepare().warnings == without_secrets
 
 
 def test_rebuild_warns_of_the_kms_plugin_that_it_needs(desk):
@@ -167,13 +168,19 @@ def test_rebuild_warns_of_a_set_from_before_a_ca_replacement(desk):
     assert "CA replacement" in desk.prepare().warnings[-1]
 
 
-def test_control_planes_that_are_not_named_are_told(desk):
+def test_control_plane_nodes_that_are_not_rebuilt_get_a_warning(desk):
     found = desk.prepare(onto=["cp-1"])
 
-    assert [w.split()[0] for w in found.warnings if "is not rebuilt" in w] == ["cp-2", "cp-3"]
+    assert [w.split()[0] for w in found.warnings if "kubectl delete node" in w] == ["cp-2", "cp-3"]
 
 
-def test_files_are_taken_as_they_are_and_where_they_are(desk):
+def test_confirmation_of_a_rebuild(desk, screen):
+    desk.store(at=desk.app.clock.wall() - 3 * 3600)
+
+    assert desk.prepare().summary_for("prod") == screen
+
+
+def test_local_files_are_used_in_place(desk):
     file, kept = desk.stored / f"{NAME}.db.zst.age", desk.stored / f"{NAME}.recovery.tar.zst.age"
     beside = desk.prepare(str(file))
     named = desk.prepare(str(file), set=kept)
@@ -184,11 +191,11 @@ def test_files_are_taken_as_they_are_and_where_they_are(desk):
         bring = next(found.plan.steps()).params
         assert (bring.snapshot, bring.set) == (str(file), str(kept))
     assert desk.staged == []
-    assert any("has no record beside it" in w for w in alone.warnings)
+    assert any("no record" in w for w in alone.warnings)
     assert next(alone.plan.steps()).params.cluster_name == "prod"  # of kubeadm's configuration
 
 
-def test_a_plain_snapshot_needs_no_key_whatever_json_another_tool_put_beside_it(desk):
+def test_plain_snapshot_needs_no_key_and_ignores_json_from_other_tools(desk):
     plain = desk.stored / "x.db"
     plain.write_bytes(snapshot())
     plain.with_suffix(".json").write_text('{"hash":1543879286,"revision":4102}')
@@ -204,65 +211,66 @@ def refused(desk, kind, said, *words, **more):
     assert desk.staged == []
 
 
-def test_a_cluster_that_lives_is_not_rebuilt(desk):
+def test_running_cluster_is_not_rebuilt(desk):
     desk.world.nodes_there = ()
-    refused(desk, Refused, "the API answers, with 0 nodes: the cluster is not gone")
+    refused(desk, Refused, "0 nodes.*--onto")
 
     desk.world.nodes_there = ApiForbidden("you may not", remedy="ask")
-    refused(desk, Refused, "an API server answers")
+    refused(desk, Refused, "you may not.*--onto")
 
 
-def test_what_cannot_be_meant_is_refused(desk):
+def test_invalid_arguments_are_refused(desk):
     refused(desk, BadUsage, "no such file: /nowhere", "/nowhere")
     refused(desk, BadUsage, "no such file", set=desk.root / "nothing")
-    refused(desk, BadUsage, 'invalid --onto "node-1": no etcd member in the snapshot', onto=["node-1"])
+    refused(desk, BadUsage, '--onto "node-1"', onto=["node-1"])
+    refused(desk, BadUsage, "OtherCluster", accept=["OtherCluster"])
 
 
 def test_a_snapshot_without_a_set_needs_one(desk):
     desk.store(recovery=None)
-    refused(desk, BadUsage, "there is no recovery set beside")
+    refused(desk, BadUsage, "recovery set")
 
     desk.store()
     (desk.stored / f"{NAME}.recovery.tar.zst.age").unlink()
-    refused(desk, SnapshotInvalid, "recovery.tar.zst.age is missing", NAME)
+    refused(desk, SnapshotInvalid, "recovery.tar.zst.age", NAME)
     refused(desk, BadUsage, "no such file", str(desk.stored / f"{NAME}.db.zst.age"))
 
 
 def test_a_snapshot_of_an_etcd_that_is_a_service_is_refused(desk):
     desk.store(hosts=(records.RecordedHost("etcd-1", "198.18.0.21"),))
 
-    refused(desk, Refused, "--onto rebuilds only kubeadm's etcd")
+    refused(desk, Refused, "--onto.*service")
 
 
-def test_what_is_not_as_recorded_is_refused(desk):
+def test_file_that_differs_from_its_record_is_refused(desk):
     desk.store(sha256="0" * 64)
-    refused(desk, SnapshotInvalid, "differs from its record")
+    refused(desk, SnapshotInvalid, "record")
 
     desk.store()
     other = msgspec.structs.replace(desk.record.recovery, sha256="0" * 64)
     (desk.stored / f"{NAME}.json").write_bytes(records.encode(msgspec.structs.replace(desk.record, recovery=other)))
-    refused(desk, SnapshotInvalid, "was recorded")
+    refused(desk, SnapshotInvalid, "recovery.tar.zst.age")
 
 
 def test_a_set_of_another_cluster_is_refused(desk):
     desk.store(authority="1" * 64)
 
-    refused(desk, Refused, "snapshot and recovery set are of two clusters")
+    refused(desk, Refused, "CA.*1111")
 
 
-def test_a_set_that_cannot_be_made_anothers_says_so_before_anything(desk):
+def test_set_that_cannot_be_adapted_to_other_nodes_is_refused_first(desk):
     found = texts()
     found["/var/lib/kubelet/kubeadm-flags.env"] = '"--node-ip=198.18.0.11,fd00::1"'
     desk.store(found=found)
 
-    refused(desk, Refused, "gives its node two addresses")
+    refused(desk, Refused, "address")
 
 
-def test_all_that_forbids_it_is_told_at_once(desk):
+def test_problems_of_all_machines_are_reported_together(desk):
     desk.world.machines["cp-1"].heads = ["occupied /etc/kubernetes/kubelet.conf"]
     desk.world.machines["cp-3"].changes = {"kubeadm": "v1.37.2"}
 
-    refused(desk, Refused, r"cp-1: it has /etc/kubernetes/kubelet.conf: it is not fresh\ncp-3: kubeadm is v1.37.2")
+    refused(desk, Refused, r"cp-1: .*/etc/kubernetes/kubelet.conf\ncp-3: kubeadm .*v1.37.2")
 
 
 # ---- on a machine -----------------------------------------------------------------------------------------------
@@ -303,7 +311,7 @@ class Work:
         return self.decide(action, node)
 
 
-def test_a_machine_is_made_ready_step_by_step(desk):
+def test_machine_is_prepared_step_by_step(desk):
     work, there = Work(desk), desk.world.machines["cp-2"]
     for action in ("rebuild.bring", "rebuild.place", "rebuild.data", "rebuild.kubelet", "rebuild.finish"):
         assert isinstance(work.decide(action), Needed)
@@ -311,7 +319,7 @@ def test_a_machine_is_made_ready_step_by_step(desk):
     assert [ran[0] for ran in there.ran] == ["own", "placed", "member", "kubelet", "ended"]
 
 
-def test_it_gets_the_snapshot_and_its_own_part_of_the_set_for_root_only(desk):
+def test_machine_gets_the_snapshot_and_its_part_of_the_set_readable_only_by_root(desk):
     work, there = Work(desk), desk.world.machines["cp-2"]
     work.apply("rebuild.bring")
 
@@ -324,7 +332,7 @@ def test_it_gets_the_snapshot_and_its_own_part_of_the_set_for_root_only(desk):
     assert all(path.suffix == ".age" for path in (desk.root / "orchestrator").rglob("*.*") if path.is_file())
 
 
-def test_what_was_brought_is_not_brought_again(desk):
+def test_uploaded_files_are_not_uploaded_again(desk):
     work, there = Work(desk), desk.world.machines["cp-2"]
     work.apply("rebuild.bring")
     there.files.clear()
@@ -335,7 +343,7 @@ def test_what_was_brought_is_not_brought_again(desk):
     assert [path.rpartition("/")[2] for path in there.files] == ["snapshot.db"]
 
 
-def test_a_plain_snapshot_goes_from_where_it_is(desk):
+def test_plain_snapshot_is_uploaded_from_its_own_path(desk):
     plain = desk.root / "x.db"
     plain.write_bytes(snapshot())
     work = Work(desk)
@@ -344,14 +352,14 @@ def test_a_plain_snapshot_goes_from_where_it_is(desk):
     assert isinstance(work.apply("rebuild.bring"), Done)
 
 
-def test_a_machine_that_is_in_use_by_then_is_left_alone(desk):
+def test_machine_that_came_into_use_after_planning_is_left_alone(desk):
     work = Work(desk)
     desk.world.machines["cp-2"].heads = ["occupied /var/lib/etcd/member"]
 
     assert isinstance(work.decide("rebuild.bring"), Blocked)
 
 
-def test_what_is_not_here_any_more_cannot_be_brought(desk):
+def test_missing_staged_file_fails_the_upload(desk):
     work = Work(desk)
     clear(work.step("rebuild.bring").params.plan)
 
@@ -363,22 +371,22 @@ def test_a_set_that_cannot_be_opened_leaves_no_open_file(desk):
     work = Work(desk)
     desk.key.write_text(f"{pyrage.x25519.Identity.generate()}\n")
 
-    with pytest.raises(SnapshotInvalid, match="none of the 1 identities"):
+    with pytest.raises(SnapshotInvalid, match="identit"):
         work.apply("rebuild.bring")
 
 
-def test_a_script_that_fails_says_what_it_said_and_the_ways_on(desk):
+def test_failed_script_reports_its_output_and_offers_undo(desk):
     work = Work(desk)
     desk.world.machines["cp-2"].fails = "placed"
     work.apply("rebuild.bring")
 
     with pytest.raises(CommandFailed, match="it does not work") as caught:
         work.apply("rebuild.place")
-    assert "release" in caught.value.remedy
+    assert "undo" in caught.value.remedy
     assert rebuilds.describe_progress(desk.app, work.plan) == tuple(f"{name}: nothing done" for name in ALL)
 
 
-def test_how_far_each_machine_is_is_told(desk):
+def test_progress_of_each_machine_is_described(desk):
     work = Work(desk)
     for action in ("rebuild.bring", "rebuild.place", "rebuild.data", "rebuild.kubelet"):
         work.apply(action)
@@ -389,7 +397,7 @@ def test_how_far_each_machine_is_is_told(desk):
     )
 
 
-def test_it_is_taken_away_again(desk):
+def test_undo_removes_what_was_installed(desk):
     work = Work(desk)
     work.apply("rebuild.bring")
     work.plan = planner.undo("run-1", work.plan, work.previous)
@@ -420,13 +428,13 @@ def waited(desk, *answers):
     return work
 
 
-def test_kubelets_that_are_all_heard_of_need_no_wait(desk):
+def test_no_wait_if_all_kubelets_send_heartbeats(desk):
     work = waited(desk, kubelets(**PLANES, node_1=(9, "True")))
 
-    assert work.decide("rebuild.nodes", "cp-1") == Done("4 kubelets run")
+    assert isinstance(work.decide("rebuild.nodes", "cp-1"), Done)
 
 
-def test_a_worker_that_is_gone_is_told_when_it_had_its_time(desk):
+def test_missing_worker_gets_a_warning_after_the_wait(desk):
     work = waited(desk, kubelets(**PLANES, node_1=(90, "True")))
 
     assert isinstance(work.decide("rebuild.nodes", "cp-1"), Needed)
@@ -439,31 +447,32 @@ def test_a_worker_that_is_gone_is_told_when_it_had_its_time(desk):
     assert desk.app.clock.now() >= WORKERS_S
 
 
-def test_a_worker_that_finds_its_way_back_is_not_told(desk):
+def test_worker_that_reconnects_gets_no_warning(desk):
     away, back = kubelets(**PLANES, node_1=(90, "True")), kubelets(**PLANES, node_1=(2, "True"))
     work = waited(desk, away, away, back)
 
-    assert work.apply("rebuild.nodes", "cp-1") == Done("4 kubelets run")
+    assert isinstance(work.apply("rebuild.nodes", "cp-1"), Done)
     assert work.events == []
 
 
 @pytest.mark.parametrize(
     ("said", "why"),
     [
-        ("", "the API server does not list nodes yet"),
-        (kubelets(**{**PLANES, "cp_2": (90, "True")}), "no heartbeat of cp-2 yet"),  # what is restored reads Ready
-        (kubelets(**{**PLANES, "cp_2": (3, "False")}), "cp-2 is not Ready: no network"),
-        (kubelets(cp_1=(3, "True"), cp_2=(3, "True")), "cp-3 has no node object"),
+        ("", "API server"),
+        (kubelets(**{**PLANES, "cp_2": (90, "True")}), "heartbeat.*cp-2"),  # restored nodes show as Ready
+        (kubelets(**{**PLANES, "cp_2": (3, "False")}), "cp-2.*no network"),
+        (kubelets(cp_1=(3, "True"), cp_2=(3, "True")), "cp-3.*Node"),
     ],
 )
-def test_control_planes_have_to_be_ready_and_heard_of(desk, said, why):
+def test_control_plane_nodes_must_be_ready_and_send_heartbeats(desk, said, why):
     work = waited(desk, said)
 
-    assert work.decide("rebuild.nodes", "cp-1") == Needed(why, again=True)
-    assert work.apply("rebuild.nodes", "cp-1") == Needed(why, again=True)  # nothing to do but to look again
+    for decision in (work.decide("rebuild.nodes", "cp-1"), work.apply("rebuild.nodes", "cp-1")):
+        assert (type(decision), decision.again) == (Needed, True)
+        assert re.search(why, decision.why)
 
 
-def test_a_machine_that_cannot_be_asked_is_named_by_the_error_itself(desk):
+def test_unreachable_machine_is_left_out_of_the_progress(desk):
     work = Work(desk)
     desk.world.machines["cp-1"].changes = {"name": "x"}
     plan = replace(work.plan)

@@ -1,4 +1,4 @@
-"""A lost member of etcd replaced, with the real scripts on a host that is a directory: undisturbed, killed, refused."""
+"""Replacing a lost etcd member, with the real scripts in a temporary directory: undisturbed, killed, and refused."""
 
 from contextlib import suppress
 from types import SimpleNamespace
@@ -8,14 +8,15 @@ from msgspec.structs import replace
 
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.cluster.node_lock import NodeLock
-from orchestrator.engine.plan import Done
+from orchestrator.engine.plan import Blocked, Done
 from orchestrator.errors import BadUsage, CommandFailed, FactUnreadable, HostUnreachable, Refused
 from orchestrator.etcd.preflight.facts import PREREQUISITES
 from orchestrator.etcd.quorum import ask_members
 from orchestrator.etcd.replace_member import command as replacements
 from orchestrator.etcd.replace_member import plan as planner
 from orchestrator.etcd.replace_member import steps as actions
-from orchestrator.etcd.restore import command as restores
+from orchestrator.etcd.replace_member.output import result_text
+from orchestrator.etcd.restore.cleanup import cleanup_plan
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.operations import App
 from tests.fakes.crash import Crash, Death, Life
@@ -41,7 +42,7 @@ def plan():
 
 
 def shortcomings(world):
-    """All that is not as it has to be when a member was replaced; empty when nothing is."""
+    """Return everything that is wrong after a member replacement."""
     site = world.site
     found = [f"{name} does not vote" for name, _, votes in site.listed.values() if not votes]
     found += ["members"] if sorted(name for name, _, _ in site.listed.values()) != ["cp-1", "cp-2", LOST] else []
@@ -57,7 +58,7 @@ def shortcomings(world):
     return found + ([] if len(up) == 4 and site.joined else [f"runs {up}"])
 
 
-def test_the_member_comes_back_under_a_new_id_with_its_manifest_as_it_was_but_for_two_flags(world, plan):
+def test_member_gets_a_new_id_and_only_two_flags_of_its_manifest_change(world, plan):
     world.start(plan)
 
     assert shortcomings(world) == []
@@ -73,7 +74,7 @@ POINTS = [(number, how) for number in range(3, 17) for how in ("before", "after"
 
 @pytest.mark.matrix
 @pytest.mark.parametrize(("number", "how"), sample(POINTS, kind=lambda point: point[0] // 3))
-def test_killed_at_any_effect_it_is_resumed_to_the_same_end(world, plan, number, how):
+def test_run_killed_at_any_point_resumes_to_the_same_result(world, plan, number, how):
     with suppress(Crash):
         world.start(plan, life=Life(Death("effect", number, how)))
     world.resume()
@@ -84,7 +85,7 @@ def test_killed_at_any_effect_it_is_resumed_to_the_same_end(world, plan, number,
 
 
 @pytest.mark.parametrize("said", ["etcdserver: unhealthy cluster", "etcdserver: too many requests"])
-def test_what_etcd_will_do_a_little_later_is_asked_again(world, plan, said):
+def test_temporary_etcd_errors_are_retried(world, plan, said):
     world.site.complaint = said
 
     world.start(plan)
@@ -92,7 +93,7 @@ def test_what_etcd_will_do_a_little_later_is_asked_again(world, plan, said):
     assert shortcomings(world) == []
 
 
-def test_what_etcd_refuses_is_said_with_the_way_on(world, plan):
+def test_permanent_etcd_error_stops_the_run_and_it_can_be_resumed(world, plan):
     world.site.complaint = "etcdserver: permission denied"
 
     with pytest.raises(CommandFailed, match="permission denied"):
@@ -102,19 +103,18 @@ def test_what_etcd_refuses_is_said_with_the_way_on(world, plan):
     assert shortcomings(world) == []
 
 
-def test_another_member_that_fails_meanwhile_forbids_that_one_is_taken_out(world, plan):
+def test_failure_of_another_member_blocks_the_removal(world, plan):
     for number in (4, 5):
         world.site.listed[number] = [f"cp-{number}", f"https://198.18.0.1{number}:2380", True]
         world.site.machines[f"cp-{number}"] = world.site.machines["cp-1"]
 
-    with pytest.raises(Refused, match="member cp-2 does not answer"):
+    with pytest.raises(Refused, match="cp-2"):
         world.start(plan, life=At(("aside",), lambda: world.site.silent.add("cp-2")))
 
     assert 3 in world.site.listed
 
 
-def test_an_answer_that_is_a_second_old_is_not_enough_to_take_a_member_out(world, plan):
-    """As the snapshot's step left it: all were well then."""
+def test_members_are_checked_again_right_before_the_removal(world, plan):
     removing = actions.RemoveMember()
     step = next(s for s in plan.steps() if s.action == "member.remove")
     for name in ("etcd", "kube-apiserver"):
@@ -123,14 +123,14 @@ def test_an_answer_that_is_a_second_old_is_not_enough_to_take_a_member_out(world
     before = removing.probe(writer, step)
     world.site.silent.add("cp-2")
 
-    with pytest.raises(Refused, match="quorum is lost"):
+    with pytest.raises(Refused, match="quorum"):
         removing.apply(writer, step, before, SimpleNamespace(guard=lambda: None))
 
     assert 3 in world.site.listed
 
 
-def test_etcd_that_somebody_starts_on_the_empty_directory_is_stopped_and_its_data_set_aside_too(world, plan):
-    """An old manifest there makes a cluster of one of an empty directory: nothing may join with that."""
+def test_data_of_an_etcd_that_somebody_started_is_also_moved_aside(world, plan):
+    """The old manifest turns an empty directory into a one-member cluster, and that data must not join."""
     with suppress(Crash):
         world.start(plan, life=At(("write",)))
     world.site.write("/var/lib/etcd/member/snap/db", "strange")
@@ -142,7 +142,7 @@ def test_etcd_that_somebody_starts_on_the_empty_directory_is_stopped_and_its_dat
     assert world.site.joined
 
 
-# ---- back ---------------------------------------------------------------------------------------------------------
+# ---- undo ---------------------------------------------------------------------------------------------------------
 
 
 def found_again(world):
@@ -153,7 +153,7 @@ def found_again(world):
 
 
 @pytest.mark.parametrize("effect", ["stop", "aside"])
-def test_before_it_is_taken_out_a_release_puts_everything_back(world, plan, effect):
+def test_undo_before_the_removal_puts_everything_back(world, plan, effect):
     with suppress(Crash):
         world.start(plan, life=At((effect,)))
 
@@ -165,7 +165,7 @@ def test_before_it_is_taken_out_a_release_puts_everything_back(world, plan, effe
 
 @pytest.mark.matrix
 @pytest.mark.parametrize("effect", [("back",), ("return",)])
-def test_a_release_that_was_killed_goes_on(world, plan, effect):
+def test_killed_undo_can_be_resumed(world, plan, effect):
     with suppress(Crash):
         world.start(plan, life=At(("aside",)))
     world.site.pass_time(60)
@@ -188,17 +188,18 @@ def test_after_the_removal_only_resume_works(world, plan, effect):
     assert shortcomings(world) == []
 
 
-def test_release_finds_a_removal_that_the_journal_does_not_show(world, plan):
+def test_undo_detects_a_removal_that_the_journal_does_not_show(world, plan):
     with suppress(Crash):
         world.start(plan, life=At(("member", "remove")))
 
     (first, *_) = world.preview(planner.undo("run-1", plan, world.read().previous))
-    assert "cannot be used again" in first.decision.why
+    assert isinstance(first.decision, Blocked)
+    assert "orchestrator resume run-1" in first.decision.remedy
     world.resume()
     assert shortcomings(world) == []
 
 
-def test_old_data_and_the_copy_of_the_manifest_go_when_somebody_says_so(world, plan):
+def test_cleanup_deletes_the_old_data_and_the_copy_of_the_manifest(world, plan):
     world.start(plan)
 
     world.start(planner.confirm("run-1", plan), run="run-2")
@@ -221,7 +222,7 @@ exec REAL "$@"
     ("at", "mounted"),
     sample([(at, mounted) for at in range(1, 7) for mounted in (False, True)], kind=lambda p: p[0] // 2),
 )
-def test_a_script_that_was_killed_anywhere_ends_as_if_it_was_not(world, plan, at, mounted):
+def test_script_killed_at_any_call_can_be_repeated(world, plan, at, mounted):
     site, count = world.site, world.site.root / "count"
     if mounted:
         (site.root / "mounted").touch()
@@ -278,22 +279,30 @@ def test_a_lost_member_is_replaced_with_the_snapshot_of_a_follower(world, desk):
     assert next(found.plan.steps()).node == "cp-2"
     first = next(step for step in found.plan.steps() if step.action == "member.remove")
     assert (first.params.old, first.params.others) == (("3",), ("cp-1", "cp-2"))
-    assert any("none of cp-1, cp-2 may fail" in text for text in found.warnings)
+    assert any("cp-1, cp-2" in text for text in found.warnings)
     world.start(found.plan)
     assert world.site.joined
 
 
-def test_one_that_was_removed_already_is_added(world, desk):
+def test_confirmation_and_last_lines_of_a_replacement(desk, screen):
+    found = prepare(desk, "FailedPreflight")
+
+    last_lines = result_text(found.plan, "replace-member-20261124-0159-7f3a", 72.0)
+
+    assert f"{found.summary_for('prod')}\n{last_lines}\n" == screen
+
+
+def test_member_that_was_already_removed_is_added(world, desk):
     del world.site.listed[3]
 
     found = prepare(desk)
     world.start(found.plan)
 
-    assert any("has no member in the list" in text for text in found.warnings)
+    assert any("member list" in text for text in found.warnings)
     assert world.site.joined
 
 
-def test_a_learner_that_never_started_is_taken_out_and_added_anew(world, desk):
+def test_learner_that_never_started_is_removed_and_added_again(world, desk):
     world.site.listed[3] = ["", world.site.peer(LOST), False]
 
     world.start(prepare(desk).plan)
@@ -313,7 +322,7 @@ def following(world, *, votes):
     assert site.joined == 3
 
 
-def test_a_learner_that_follows_gets_its_vote_and_nothing_is_stopped(world, desk):
+def test_learner_in_sync_is_promoted_without_stopping_anything(world, desk):
     following(world, votes=False)
 
     found = prepare(desk)
@@ -321,65 +330,66 @@ def test_a_learner_that_follows_gets_its_vote_and_nothing_is_stopped(world, desk
 
     assert "member.stop" not in actions_of(found.plan)
     assert world.site.listed[3][2]
-    assert "is only promoted" in found.warnings[0]
+    assert "learner" in found.warnings[0]
 
 
-def test_a_member_that_is_well_is_replaced_only_when_that_is_said(world, desk):
+def test_healthy_member_is_replaced_only_if_accepted(world, desk):
     following(world, votes=True)
 
-    with pytest.raises(Refused, match="the member on cp-3 is healthy") as caught:
+    with pytest.raises(Refused, match="cp-3") as caught:
         prepare(desk)
 
-    assert "--accept healthy-member" in caught.value.remedy
-    assert "member.remove" in actions_of(prepare(desk, "healthy-member").plan)
+    assert caught.value.with_flags == ("--accept HealthyMember",)
+    for name in ("HealthyMember", "healthy-member"):
+        assert "member.remove" in actions_of(prepare(desk, name).plan)
 
 
-def test_one_that_has_other_keys_is_not_well(world, desk):
+def test_member_with_different_keys_is_not_healthy(world, desk):
     following(world, votes=True)
     world.site.machines[LOST].faults["etcd"] = "differs"
 
     assert "member.remove" in actions_of(prepare(desk).plan)
 
 
-def test_the_alarm_of_a_corrupt_member_is_cleared_once_it_is_out(world, desk):
+def test_alarm_of_a_corrupt_member_is_cleared_after_its_removal(world, desk):
     following(world, votes=True)
     world.site.alarms = [{"memberID": 3, "alarm": 2}]
 
     found = prepare(desk)
     world.start(found.plan)
 
-    assert any("is cleared" in text for text in found.warnings)
+    assert any("CORRUPT" in text for text in found.warnings)
     assert world.site.alarms == []
     assert world.site.joined not in (None, 3)
 
 
-@pytest.mark.parametrize(("number", "alarm", "says"), [(1, 2, "that is another member"), (3, 1, "NOSPACE")])
-def test_other_alarms_come_first(world, desk, number, alarm, says):
+@pytest.mark.parametrize(("number", "alarm", "says"), [(1, 2, "CORRUPT"), (3, 1, "NOSPACE")])
+def test_other_alarms_block_the_replacement(world, desk, number, alarm, says):
     world.site.alarms = [{"memberID": number, "alarm": alarm}]
 
     with pytest.raises(Refused, match=says):
         prepare(desk)
 
 
-def test_an_alarm_of_the_whole_cluster_is_no_reason_against_any_member(world, desk):
-    """etcd raises it on member 0 where no majority has equal keys; that the others do is seen here."""
+def test_cluster_wide_alarm_does_not_block_the_replacement(world, desk):
+    """etcd raises it on member 0 if no majority has equal keys. The command checks that the other members agree."""
     following(world, votes=True)
     world.site.alarms = [{"memberID": 0, "alarm": 2}]
 
     assert "member.remove" in actions_of(prepare(desk).plan)
 
 
-def test_the_others_have_to_have_the_same_keys(world, desk):
+def test_other_members_must_have_the_same_keys(world, desk):
     world.site.machines["cp-2"].faults["etcd"] = "differs"
 
-    with pytest.raises(Refused, match=r"do not have the same keys: cp-1 .*, cp-2 "):
+    with pytest.raises(Refused, match=r"keys: cp-1 .*, cp-2 "):
         prepare(desk)
 
 
-def test_with_a_second_one_lost_there_is_no_quorum(world, desk):
+def test_second_lost_member_means_no_quorum(world, desk):
     world.site.silent.add("cp-2")
 
-    with pytest.raises(Refused, match="quorum is lost") as caught:
+    with pytest.raises(Refused, match="quorum") as caught:
         prepare(desk)
 
     assert "orchestrator etcd restore last" in caught.value.remedy
@@ -395,12 +405,12 @@ def test_of_five_members_with_two_dead_one_is_replaced_and_the_other_not_waited_
     found = prepare(desk_of(world))
     world.start(found.plan)
 
-    assert any("cp-5 does not answer either" in text for text in found.warnings)
+    assert any("cp-5" in text and "both" in text for text in found.warnings)
     assert [votes for name, _, votes in world.site.listed.values() if name == LOST] == [True]
     assert world.site.joined not in (None, 3)
 
 
-def test_the_one_of_two_that_is_left_is_told_that_both_will_be_needed(world, desk):
+def test_single_remaining_member_needs_no_spare_to_be_accepted(world, desk):
     site = world.site
     del site.listed[2], site.listed[3]
     site.machines["cp-2"].manifests.pop("etcd")
@@ -408,17 +418,17 @@ def test_the_one_of_two_that_is_left_is_told_that_both_will_be_needed(world, des
     site.silent.add("cp-2")
     desk.reader = world.site.reader()
 
-    with pytest.raises(Refused, match="both are needed") as caught:
+    with pytest.raises(Refused) as caught:
         prepare(desk)
 
-    assert "--accept no-spare" in caught.value.remedy
-    assert "from now on both members are needed: cp-1 and that on cp-3" in prepare(desk, "no-spare").warnings
+    assert caught.value.with_flags == ("--accept NoSpare",)
+    assert any("cp-1" in text and "cp-3" in text for text in prepare(desk, "no-spare").warnings)
 
 
-def test_where_there_is_no_room_for_new_data_beside_the_old_ones_it_is_refused(world, desk):
+def test_too_little_disk_space_is_refused(world, desk):
     world.site.room = 1000
 
-    with pytest.raises(Refused, match="/var/lib/etcd has 1 kB free; the new data need 134 MB beside the old ones"):
+    with pytest.raises(Refused, match=r"/var/lib/etcd.* 1 kB.* 134 MB"):
         prepare(desk)
 
 
@@ -431,57 +441,59 @@ def test_host_whose_kubelet_would_not_start_the_new_member_is_refused(world, des
     assert "member.remove" in actions_of(prepare(desk, "failed-preflight").plan)
 
 
-def test_an_answer_of_a_host_that_nobody_understands_is_no_lost_member(world, desk):
+def test_garbled_output_does_not_count_as_a_lost_member(world, desk):
     world.site.garbled.add(LOST)
 
     with pytest.raises(FactUnreadable):
         prepare(desk)
 
 
-def test_half_an_answer_of_the_host_is_no_answer(world, plan):
+def test_truncated_output_is_an_error(world, plan):
     world.site.half = True
 
     with pytest.raises(FactUnreadable, match="is incomplete"):
         actions.SetDataAside().probe(world.site.reader(), next(s for s in plan.steps() if s.action == "member.aside"))
 
 
-def test_an_etcd_on_other_machines_is_told_from_a_lost_one(world, desk):
+def test_external_etcd_is_not_mistaken_for_a_lost_member(world, desk):
     world.site.at("/etc/kubernetes/manifests/etcd.yaml").unlink()
     world.site.external = "https://etcd-1:2379"
 
-    with pytest.raises(Refused, match="etcd is on other machines"):
+    with pytest.raises(Refused, match="https://etcd-1:2379"):
         prepare(desk)
 
 
 @pytest.mark.parametrize(("alarm", "kind"), [(True, NodeLock), (False, KubeLeases)])
 def test_while_an_alarm_is_raised_the_lock_is_on_a_disk(alarm, kind):
     app = App(ConnectionSettings(), SimpleNamespace(emit=lambda event: None))
-    # What a process would connect to: nothing of it is asked here.
-    app.__dict__ |= {"hands": None, "session": None, "machines": SimpleNamespace(machine=lambda writer, node: node)}
+    # None of these is used here.
+    app.__dict__ |= {"writer": None, "session": None, "machines": SimpleNamespace(machine=lambda writer, node: node)}
 
     assert isinstance(app._lock(planner.replace(LOST, replace(MEMBER, without_api=alarm), "cp-2")), kind)
 
 
-def test_a_host_that_is_away_is_joined_anew_with_these_commands(world, desk):
+def test_unreachable_host_is_refused_with_the_commands_that_replace_the_machine(world, desk):
     world.site.machines[LOST].cut = True
 
-    with pytest.raises(Refused, match="cp-3 cannot be reached") as caught:
+    with pytest.raises(Refused, match="cp-3") as caught:
         prepare(desk)
 
-    assert "kubeadm reset" in caught.value.remedy
-    assert "kubeadm token create --print-join-command" in caught.value.remedy
+    assert "orchestrator node remove cp-3 --accept NodeUnreachable" in caught.value.remedy
+    assert "orchestrator node add" in caught.value.remedy
 
 
-def test_every_other_control_plane_has_to_be_reached(world, desk):
+def test_hosts_of_all_other_members_must_be_reachable(world, desk):
     world.site.machines["cp-2"].cut = True
 
-    with pytest.raises(Refused, match="cp-2 cannot be reached"):
+    with pytest.raises(Refused) as caught:
         prepare(desk)
+
+    assert "orchestrator hosts check cp-2" in caught.value.remedy
 
 
 @pytest.mark.parametrize(("node", "hint"), [("cp-33", "did you mean cp-3"), ("node", "one of: cp-1, cp-2, cp-3")])
-def test_what_is_no_control_plane_is_said_with_those_that_are(desk, node, hint):
-    with pytest.raises(BadUsage, match="no control plane") as caught:
+def test_unknown_node_is_refused_with_suggestions(desk, node, hint):
+    with pytest.raises(BadUsage, match=f'"{node}"') as caught:
         prepare(desk, node=node)
 
     assert hint in caught.value.remedy
@@ -492,25 +504,25 @@ def test_nothing_else_can_be_accepted(desk):
         prepare(desk, "anything")
 
 
-def test_a_kubeconfig_of_that_very_control_plane_is_refused(world, desk):
+def test_kubeconfig_that_points_to_the_same_node_is_refused(world, desk):
     desk.session.server = f"https://{world.site.nodes[LOST].internal_ip or LOST}:6443"
 
-    with pytest.raises(Refused, match="uses the API server of cp-3"):
+    with pytest.raises(Refused, match=r"kubeconfig.*cp-3"):
         prepare(desk)
 
 
 @pytest.mark.parametrize(
     ("old", "new", "says", "remedy"),
     [
-        ("--name=", "--wal-dir=/log\n    - --name=", "has a separate --wal-dir", "by hand"),
-        ("--name=", "--force-new-cluster\n    - --name=", "a cluster of its own", "remove that flag"),
-        ("--initial-cluster=", "--initial-cluster ", "no line --initial-cluster", "on its own line"),
-        ("etcd:3.6.8-0", "etcd:3.4.9-0", "cannot read the data of the others", "image"),
-        ("--name=cp-3", "--name=cp-2", "the name or an address of cp-2, too", "etcd.yaml"),
-        ("--initial-advertise-peer-urls", "--x", "is unknown", "see etcd.yaml on cp-3"),
+        ("--name=", "--wal-dir=/log\n    - --name=", "--wal-dir", "by hand"),
+        ("--name=", "--force-new-cluster\n    - --name=", "--force-new-cluster", "etcd.yaml"),
+        ("--initial-cluster=", "--initial-cluster ", "--initial-cluster", "line"),
+        ("etcd:3.6.8-0", "etcd:3.4.9-0", "3.4.9", "image"),
+        ("--name=cp-3", "--name=cp-2", "cp-2", "--name"),
+        ("--initial-advertise-peer-urls", "--x", "peer URL", "etcd.yaml"),
     ],
 )
-def test_what_its_manifest_makes_impossible_is_refused(world, desk, old, new, says, remedy):
+def test_unsupported_manifest_is_refused(world, desk, old, new, says, remedy):
     world.site.write("/etc/kubernetes/manifests/etcd.yaml", world.site.manifest.replace(old, new, 1))
 
     with pytest.raises(Refused, match=says) as caught:
@@ -520,32 +532,32 @@ def test_what_its_manifest_makes_impossible_is_refused(world, desk, old, new, sa
 
 
 @pytest.mark.parametrize("name", ["etcd", "kube-apiserver"])
-def test_what_an_earlier_run_has_put_aside_is_looked_for(world, desk, name):
+def test_missing_manifest_points_to_an_earlier_run(world, desk, name):
     world.site.at(f"/etc/kubernetes/manifests/{name}.yaml").unlink()
 
     with pytest.raises(Refused, match=name) as caught:
         prepare(desk)
 
-    assert "an earlier run" in caught.value.remedy
+    assert "orchestrator runs" in caught.value.remedy
 
 
-def test_a_certificate_that_is_missing_is_named_with_what_makes_it(world, desk):
+def test_missing_certificate_is_reported_with_the_command_that_creates_it(world, desk):
     world.site.at("/etc/kubernetes/pki/etcd/peer.crt").unlink()
 
-    with pytest.raises(Refused, match=r"missing on cp-3: /etc/kubernetes/pki/etcd/peer\.crt") as caught:
+    with pytest.raises(Refused, match=r"cp-3: /etc/kubernetes/pki/etcd/peer\.crt") as caught:
         prepare(desk)
 
     assert "kubeadm init phase certs etcd-server" in caught.value.remedy
 
 
-def test_nothing_of_this_changes_anything(world, desk):
+def test_preparation_changes_nothing(world, desk):
     prepare(desk)
 
     assert world.effects == []
     assert found_again(world)
 
 
-def test_members_that_cannot_be_asked_are_an_error_and_no_empty_list(world):
+def test_unreachable_members_are_an_error_not_an_empty_list(world):
     for name in ("cp-1", "cp-2"):
         world.site.machines[name].cut = True
 
@@ -553,14 +565,14 @@ def test_members_that_cannot_be_asked_are_an_error_and_no_empty_list(world):
         ask_members(world.site.reader(), ("cp-1", "cp-2"))
 
 
-def test_one_of_the_others_that_cannot_be_asked_is_passed_over(world):
+def test_unreachable_member_is_skipped_if_another_responds(world):
     world.site.machines["cp-1"].cut = True
 
     assert ask_members(world.site.reader(), ("cp-1", "cp-2"))[0] == "cp-2"
 
 
 @pytest.mark.parametrize("state", ["ended", "stopped"])
-def test_only_a_replacement_that_ended_well_is_confirmed(plan, tmp_path, monkeypatch, state):
+def test_only_a_successful_replacement_can_be_cleaned_up(plan, tmp_path, monkeypatch, state):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     world = RingWorld(tmp_path / "orchestrator")
     desk = desk_of(world)
@@ -568,19 +580,19 @@ def test_only_a_replacement_that_ended_well_is_confirmed(plan, tmp_path, monkeyp
         world.start(plan, life=Life() if state == "ended" else At(("aside",)))
 
     def cleanup(run):
-        return restores.cleanup_plan(desk, run, planner.KIND, planner.confirm)
+        return cleanup_plan(desk, run)
 
     if state == "ended":
         assert [s.action for s in cleanup("run-1").steps()] == ["member.forget"]
         world.start(planner.confirm("run-1", plan), run="run-2")
-        with pytest.raises(BadUsage, match="is no run of `etcd replace-member`"):
+        with pytest.raises(BadUsage, match="run-2"):
             cleanup("run-2")
     else:
-        with pytest.raises(Refused, match="has not succeeded"):
+        with pytest.raises(Refused, match="run-1"):
             cleanup("run-1")
 
 
-def test_a_plan_that_was_carried_out_finds_nothing_to_do_but_looks(world, plan):
+def test_finished_plan_has_nothing_left_to_do(world, plan):
     world.start(plan)
 
     found = {p.step.action: p.decision for p in world.preview(plan)}

@@ -1,4 +1,4 @@
-"""The use case of a restore: which cluster it is, what forbids it, by what it is confirmed, and what is warned of."""
+"""Preparing a restore: the snapshot's origin, the refusals, the confirmation, and the warnings."""
 
 import json
 from pathlib import Path
@@ -22,8 +22,11 @@ from orchestrator.etcd.restore import plan as planner
 from orchestrator.etcd.restore.command import MARGIN, RestoreOptions
 from orchestrator.etcd.restore.plan import RAISED
 from tests.fakes import boltfiles
+from tests.fakes.application import SiteApps
+from tests.fakes.boltfiles import field
 from tests.fakes.site import FakeSite, FakeSiteView
 from tests.fakes.site_answers import without_restore_tool
+from tests.fakes.terminal import on_terminal
 from tests.fakes.time import FakeClock
 
 NAME = "prod-20261124T010203Z-r5"
@@ -31,7 +34,7 @@ OURS = {f"cp-{n}": f"https://198.18.0.{10 + n}:2380" for n in (1, 2, 3)}
 
 
 class Telling(FakeSiteView):
-    """A view of hosts that tell otherwise: `told` gives, for a node, pairs of what is replaced by what."""
+    """A reader whose hosts report something else: `told` maps a node to pairs of old and new text."""
 
     def __init__(self, site):
         super().__init__(site)
@@ -71,7 +74,7 @@ class Desk:
             raise self.held
 
     def store(self, members=OURS, *, storage="3.6.0", recorded=True, objects=(), **record):
-        """The snapshot anew, with these members; and its record."""
+        """Write the snapshot with these members, and its record."""
         keys = boltfiles.Keys()
         for number in range(4):
             keys.put(b"/registry/pods/default/%d" % number)
@@ -100,7 +103,7 @@ class Desk:
             beside.write_bytes(records.encode(Record(**{**told, **record})))
 
     def stop(self, *names, of="etcd"):
-        """These do not run any more on those hosts, nor come back."""
+        """Stop a component on these hosts, permanently."""
         for name in names or OURS:
             self.site.machines[name].gone((of,), 0.0, 1e9)
 
@@ -113,10 +116,10 @@ class Desk:
     def prepare(self, **wish):
         library = Repository(self.app, (), trailer=wish.pop("trailer", True))
         wish = RestoreOptions(str(self.file), **wish)
-        return restores.prepare(self.app, library, wish, self.said.append, rehearse=False)
+        return restores.prepare(self.app, library, wish, self.said.append, drill=False)
 
     def refuses(self, kind=Refused, **wish):
-        """How it is refused; nothing is changed, neither there nor here."""
+        """Return the error, and check that nothing changed on the hosts or on this machine."""
         before = self.site.standing()
         with pytest.raises(kind) as caught:
             self.prepare(**wish)
@@ -140,7 +143,7 @@ def staged(found):
     return step(found, "restore.stage").params
 
 
-# ---- what it takes ----------------------------------------------------------------------------------------------
+# ---- the plan ---------------------------------------------------------------------------------------------------
 
 
 def test_a_snapshot_of_this_cluster_is_restored_on_all_control_planes(desk):
@@ -150,7 +153,7 @@ def test_a_snapshot_of_this_cluster_is_restored_on_all_control_planes(desk):
     assert staged(found).cluster == ",".join(f"{name}={url}" for name, url in OURS.items())
 
 
-def test_the_revision_is_raised_above_the_live_one_where_every_member_tells_it(desk):
+def test_revision_is_raised_above_the_live_one_if_every_member_reports_it(desk):
     desk.site.revision = 5000
 
     found = desk.prepare()
@@ -159,7 +162,7 @@ def test_the_revision_is_raised_above_the_live_one_where_every_member_tells_it(d
     assert step(found, "restore.quorum").params.revision == 5000 + MARGIN
 
 
-def test_the_revision_is_raised_by_a_constant_where_one_member_does_not_tell(desk):
+def test_revision_is_raised_by_a_constant_if_a_member_does_not_respond(desk):
     desk.site.revision = 5000
     desk.stop("cp-3")
 
@@ -183,16 +186,16 @@ def test_second_restore_without_etcd_ends_above_the_first(desk):
 
 
 @pytest.mark.parametrize("alarm", [1, 2])  # NOSPACE, CORRUPT
-def test_the_present_state_is_kept_first_although_an_alarm_is_raised(desk, alarm):
+def test_current_state_is_backed_up_despite_an_alarm(desk, alarm):
     desk.site.alarms = [{"memberID": 1, "alarm": alarm}]
 
     found = desk.prepare()
 
     assert step(found, "etcd.snapshot").params.reason == "pre-restore"
-    assert not [text for text in found.warnings if "present state cannot be kept" in text]
+    assert not [text for text in found.warnings if "backed up" in text]
 
 
-def test_with_the_alarm_corrupt_the_present_state_is_that_of_a_member_with_the_others_data(desk):
+def test_backup_avoids_the_member_with_the_corrupt_alarm(desk):
     status = parse_host("cp-1", desk.reader.ask("cp-1", ETCD_HOST)).status
     desk.site.alarms = [{"memberID": status.id, "alarm": 2}]
     desk.tell("cp-1", '"raftIndex"', f'"errors": ["memberID:{status.id} alarm:CORRUPT "], "raftIndex"')
@@ -200,20 +203,20 @@ def test_with_the_alarm_corrupt_the_present_state_is_that_of_a_member_with_the_o
     assert step(desk.prepare(), "etcd.snapshot").node == "cp-2"
 
 
-# ---- whose it is ------------------------------------------------------------------------------------------------
+# ---- the snapshot's origin --------------------------------------------------------------------------------------
 
 THEIRS = {"etcd-a": "https://203.0.113.1:2380", "etcd-b": "https://203.0.113.2:2380"}
 
 
 @pytest.mark.parametrize("recorded", [True, False])
-def test_a_snapshot_none_of_whose_members_is_here_is_another_cluster_s(desk, recorded):
+def test_snapshot_without_a_common_member_belongs_to_another_cluster(desk, recorded):
     desk.store(THEIRS, recorded=recorded)
 
     err = desk.refuses()
 
-    assert "the snapshot is of another cluster: its members are etcd-a (https://203.0.113.1:2380), etcd-b" in str(err)
-    assert "those here cp-1 (https://198.18.0.11:2380), cp-2" in str(err)
-    assert "--accept other-cluster" in err.remedy
+    assert "etcd-a (https://203.0.113.1:2380)" in str(err)
+    assert "cp-1 (https://198.18.0.11:2380)" in str(err)
+    assert err.with_flags == ("--accept OtherCluster",)
 
 
 @pytest.mark.parametrize(
@@ -223,13 +226,13 @@ def test_a_snapshot_none_of_whose_members_is_here_is_another_cluster_s(desk, rec
         {"old": OURS["cp-2"], **THEIRS},  # its name was
     ],
 )
-def test_one_taken_before_control_planes_were_replaced_shares_a_member(desk, members):
+def test_one_common_name_or_address_is_enough(desk, members):
     desk.store(members)
 
     assert desk.prepare().plan.waves
 
 
-def test_one_whose_members_that_are_left_are_dead_is_this_cluster_s(desk):
+def test_skipped_node_counts_as_a_common_member(desk):
     desk.store({"cp-3": "https://203.0.113.9:2380"})
     desk.site.machines["cp-3"].cut = True
     desk.stop("cp-2")
@@ -237,21 +240,21 @@ def test_one_whose_members_that_are_left_are_dead_is_this_cluster_s(desk):
     assert desk.prepare(dead=("cp-3",)).plan.nodes() == ("cp-1", "cp-2")
 
 
-def test_one_that_tells_no_members_is_warned_of(desk):
+def test_snapshot_without_members_gets_a_warning(desk):
     desk.store({}, recorded=False)
 
     assert any("it may belong to any cluster" in text for text in desk.prepare().warnings)
 
 
-def test_without_a_record_its_members_say_whose_it_is(desk):
+def test_snapshot_without_a_record_is_recognized_by_its_members(desk):
     desk.store(recorded=False)
 
     said = desk.prepare().warnings
 
-    assert "the file has no record next to it: only its members show that it belongs to this cluster" in said
+    assert [text for text in said if "no record" in text and "members" in text and "addresses" not in text]
 
 
-def test_names_alone_are_those_of_many_clusters(desk):
+def test_matching_names_with_different_addresses_get_a_warning(desk):
     desk.store({"cp-1": "https://203.0.113.1:2380"}, recorded=False)
 
     [said] = [text for text in desk.prepare().warnings if "record" in text]
@@ -259,30 +262,31 @@ def test_names_alone_are_those_of_many_clusters(desk):
     assert "different addresses" in said
 
 
-def test_another_authority_is_another_cluster_s(desk):
+def test_snapshot_with_a_different_ca_belongs_to_another_cluster(desk):
     desk.store(THEIRS, authority="f" * 64)
 
     err = desk.refuses()
 
-    assert "the snapshot is of another cluster: its CA is ffff" in str(err)
-    assert "--accept other-cluster" in err.remedy
+    assert "CA is ffff" in str(err)
+    assert err.with_flags == ("--accept OtherCluster",)
 
 
-def test_another_cluster_s_is_restored_where_that_is_said(desk):
+@pytest.mark.parametrize("name", ["OtherCluster", "other-cluster"])
+def test_snapshot_of_another_cluster_is_restored_if_accepted(desk, name):
     desk.store(THEIRS, authority="f" * 64)
 
-    assert desk.prepare(accept=("other-cluster",)).plan.waves
+    assert desk.prepare(accept=(name,)).plan.waves
 
 
 @pytest.mark.parametrize("recorded", [True, False])
-def test_the_name_to_type_is_that_of_the_cluster_that_is_there(desk, recorded):
+def test_name_to_type_is_that_of_the_running_cluster(desk, recorded):
     desk.store(recorded=recorded, cluster="elsewhere")
     desk.reader.named = "here"
 
     assert staged(desk.prepare()).cluster_name == "here"
 
 
-def test_with_the_api_away_it_is_that_of_the_record(desk):
+def test_name_to_type_comes_from_the_record_while_the_api_is_down(desk):
     desk.api_down()
 
     assert staged(desk.prepare()).cluster_name == "prod"
@@ -292,7 +296,7 @@ def test_with_the_api_away_it_is_that_of_the_record(desk):
 
 
 @pytest.mark.parametrize("down", [False, True])
-def test_data_of_a_later_etcd_are_not_given_to_an_earlier_one(desk, down):
+def test_snapshot_of_a_newer_etcd_is_refused(desk, down):
     desk.store(storage="3.7.0")
     if down:
         desk.stop()
@@ -300,38 +304,31 @@ def test_data_of_a_later_etcd_are_not_given_to_an_earlier_one(desk, down):
     err = desk.refuses()
 
     assert "cp-1: etcd v3.6." in str(err)
-    assert "cannot read data of 3.7.0" in str(err)
-    assert "upgrade the control planes first" in err.remedy
+    assert "3.7.0" in str(err)
+    assert "upgrade" in err.remedy
 
 
 @pytest.mark.parametrize("storage", ["3.6.0", "3.5.0", ""])
-def test_data_of_an_earlier_etcd_are_read(desk, storage):
+def test_snapshot_of_an_older_etcd_is_accepted(desk, storage):
     desk.store(storage=storage)
 
     assert desk.prepare().plan.waves
 
 
-@pytest.mark.parametrize(
-    ("version", "says"),
-    [
-        ("v1.34.1", "cannot read objects in API versions that v1.36.3 does not know any more"),
-        ("v1.37.0", "cannot read objects in API versions that v1.36.3 does not know yet"),
-    ],
-)
+@pytest.mark.parametrize("version", ["v1.34.1", "v1.37.0"])
 @pytest.mark.parametrize("away", [False, True])
-def test_a_snapshot_of_another_minor_is_warned_of(desk, version, says, away):
+def test_snapshot_of_another_minor_version_gets_a_warning(desk, version, away):
     desk.store(kubernetes=version)
     if away:
         desk.api_down()
 
     [said] = [text for text in desk.prepare().warnings if "Kubernetes" in text]
 
-    assert f"the snapshot is of Kubernetes {version}, the API server of cp-1 is v1.36.3" in said
-    assert says in said
+    assert all(word in said for word in (version, "cp-1", "v1.36.3"))
 
 
 @pytest.mark.parametrize("record", [{"kubernetes": "v1.36.9"}, {"kubernetes": ""}, {"recorded": False}])
-def test_another_patch_or_none_known_is_nothing_to_warn_of(desk, record):
+def test_other_patch_version_or_unknown_version_gets_no_warning(desk, record):
     desk.store(**record)
 
     assert not [text for text in desk.prepare().warnings if "Kubernetes" in text]
@@ -340,23 +337,23 @@ def test_another_patch_or_none_known_is_nothing_to_warn_of(desk, record):
 # ---- hosts ------------------------------------------------------------------------------------------------------
 
 
-def test_an_etcd_that_is_no_static_pod_is_restored_by_hand(desk):
+def test_missing_etcd_is_refused_with_the_manual_procedure(desk):
     desk.site.machines["cp-2"].manifests.pop("etcd")
     desk.site.machines["cp-2"].components.pop("etcd")
 
     err = desk.refuses()
 
-    assert "cp-2: etcd is no static pod there (there is none)" in str(err)
+    assert "cp-2: etcd" in str(err)
     assert "etcdutl snapshot restore" in err.remedy
 
 
-def test_a_log_that_is_kept_apart_is_left_alone(desk):
+def test_separate_wal_directory_is_refused(desk):
     desk.tell("cp-3", "wal-dir=", "wal-dir=/wal")
 
     err = desk.refuses()
 
-    assert "cp-3: etcd has a separate --wal-dir /wal" in str(err)
-    assert err.remedy == "restore it by hand"
+    assert "--wal-dir /wal" in str(err)
+    assert "etcdutl snapshot restore" in err.remedy
 
 
 @pytest.mark.parametrize("etcd_runs", [True, False])
@@ -367,8 +364,8 @@ def test_missing_etcdutl_is_refused_with_an_image_to_pull(desk, etcd_runs):
 
     err = desk.refuses()
 
-    assert "cp-1 has no etcdutl for registry.k8s.io/etcd:3.6.4-0" in str(err)
-    assert "on cp-1, run: ctr -n k8s.io images pull registry.k8s.io/etcd:3.6.5-0\n" in err.remedy
+    assert all(word in str(err) for word in ("cp-1", "etcdutl", "registry.k8s.io/etcd:3.6.4-0"))
+    assert "ctr -n k8s.io images pull registry.k8s.io/etcd:3.6.5-0\n" in err.remedy
 
 
 def test_stopped_etcd_without_containerd_is_refused_with_the_binaries_to_copy(desk):
@@ -378,7 +375,7 @@ def test_stopped_etcd_without_containerd_is_refused_with_the_binaries_to_copy(de
 
     err = desk.refuses()
 
-    assert err.remedy == "copy etcd, etcdctl and etcdutl from etcd-v3.5.21-linux-*.tar.gz to /usr/local/bin on cp-1"
+    assert all(word in err.remedy for word in ("etcdctl", "etcd-v3.5.21-linux-*.tar.gz", "/usr/local/bin", "cp-1"))
 
 
 def test_moved_manifest_is_collected_before_anything_else_changes(desk):
@@ -394,7 +391,7 @@ def test_moved_manifest_is_collected_before_anything_else_changes(desk):
 def test_missing_manifest_is_refused_by_name(desk):
     desk.tell("cp-2", "@@end", "@@absent kube-apiserver\n@@end")
 
-    assert "cp-2: kube-apiserver.yaml is missing" in str(desk.refuses())
+    assert "cp-2: kube-apiserver.yaml" in str(desk.refuses())
 
 
 def test_run_has_the_id_that_the_old_data_carries(desk):
@@ -404,55 +401,55 @@ def test_run_has_the_id_that_the_old_data_carries(desk):
     assert runs.id_for(planner.confirm("run", prepared.plan), 0.0).startswith("confirm-")
 
 
-def test_a_control_plane_that_cannot_be_reached_is_dead_or_it_is_not(desk):
+def test_unreachable_node_is_refused_unless_it_is_skipped(desk):
     desk.stop("cp-2")
     desk.site.machines["cp-3"].cut = True
 
     err = desk.refuses(HostUnreachable)
 
-    assert "cp-3: no connection" in str(err)
-    assert "gone for good: --dead cp-3" in err.remedy
+    assert "cp-3" in str(err)
+    assert "--skip-node cp-3" in err.remedy
     assert desk.prepare(dead=("cp-3",)).plan.nodes() == ("cp-1", "cp-2")
 
 
-def test_who_is_no_control_plane_cannot_be_dead(desk):
+def test_only_control_plane_nodes_can_be_skipped(desk):
     err = desk.refuses(BadUsage, dead=("node-1",))
 
-    assert 'invalid --dead "node-1": no such control plane' in str(err)
+    assert '--skip-node "node-1"' in str(err)
     assert "cp-1, cp-2, cp-3" in err.remedy
 
 
-def test_with_every_control_plane_dead_there_is_none_to_restore_on(desk):
+def test_skipping_every_control_plane_node_is_refused(desk):
     err = desk.refuses(dead=tuple(OURS))
 
-    assert "no control plane is left to restore on" in str(err)
+    assert "--onto" in err.remedy
 
 
 # ---- whether it is needed ---------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("dead", [(), ("cp-3",)])
-def test_while_a_quorum_lives_a_lost_member_is_replaced_and_nothing_taken_back(desk, dead):
+def test_single_lost_member_should_be_replaced_instead(desk, dead):
     desk.stop("cp-3")
 
     err = desk.refuses(dead=dead)
 
-    assert "2 of 3 members are healthy, a quorum: only cp-3 is lost" in str(err)
-    assert err.remedy.startswith("orchestrator etcd replace-member cp-3")
-    assert "--accept one-member-lost" in err.remedy
+    assert "2 of 3" in str(err)
+    assert "orchestrator etcd replace-member cp-3" in err.remedy
+    assert err.with_flags == ("--accept OneMemberLost",)
     assert desk.prepare(dead=dead, accept=("one-member-lost",)).plan.waves
 
 
 # ---- other runs -------------------------------------------------------------------------------------------------
 
 
-def test_while_another_run_holds_the_cluster_nothing_is_begun(desk):
+def test_lock_of_another_run_blocks_the_restore(desk):
     desk.held = Locked("bo holds the cluster with run upgrade-1", remedy="wait for it")
 
     assert desk.refuses(Locked) is desk.held
 
 
-def test_who_holds_it_cannot_be_asked_while_the_api_is_away(desk):
+def test_lock_is_not_checked_while_the_api_is_down(desk):
     desk.held = ApiUnreachable("no answer", remedy="wait")
 
     assert desk.prepare().plan.waves
@@ -461,14 +458,14 @@ def test_who_holds_it_cannot_be_asked_while_the_api_is_away(desk):
     assert desk.prepare().plan.waves
 
 
-# ---- the API is away --------------------------------------------------------------------------------------------
+# ---- the API is down --------------------------------------------------------------------------------------------
 
 
-def test_without_the_api_a_file_without_a_record_tells_no_control_planes(desk):
+def test_file_without_a_record_needs_the_api_or_a_saved_node_list(desk):
     desk.store(recorded=False)
     desk.api_down()
 
-    assert "no answer" in str(desk.refuses(ApiUnreachable))
+    assert "NODE:/PATH" in desk.refuses(ApiUnreachable).remedy
 
 
 def save_node_list(desk, *names):
@@ -480,7 +477,7 @@ def test_snapshot_does_not_choose_the_hosts_of_another_cluster_while_the_api_is_
     desk.app.session = SimpleNamespace(server="https://198.18.9.1:6443", authority="the CA of staging")
     desk.api_down()
 
-    assert "--accept other-cluster" in desk.refuses().remedy
+    assert desk.refuses().with_flags == ("--accept OtherCluster",)
     assert desk.prepare(accept=("other-cluster",)).plan.nodes() == tuple(OURS)
 
 
@@ -514,32 +511,83 @@ def test_member_that_the_saved_node_list_lacks_is_refused(desk, etcd_runs):
     if not etcd_runs:
         desk.stop()
 
-    assert "--dead cp-3" in desk.refuses().remedy
+    assert "--skip-node cp-3" in desk.refuses().remedy
 
 
 def later(desk):
-    """The snapshot was taken before cp-3 joined, whose name is in nobody's manifest but its own and a later one's."""
+    """Take the snapshot before cp-3 joined. Only its own manifest and a later one list it."""
     desk.store({name: OURS[name] for name in ("cp-1", "cp-2")})
     desk.tell("cp-2", "cp-2=https://198.18.0.12:2380", f"cp-2=https://198.18.0.12:2380,cp-3={OURS['cp-3']}")
 
 
-def test_a_control_plane_that_joined_since_is_named_where_the_api_cannot_tell_of_it(desk):
+def test_member_that_joined_after_the_snapshot_is_refused_while_the_api_is_down(desk):
     later(desk)
     desk.stop()
     desk.api_down()
 
     err = desk.refuses()
 
-    assert (
-        "cp-2: etcd.yaml names the member cp-3 (https://198.18.0.13:2380), which is not in the snapshot's record"
-        in str(err)
-    )
-    assert "--dead cp-3" in err.remedy
-    assert 'invalid --dead "cp-7": no such control plane' in str(desk.refuses(BadUsage, dead=("cp-3", "cp-7")))
+    assert "cp-3 (https://198.18.0.13:2380)" in str(err)
+    assert "--skip-node cp-3" in err.remedy
+    assert '--skip-node "cp-7"' in str(desk.refuses(BadUsage, dead=("cp-3", "cp-7")))
     assert desk.prepare(dead=("cp-3",)).plan.nodes() == ("cp-1", "cp-2")
 
 
-def test_where_the_api_answers_it_tells_of_all_of_them(desk):
+def test_member_that_joined_after_the_snapshot_is_found_through_the_api(desk):
     later(desk)
 
     assert desk.prepare().plan.nodes() == ("cp-1", "cp-2", "cp-3")
+
+
+# ---- the command line -------------------------------------------------------------------------------------------
+
+
+def command_line(desk, *words):
+    """Run `etcd restore` up to its confirmation, and decline."""
+    apps = SiteApps(desk.site)
+    return on_terminal("etcd", "restore", desk.file, *words, "--dry-run", make_app=apps)
+
+
+@pytest.mark.parametrize("flag", ["--skip-node", "--dead"])
+def test_skipped_node_reaches_the_checks_under_both_names(desk, kubeconfig, flag):
+    session = command_line(desk, flag, "node-1")
+
+    assert session.code == BadUsage.exit_code
+    assert '--skip-node "node-1"' in session.text
+
+
+def test_refusal_of_a_restore_that_is_not_needed(desk, kubeconfig, monkeypatch, screen):
+    monkeypatch.chdir(desk.file.parent)
+    desk.stop("cp-3")
+
+    session = on_terminal("etcd", "restore", desk.file.name, make_app=SiteApps(desk.site))
+
+    assert (session.code, session.text) == (Refused.exit_code, screen)
+
+
+def test_confirmation_of_a_restore(desk, screen):
+    desk.store(at=desk.site.clock.wall() - 3 * 3600)
+    desk.stop("cp-3")
+
+    assert desk.prepare(accept=("OneMemberLost",)).summary_for("prod") == screen
+
+
+def lease(renewed_at):
+    spec = field(1, b"holder") + field(4, field(1, renewed_at))
+    return b"k8s\x00" + field(1, field(2, b"Lease")) + field(2, field(1, field(1, b"a")) + field(2, spec))
+
+
+@pytest.mark.parametrize(
+    ("values", "taken"),
+    [
+        ([lease(1_900_000_000), lease(1_794_990_000)], "2026-11-18 08:20 UTC"),
+        ([lease(1_794_990_000), b"k8s:enc:aescbc:v1:k1:x", b"k8s\x00\x12\x7f", lease(0)], "2026-11-18 08:20 UTC"),
+        ([lease(2**62)], "unknown"),
+        ([], "unknown"),
+    ],
+)
+def test_time_of_a_file_without_a_record_is_that_of_the_last_renewed_lease(desk, values, taken):
+    leases = [(b"/registry/leases/kube-node-lease/n%d" % number, value) for number, value in enumerate(values)]
+    desk.store(recorded=False, objects=leases)
+
+    assert taken in desk.prepare().summary

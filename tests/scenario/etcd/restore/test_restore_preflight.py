@@ -1,4 +1,4 @@
-"""What a restore asks before it stops anything: keys, binaries, health checks, and changes since the snapshot."""
+"""What a restore checks before it stops anything: keys, binaries, health checks, and changes since the snapshot."""
 
 import json
 from types import SimpleNamespace
@@ -56,14 +56,14 @@ def test_snapshot_from_before_encryption_needs_the_identity_provider(desk):
     assert "identity" in desk.refuses().remedy
 
 
-class TrialHost:
+class KeyTestHost:
     """A host on which the temporary API server gives this answer."""
 
     def __init__(self, answer):
-        self.answer, self.trials = answer, 0
+        self.answer, self.tests = answer, 0
 
     def run(self, argv, *, stdin=b"", **_):
-        self.trials += bool(stdin)
+        self.tests += bool(stdin)
         return SimpleNamespace(rc=0, stdout=self.answer.encode(), text="")
 
     def send(self, *_, **__):
@@ -72,27 +72,27 @@ class TrialHost:
     write = send
 
 
-def rehearse(desk, host):
+def check_keys(desk, host):
     desk.store(objects=WITH_K1)
     configure(desk, provider("aescbc", k1=NEW))
     desk.app.host = lambda _: host
     snapshot = VerifiedSnapshot(desk.file, "", examine(desk.file), None)
     hosts = {node: EtcdHost(node, servers="https://127.0.0.1:2379") for node in OURS}
-    return require_decryption(desk.app, snapshot, hosts, desk.said.append, rehearse=True)
+    return require_decryption(desk.app, snapshot, hosts, desk.said.append, drill=True)
 
 
-def test_another_secret_under_the_same_name_is_found_by_one_trial_for_equal_files(desk):
-    host = TrialHost(section("unreadable", "secrets", "db", text="Internal error occurred: invalid padding on input"))
+def test_different_secret_under_the_same_name_is_found_with_one_test_for_equal_files(desk):
+    host = KeyTestHost(section("unreadable", "secrets", "db", text="Internal error occurred: invalid padding on input"))
 
     with pytest.raises(Refused, match='"k1"'):
-        rehearse(desk, host)
+        check_keys(desk, host)
 
-    assert host.trials == 1
+    assert host.tests == 1
 
 
 @pytest.mark.parametrize(("answer", "warnings"), [("@@end\n", 0), ("@@missing kubectl\n", 3), ("@@failed server\n", 3)])
-def test_trial_that_cannot_run_is_only_a_warning(desk, answer, warnings):
-    assert len(rehearse(desk, TrialHost(answer))) == warnings
+def test_key_test_that_cannot_run_is_only_a_warning(desk, answer, warnings):
+    assert len(check_keys(desk, KeyTestHost(answer))) == warnings
 
 
 # ---- binaries and health checks ---------------------------------------------------------------------------------

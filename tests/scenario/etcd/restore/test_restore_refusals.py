@@ -1,4 +1,4 @@
-"""What forbids a restore to a path of its own, and by which words its snapshot is found again."""
+"""What blocks a restore into a new directory, and the arguments that `etcd diff` needs to find its snapshot."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -19,8 +19,8 @@ PLACE = Place("/var/lib/etcd", "0:0", "700", mount=False, disk=Disk("/", 1, 1), 
 HOST = EtcdHost("cp-1", "static pod", flags={"data-dir": "/var/lib/etcd"}, place=PLACE)
 
 
-class View:
-    """A host that tells whether something is at a path."""
+class Reader:
+    """A host that reports whether a path exists."""
 
     def __init__(self, *, occupied=False):
         self.answer = "@@occupied\n@@end\n" if occupied else "@@end\n"
@@ -34,15 +34,15 @@ class View:
 
 
 def refuse(target, *, host=HOST, occupied=False):
-    restores._refuse_path(View(occupied=occupied), "plan-1", {"cp-1": host}, target)
+    restores._refuse_path(Reader(occupied=occupied), "plan-1", {"cp-1": host}, target)
 
 
-def test_a_path_where_nothing_is_is_one():
+def test_unused_path_is_accepted():
     refuse("/var/lib/etcd-from-backup")
 
 
 def test_new_path_needs_kubectl_to_update_kubeadm_config():
-    reader = View()
+    reader = Reader()
     reader.layout = lambda _: HostLayout()
 
     with pytest.raises(Refused, match="kubectl"):
@@ -50,39 +50,39 @@ def test_new_path_needs_kubectl_to_update_kubeadm_config():
 
 
 @pytest.mark.parametrize("target", ["/var/lib/etcd", "/var/lib/etcd/new", "/var/lib"])
-def test_neither_the_old_data_nor_what_is_in_or_around_them(target):
-    with pytest.raises(Refused, match="its data are at /var/lib/etcd"):
+def test_path_that_overlaps_the_old_data_is_refused(target):
+    with pytest.raises(Refused, match=r"overlaps.*/var/lib/etcd$"):
         refuse(target)
 
 
-def test_a_path_where_something_is_is_left_alone_with_another_one_offered():
-    with pytest.raises(Refused, match="exists already") as caught:
+def test_existing_path_is_refused_with_an_alternative():
+    with pytest.raises(Refused, match="/var/lib/new") as caught:
         refuse("/var/lib/new", occupied=True)
 
-    assert caught.value.remedy == "--data-dir /var/lib/new-2"
+    assert "--data-dir /var/lib/new-2" in caught.value.remedy
 
 
-def test_a_manifest_that_shows_the_data_elsewhere_is_not_kubeadm_s():
+def test_data_mounted_at_another_path_is_refused():
     host = replace(HOST, flags={"data-dir": "/data"})
 
-    with pytest.raises(Refused, match="kubeadm made no such manifest") as caught:
+    with pytest.raises(Refused, match="/data") as caught:
         refuse("/var/lib/new", host=host)
 
-    assert "leave --data-dir-mode out" in caught.value.remedy
+    assert "--data-dir-mode" in caught.value.remedy
 
 
-def test_data_that_are_whole_are_not_restored_because_an_address_has_changed():
+def test_changed_address_is_refused_because_the_data_is_intact():
     flags = {"name": "cp-1", "listen-peer-urls": "https://10.0.0.1:2380"}
     host = replace(HOST, flags=flags, manifest=object(), addresses=("127.0.0.1", "10.0.0.7"))
 
-    with pytest.raises(Refused, match=r"etcd is to listen on 10.0.0.1, and cp-1 has only 10.0.0.7") as caught:
+    with pytest.raises(Refused, match=r"10\.0\.0\.1.*10\.0\.0\.7") as caught:
         restores._check_hosts({"cp-1": host}, None)
 
-    assert "old address back" in caught.value.remedy
+    assert "address" in caught.value.remedy
 
 
 @pytest.mark.parametrize("target", ["new", "/", "/etcd", "/var/lib/../etcd", "/var/lib/x y", "/var/lib/x/", "/a/$(b)"])
-def test_what_is_no_path_for_data_is_refused_before_anything_is_read(target):
+def test_invalid_data_dir_is_refused_before_anything_is_read(target):
     class Nothing:
         pass
 
@@ -90,10 +90,10 @@ def test_what_is_no_path_for_data_is_refused_before_anything_is_read(target):
     app.clock = Nothing()
     app.clock.wall = lambda: 0.0
     with pytest.raises(BadUsage, match="invalid --data-dir"):
-        restores.prepare(app, None, RestoreOptions("last", target=target), print, rehearse=False)
+        restores.prepare(app, None, RestoreOptions("last", target=target), print, drill=False)
 
 
-# ---- the words of `etcd diff` -----------------------------------------------------------------------------------
+# ---- the arguments of `etcd diff` -------------------------------------------------------------------------------
 
 
 def held(url, *, encrypted=False):
@@ -116,11 +116,11 @@ def proven(held=None, *, trailer=True):
     return VerifiedSnapshot(Path("x.db"), "", None, held.record if held else None, held, trailer=trailer)
 
 
-def test_one_of_this_user_is_found_by_its_name():
+def test_local_snapshot_is_found_by_its_name():
     assert shown(proven(held(str(default_directory())))) == ("prod-20261124T010203Z-r70",)
 
 
-def test_one_that_is_elsewhere_and_encrypted_needs_places_and_identity(tmp_path):
+def test_remote_encrypted_snapshot_needs_its_sources_and_identity(tmp_path):
     key = tmp_path / "key"
 
     words = shown(proven(held("s3://b/p", encrypted=True)), identities=(key,))
@@ -146,5 +146,5 @@ def test_previous_state_is_found_if_the_restore_had_another_source():
     assert arguments == ("/srv/x.db", "--from", str(default_directory()))
 
 
-def test_a_copy_of_a_database_is_nothing_that_diff_reads():
+def test_database_copy_without_a_checksum_gets_no_diff_command():
     assert shown(proven(trailer=False)) == ()

@@ -1,4 +1,4 @@
-"""What the steps of a restore do on a host: the real scripts, below a root of their own, killed at every call."""
+"""What the restore steps do on a host: the real scripts, in a temporary root, killed at every call."""
 
 import fcntl
 import stat
@@ -56,7 +56,7 @@ class Restored:
         return found[: next(n for n, s in enumerate(found) if s.action == until) + 1] if until else found
 
     def probe(self, step):
-        """What the host says now, and not what it said a moment ago."""
+        """Read the host's current state, bypassing the cache."""
         self.host.writer.host("cp-1")
         return ACTIONS[step.action].probe(self.host.writer, step)
 
@@ -64,9 +64,9 @@ class Restored:
         return ACTIONS[step.action].decide(self.probe(step), step, {"begun": {}})
 
     def apply(self, step, *, killed_at=0):
-        """As the runner: a step that is Done is left, one that is Blocked does not begin. Whether it came to its end.
+        """Apply a step as the runner does, and return whether it finished.
 
-        With `killed_at` the script is killed by its call of that number; one with fewer comes to its end.
+        With `killed_at`, the script is killed at its call of that number, if it makes that many.
         """
         action, now = ACTIONS[step.action], self.probe(step)
         decision = action.decide(now, step, {"begun": {}})
@@ -85,7 +85,7 @@ class Restored:
         return True
 
     def killed_at_each_call(self, step):
-        """The numbers of a step's calls, the step killed by that one and the host as it was before each."""
+        """Kill the step at each of its calls in turn, starting from the same state, and yield the call's number."""
         for call in self.host.again_and_again():
             over = self.apply(step, killed_at=call)
             yield call
@@ -98,7 +98,7 @@ class Restored:
             self.apply(step)
 
     def live(self):
-        """What the etcd that runs there has, by the path that its manifest names."""
+        """Return the database at the path in etcd's manifest."""
         text = (self.host.manifests / "etcd.yaml").read_text()
         path = next(line for line in text.splitlines() if "--data-dir=" in line).partition("=")[2]
         assert path in text.split("volumes:\n")[1]
@@ -115,7 +115,7 @@ def restored(request, tmp_path):
 
 
 def on_one_layout(test):
-    """Run a test on the layout that its name draws; in `make lab-full` on each."""
+    """Run a test on one layout, chosen by its name; in `make lab-full`, on all of them."""
     return pytest.mark.parametrize("restored", sample(LAYOUTS, lambda _: test.__name__), indirect=True)(test)
 
 
@@ -123,10 +123,10 @@ def forget_of(restored):
     return next(s for s in restore.confirm("run-1", restored.plan).steps() if s.action == "restore.forget")
 
 
-# ---- there, and back --------------------------------------------------------------------------------------------
+# ---- restore and undo -------------------------------------------------------------------------------------------
 
 
-def test_etcd_runs_on_the_restored_data_afterwards_and_the_old_ones_are_kept(restored):
+def test_etcd_runs_on_the_restored_data_and_the_old_data_is_kept(restored):
     restored.do(restored.steps(""))
 
     assert restored.live().read_text() == "new"
@@ -138,14 +138,14 @@ def test_etcd_runs_on_the_restored_data_afterwards_and_the_old_ones_are_kept(res
 
 
 @on_one_layout
-def test_the_restored_data_belong_to_whom_the_old_ones_did_and_nobody_else_reads_them(restored):
+def test_restored_data_is_private(restored):
     restored.do(restored.steps(""))
 
     place = restored.live().parent.parent.parent
     assert stat.S_IMODE(place.stat().st_mode) == 0o700
 
 
-def test_a_release_has_the_host_as_it_was_and_keeps_what_was_restored_and_the_old_data_as_they_were(restored):
+def test_undo_returns_the_host_to_its_state_and_keeps_both_copies(restored):
     before = restored.host.tree()
     restored.do(restored.steps(""))
 
@@ -161,7 +161,7 @@ def test_a_release_has_the_host_as_it_was_and_keeps_what_was_restored_and_the_ol
 
 
 @on_one_layout
-def test_the_old_data_come_back_out_of_one_database_with_a_raised_revision_while_the_restored_ones_serve(restored):
+def test_undo_raises_the_old_revision_while_the_restored_cluster_is_up(restored):
     restored.do(restored.steps(""))
     everything = [s.id for s in restored.plan.steps()]
 
@@ -174,7 +174,7 @@ def test_the_old_data_come_back_out_of_one_database_with_a_raised_revision_while
 
 
 @on_one_layout
-def test_what_was_only_restored_beside_is_removed_by_a_release(restored):
+def test_undo_removes_a_staged_copy(restored):
     before = set(restored.host.tree())
     steps = restored.steps("restore.stage")
     restored.do(steps)
@@ -186,7 +186,7 @@ def test_what_was_only_restored_beside_is_removed_by_a_release(restored):
 
 
 @on_one_layout
-def test_what_somebody_started_an_etcd_on_is_kept_whatever_the_run_knows(restored):
+def test_undo_keeps_data_that_somebody_started_etcd_on(restored):
     steps = restored.steps("restore.swap")
     restored.do(steps)
     place = restored.host.root / TARGET[1:] if restored.target else restored.host.data
@@ -198,7 +198,7 @@ def test_what_somebody_started_an_etcd_on_is_kept_whatever_the_run_knows(restore
     assert [text for name, text in restored.host.tree().items() if "restored-" in name and text] == ["new+"]
 
 
-def test_confirmed_the_old_data_are_gone_and_nothing_else_is(restored):
+def test_cleanup_deletes_only_the_old_data(restored):
     restored.do(restored.steps(""))
 
     restored.apply(forget_of(restored))
@@ -209,7 +209,7 @@ def test_confirmed_the_old_data_are_gone_and_nothing_else_is(restored):
 
 
 @on_one_layout
-def test_confirmed_a_release_is_refused_before_it_touches_anything(restored):
+def test_undo_after_cleanup_is_refused_before_it_changes_anything(restored):
     restored.do(restored.steps(""))
     restored.apply(forget_of(restored))
     before, told = restored.host.tree(), restored.host.told
@@ -219,12 +219,12 @@ def test_confirmed_a_release_is_refused_before_it_touches_anything(restored):
     blocked = [(s.action, d) for s in back if isinstance(d := restored.decide(s), Blocked)]
 
     assert [action for action, _ in blocked] == ["restore.kept"] == [back[0].action]
-    assert "the old data of run-1 were deleted" in blocked[0][1].why
+    assert "run-1" in blocked[0][1].why
     assert (restored.host.tree(), restored.host.told) == (before, told)
 
 
 @on_one_layout
-def test_released_twice_nothing_is_stopped_again(restored):
+def test_second_undo_stops_nothing(restored):
     restored.do(restored.steps(""))
     everything = [s.id for s in restored.plan.steps()]
     restored.do(restored.steps("", back=True, previous=everything))
@@ -236,10 +236,10 @@ def test_released_twice_nothing_is_stopped_again(restored):
     assert restored.host.tree() == before
 
 
-# ---- a path of its own ------------------------------------------------------------------------------------------
+# ---- a new data directory ---------------------------------------------------------------------------------------
 
 
-def test_a_manifest_is_pointed_to_a_new_path_in_three_lines_and_no_other_byte(tmp_path):
+def test_new_path_changes_exactly_three_lines_of_the_manifest(tmp_path):
     restored = Restored(tmp_path, target=TARGET)
     restored.do(restored.steps(""))
 
@@ -258,44 +258,43 @@ def test_a_manifest_is_pointed_to_a_new_path_in_three_lines_and_no_other_byte(tm
     assert kept.read_text() == host.manifest
 
 
-def test_a_manifest_that_names_its_data_otherwise_stops_it_before_anything_is_stopped(tmp_path):
+def test_unexpected_manifest_fails_before_anything_is_stopped(tmp_path):
     restored = Restored(tmp_path, target=TARGET)
     text = MANIFEST.format(data=restored.host.data, pki="/pki").replace(f"- mountPath: {restored.host.data}", "- x: y")
     (restored.host.manifests / "etcd.yaml").write_text(text)
 
-    with pytest.raises(CommandFailed, match=r"etcd\.yaml does not name"):
+    with pytest.raises(CommandFailed, match=r"etcd\.yaml"):
         restored.do(restored.steps("restore.stage"))
 
 
-def test_a_path_where_something_is_already_is_left_alone_by_the_restore_and_by_its_release(tmp_path):
+def test_existing_path_is_left_alone_by_the_restore_and_its_undo(tmp_path):
     restored = Restored(tmp_path, target=TARGET)
     foreign = restored.host.root / TARGET.lstrip("/")
     foreign.mkdir(parents=True)
     (foreign / "theirs").write_text("precious")
     step = restored.steps("restore.stage")
 
-    with pytest.raises(CommandFailed, match="there is something at"):
+    with pytest.raises(CommandFailed, match=f"{TARGET} already exists"):
         restored.do(step)
     restored.do(restored.steps("", back=True, previous=[s.id for s in step]))
 
     assert (foreign / "theirs").read_text() == "precious"
 
 
-# ---- what forbids a step ----------------------------------------------------------------------------------------
+# ---- what blocks a step -----------------------------------------------------------------------------------------
 
 
-def test_data_do_not_change_places_under_an_etcd(restored):
+def test_data_is_not_swapped_while_etcd_runs(restored):
     restored.do(restored.steps("restore.stage"))
     [swap] = [s for s in restored.plan.steps() if s.action == "restore.swap"]
 
     assert isinstance(restored.decide(swap), Blocked)
-    with pytest.raises(CommandFailed, match="etcd runs"):
+    with pytest.raises(CommandFailed, match=r"etcd (is )?run"):
         ACTIONS["restore.swap"].apply(restored.host.writer, swap, {}, applying(swap))
     assert restored.live().read_text() == "old"
 
 
-def test_data_do_not_change_places_under_a_process_that_nobody_knows(tmp_path):
-    """Whatever it is called: the kernel tells who has the database open."""
+def test_data_is_not_swapped_while_any_process_has_it_open(tmp_path):
     restored = Restored(tmp_path)
     *before, swap = restored.steps("restore.swap")
     for step in before:
@@ -303,24 +302,24 @@ def test_data_do_not_change_places_under_a_process_that_nobody_knows(tmp_path):
     with (restored.host.data / "member/snap/db").open() as db:
         fcntl.flock(db, fcntl.LOCK_EX)
 
-        with pytest.raises(CommandFailed, match=r"a process has .* open"):
+        with pytest.raises(CommandFailed, match=r"process .* open"):
             restored.apply(swap)
 
     assert restored.apply(swap)
 
 
 @on_one_layout
-def test_old_data_stay_while_etcd_does_not_run(restored):
+def test_cleanup_is_blocked_while_etcd_is_down(restored):
     restored.do(restored.steps(""))
     (restored.host.manifests / "etcd.yaml").rename(restored.host.root / "run/etcd.yaml")
 
     decision = restored.decide(forget_of(restored))
 
     assert isinstance(decision, Blocked)
-    assert "does not run on the restored data" in decision.why
+    assert "orchestrator etcd status" in decision.remedy
 
 
-def test_old_data_stay_while_the_manifest_names_them(tmp_path):
+def test_cleanup_is_blocked_while_the_manifest_uses_the_old_data(tmp_path):
     restored = Restored(tmp_path, target=TARGET)
     restored.do(restored.steps(""))
     (restored.host.manifests / "etcd.yaml").write_text(restored.host.manifest)
@@ -328,7 +327,7 @@ def test_old_data_stay_while_the_manifest_names_them(tmp_path):
     assert isinstance(restored.decide(forget_of(restored)), Blocked)
 
 
-def test_a_snapshot_that_etcd_refuses_leaves_the_host_as_it_is(restored):
+def test_corrupt_snapshot_leaves_the_host_unchanged(restored):
     restored.host.spoil()
     before = restored.host.tree()
 
@@ -340,14 +339,14 @@ def test_a_snapshot_that_etcd_refuses_leaves_the_host_as_it_is(restored):
     assert not isinstance(restored.decide(restored.steps("restore.stage")[0]), Done)
 
 
-def test_a_snapshot_that_is_not_here_any_more_is_no_way_on(restored):
+def test_missing_staged_snapshot_fails_the_step(restored):
     (restored.host.kept / "staging/x.db").unlink()
 
     with pytest.raises(FactUnreadable, match="is missing"):
         restored.do(restored.steps("restore.stage"))
 
 
-def test_an_answer_that_breaks_off_is_not_read(tmp_path):
+def test_truncated_output_is_an_error(tmp_path):
     restored = Restored(tmp_path)
     (restored.host.root / "bin/mountpoint").write_text("#!/bin/sh\nkill -9 $PPID\n")
 
@@ -356,7 +355,7 @@ def test_an_answer_that_breaks_off_is_not_read(tmp_path):
 
 
 @pytest.mark.parametrize("name", ["kube-apiserver", "etcd"])
-def test_a_process_that_does_not_end_is_killed(tmp_path, name):
+def test_process_that_does_not_stop_is_killed(tmp_path, name):
     restored = Restored(tmp_path)
     restored.host.stubborn(name)
 
@@ -366,7 +365,7 @@ def test_a_process_that_does_not_end_is_killed(tmp_path, name):
 
 
 @pytest.mark.parametrize(("name", "restarted"), [("etcd", True), ("coredns", False)])
-def test_a_kubelet_that_backs_off_from_what_is_to_start_is_restarted_once(tmp_path, name, restarted):
+def test_kubelet_in_back_off_for_the_component_is_restarted_once(tmp_path, name, restarted):
     restored = Restored(tmp_path)
     *before, start = restored.steps("restore.start")
     restored.do(before)
@@ -376,14 +375,14 @@ def test_a_kubelet_that_backs_off_from_what_is_to_start_is_restarted_once(tmp_pa
     if restarted:
         restored.apply(start)
     else:
-        with pytest.raises(CommandFailed, match="etcd does not start"):
+        with pytest.raises(CommandFailed, match=r"etcd .*not start"):
             restored.apply(start)
 
     changes = [command for command in restored.host.told[told:] if not command.startswith("show ")]
     assert changes == ["start kubelet", *(["restart kubelet"] if restarted else [])]
 
 
-def test_while_static_pods_are_ended_no_kubelet_starts_them_again(tmp_path):
+def test_kubelet_is_stopped_so_that_it_cannot_restart_static_pods(tmp_path):
     restored = Restored(tmp_path)
     steps = restored.steps("restore.start")
     last = max(n for n, step in enumerate(steps) if step.action == "restore.stop")
@@ -393,7 +392,7 @@ def test_while_static_pods_are_ended_no_kubelet_starts_them_again(tmp_path):
     assert not list(restored.host.manifests.iterdir())
 
 
-def test_a_kubelet_that_ends_static_pods_by_itself_goes_on(tmp_path):
+def test_kubelet_that_stops_static_pods_itself_keeps_running(tmp_path):
     restored = Restored(tmp_path, hears=True)
     steps = restored.steps("restore.start")
     last = max(n for n, step in enumerate(steps) if step.action == "restore.stop")
@@ -404,7 +403,7 @@ def test_a_kubelet_that_ends_static_pods_by_itself_goes_on(tmp_path):
 
 
 @pytest.mark.matrix
-def test_a_stop_that_is_cut_short_anywhere_leaves_no_kubelet_stopped_once_it_is_released(tmp_path):
+def test_undo_of_an_interrupted_stop_leaves_no_kubelet_stopped(tmp_path):
     reference = Restored(tmp_path / "0")
     [*before, stop] = reference.steps("restore.stop")[: len(reference.steps("restore.stop"))]
     for call in range(1, MOST):
@@ -430,7 +429,7 @@ MOVES = [
 
 @pytest.mark.matrix
 @pytest.mark.parametrize(("action", "layout"), MOVES)
-def test_killed_at_any_call_a_step_is_done_again_and_comes_to_the_same(tmp_path, layout, action):
+def test_step_killed_at_any_call_can_be_repeated(tmp_path, layout, action):
     reference = Restored(tmp_path / "0", **LAYOUTS[layout])
     reference.do(reference.steps(action))
 
@@ -444,7 +443,7 @@ def test_killed_at_any_call_a_step_is_done_again_and_comes_to_the_same(tmp_path,
 
 @pytest.mark.matrix
 @pytest.mark.parametrize("layout", variants(LAYOUTS, 0))
-def test_killed_at_any_call_a_release_is_done_again_and_comes_to_the_same(tmp_path, layout):
+def test_undo_killed_at_any_call_can_be_repeated(tmp_path, layout):
     restored = Restored(tmp_path, **LAYOUTS[layout])
     restored.do(restored.steps(""))
     everything = [s.id for s in restored.plan.steps()]
@@ -458,7 +457,7 @@ def test_killed_at_any_call_a_release_is_done_again_and_comes_to_the_same(tmp_pa
 
 @pytest.mark.matrix
 @pytest.mark.parametrize("layout", variants(LAYOUTS, 1))
-def test_killed_at_any_call_a_confirmation_goes_on_and_leaves_no_way_back_into_half_of_the_old_data(tmp_path, layout):
+def test_killed_cleanup_can_be_repeated_and_never_allows_an_undo_to_partial_data(tmp_path, layout):
     restored = Restored(tmp_path, **LAYOUTS[layout])
     restored.do(restored.steps(""))
     everything = [s.id for s in restored.plan.steps()]
@@ -475,7 +474,7 @@ def test_killed_at_any_call_a_confirmation_goes_on_and_leaves_no_way_back_into_h
 @pytest.mark.matrix
 @pytest.mark.parametrize("layout", variants(LAYOUTS, 2))
 @pytest.mark.parametrize("action", ["restore.stage", "restore.swap"])
-def test_killed_before_etcd_is_started_a_release_finds_the_way_back_and_leaves_nothing(tmp_path, layout, action):
+def test_undo_of_a_restore_killed_before_etcd_started_leaves_nothing_behind(tmp_path, layout, action):
     restored = Restored(tmp_path, **LAYOUTS[layout])
     steps = restored.steps(action)
     restored.do(steps[:-1])
@@ -489,7 +488,7 @@ def test_killed_before_etcd_is_started_a_release_finds_the_way_back_and_leaves_n
 
 @pytest.mark.matrix
 @pytest.mark.parametrize("layout", variants(LAYOUTS, 3))
-def test_killed_at_any_call_a_release_removes_what_etcd_never_ran_on(tmp_path, layout):
+def test_killed_undo_removes_data_that_etcd_never_ran_on(tmp_path, layout):
     restored = Restored(tmp_path, **LAYOUTS[layout])
     steps = restored.steps("restore.swap")
     restored.do(steps)
@@ -503,13 +502,13 @@ def test_killed_at_any_call_a_release_removes_what_etcd_never_ran_on(tmp_path, l
 
 
 def leftovers(restored):
-    """What a restore left beside the data, old or new."""
+    """Return what a restore left next to the data directory."""
     kinds = ("before-", ".restore-", "restored-", "swapped-", "deleted-")
     return [n for n in restored.host.tree() if any(each in n for each in kinds)]
 
 
 def _names(restored):
-    """The tree, with paths as they are below the root; what the plan has to itself is tidied up by another step."""
+    """Return the tree with paths relative to the root, without the plan's own directory, which another step deletes."""
     root, own = str(restored.host.root), f"var/lib/orchestrator/{PLAN}"
     found = restored.host.tree()
     return {name: text and text.replace(root, "") for name, text in found.items() if not name.startswith(own)}

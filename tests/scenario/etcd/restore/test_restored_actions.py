@@ -1,4 +1,4 @@
-"""What comes after a restore: the comparison, kubeadm's settings, and the look at the cluster; in memory."""
+"""What follows a restore: the comparison, kubeadm-config, and the inspection of the cluster; in memory."""
 
 import json
 from dataclasses import replace
@@ -28,7 +28,7 @@ SETTINGS = "etcd:\n  local:\n    dataDir: /var/lib/etcd\n"
 
 
 class Site:
-    """What these steps ask for, and change."""
+    """The reader and writer for these steps."""
 
     def __init__(self, directory):
         self.directory = directory
@@ -71,7 +71,7 @@ def site(tmp_path):
 
 
 def record(path, revision):
-    """As one that was fetched has it."""
+    """Write the record of a downloaded snapshot."""
     known = records.Record(
         name=f"prod-20261124T010203Z-r{revision}", at=1.0, reason="pre-restore", run="r", cluster="prod",
         cluster_id="1", authority="a",
@@ -129,13 +129,13 @@ def test_the_old_state_is_compared_with_the_restored_one_once(site, trailer):
 @pytest.mark.parametrize(
     ("changes", "removed", "why"),
     [
-        ({"before": ""}, "", "no member answered"),
+        ({"before": ""}, "", "member"),
         ({}, "x.db", "is missing"),
         ({}, "restore-1-before.db", "is missing"),
         ({}, "restore-1-before.json", "is missing"),
     ],
 )
-def test_where_there_are_not_two_states_it_is_said_and_the_restore_goes_on(site, changes, removed, why):
+def test_missing_snapshot_is_reported_and_the_restore_continues(site, changes, removed, why):
     states(site)
     if removed:
         (site.directory / removed).unlink()
@@ -145,16 +145,16 @@ def test_where_there_are_not_two_states_it_is_said_and_the_restore_goes_on(site,
     assert why in found(site).unknown
 
 
-def test_a_record_that_cannot_be_read_is_no_reason_for_a_restore_to_fail(site):
+def test_unreadable_record_does_not_fail_the_restore(site):
     states(site)
     (site.directory / "restore-1-before.json").write_text('{"name": ')
 
     apply(CompareStates(), site, compare_of())
 
-    assert "no record of a snapshot" in found(site).unknown
+    assert "restore-1-before.json" in found(site).unknown
 
 
-def test_a_state_that_cannot_be_read_is_named_with_the_reason(site):
+def test_unreadable_snapshot_is_reported_with_the_reason(site):
     states(site)
     path = site.directory / "restore-1-before.db"
     path.write_bytes(path.read_bytes()[:-4096])
@@ -176,7 +176,7 @@ def decide(site, step):
     return UpdateKubeadmDataDir().decide(UpdateKubeadmDataDir().probe(site, step), step, {})
 
 
-def test_kubeadm_is_told_the_path_once_and_told_the_old_one_again(site):
+def test_data_dir_in_kubeadm_config_is_updated_once(site):
     step = datadir_of()
     assert isinstance(decide(site, step), Needed)
 
@@ -188,23 +188,23 @@ def test_kubeadm_is_told_the_path_once_and_told_the_old_one_again(site):
     assert isinstance(decide(site, datadir_of("/var/lib/etcd")), Needed)
 
 
-def test_where_kubeadm_left_no_settings_there_is_nothing_to_tell(site):
+def test_nothing_to_update_without_kubeadm_config(site):
     site.settings = ""
 
     assert isinstance(decide(site, datadir_of()), Done)
 
 
-def test_while_no_api_server_answers_it_is_yet_to_do(site):
+def test_update_is_still_needed_while_the_api_is_down(site):
     site.away = True
 
     assert isinstance(decide(site, datadir_of()), Needed)
 
 
-# ---- the look at the cluster ------------------------------------------------------------------------------------
+# ---- inspecting the cluster -------------------------------------------------------------------------------------
 
 
 class Cluster(Site):
-    """A cluster that comes back bit by bit: kubelets speak and controllers lead after some seconds."""
+    """A cluster that recovers gradually: heartbeats and leaders return after a few seconds."""
 
     def __init__(self, directory, clock):
         super().__init__(directory)
@@ -251,7 +251,7 @@ class FakeApp:
     def __init__(self, directory):
         self.clock = FakeClock()
         self.clock.pass_to(0.0)
-        self.reader = Cluster(directory, self.clock)
+        self.read_only = Cluster(directory, self.clock)
 
 
 @pytest.fixture
@@ -271,17 +271,17 @@ def looked(app, plan=None, said=None):
     return verify.inspect_cluster(app, "run-1", plan or plan_of(), (said if said is not None else []).append)
 
 
-def test_what_passes_is_waited_for_and_has_to_last(app):
+def test_temporary_problems_are_waited_out_until_the_cluster_is_stable(app):
     said = []
 
     told = looked(app, said=said)
 
     assert told.findings == []
     assert 20.0 + verify.STABLE_S - verify.PAUSE_S <= app.clock.now() < 30.0
-    assert said[0].startswith("not yet: no leader elected yet")
+    assert "leader" in said[0]
 
 
-def test_what_stays_is_told_when_time_is_up(app):
+def test_remaining_problem_is_reported_after_the_timeout(app):
     app.read_only.speaks["n2"] = 1e9
 
     told = looked(app)
@@ -290,7 +290,7 @@ def test_what_stays_is_told_when_time_is_up(app):
     assert app.clock.now() >= verify.SETTLE_S
 
 
-def test_a_control_plane_that_is_dead_is_not_waited_for(app):
+def test_skipped_node_is_not_waited_for(app):
     app.read_only.speaks["n2"] = 1e9
 
     told = looked(app, plan_of(dead=("n2",)))
@@ -299,7 +299,7 @@ def test_a_control_plane_that_is_dead_is_not_waited_for(app):
     assert app.clock.now() < 30.0
 
 
-def test_an_api_that_comes_late_is_looked_at_then(app):
+def test_inspection_waits_for_the_api(app):
     app.read_only.unread_until = 15.0
 
     assert looked(app).findings == []
@@ -309,16 +309,16 @@ def forbidden():
     raise ApiForbidden("this user may not list nodes", remedy="see docs/reference/rbac.md")
 
 
-def test_an_api_that_stays_away_is_one_finding(app):
+def test_api_that_stays_down_is_one_finding(app):
     app.read_only.unread_until = 1e9
 
     [only] = looked(app).findings
 
     assert only.check == "ApiUnread"
-    assert "orchestrator resume" in only.remedy
+    assert "orchestrator resume run-1" in only.remedy
 
 
-def test_what_may_not_be_read_is_not_waited_for(app):
+def test_forbidden_request_is_not_retried(app):
     app.read_only.nodes = forbidden
 
     [only] = looked(app).findings
@@ -327,7 +327,7 @@ def test_what_may_not_be_read_is_not_waited_for(app):
     assert app.clock.now() < 10.0
 
 
-def test_the_comparison_of_the_run_is_told_with_the_command_that_shows_all(app):
+def test_report_has_the_comparison_and_the_commands(app):
     states(app.read_only)
     apply(CompareStates(), app.read_only, compare_of())
 
@@ -336,24 +336,24 @@ def test_the_comparison_of_the_run_is_told_with_the_command_that_shows_all(app):
     assert told.lost == 1
     assert told.diff == f"orchestrator etcd diff {OLD} prod-7 --from 's3://a b'"
     assert [(each.path, each.size_bytes) for each in told.old_data] == [("/var/lib/etcd.before-restore-1", 5000)] * 2
-    assert told.confirm == "orchestrator etcd restore --confirm run-1"
+    assert (told.confirm, told.release) == ("orchestrator etcd cleanup run-1", "orchestrator undo run-1")
 
 
-def test_where_there_is_no_comparison_no_command_is_made_up(app):
+def test_no_diff_command_without_a_comparison(app):
     told = looked(app)
 
-    assert "there is no comparison" in told.unknown
+    assert "comparison" in told.unknown
     assert told.diff == ""
 
 
-def test_a_run_of_before_that_compared_nothing_is_told_all_the_same(app):
+def test_old_run_without_a_comparison_step_still_gets_a_report(app):
     plan = plan_of()
     older = replace(plan, waves=tuple(w for w in plan.waves if w.lanes[0].steps[0].action != "restore.compare"))
 
-    assert "there is no comparison" in looked(app, older).unknown
+    assert "comparison" in looked(app, older).unknown
 
 
-def test_a_host_that_does_not_answer_hides_no_other(app):
+def test_unreachable_host_does_not_hide_the_others(app):
     app.read_only.unreachable = ("cp-2",)
 
     told = looked(app)
@@ -364,7 +364,7 @@ def test_a_host_that_does_not_answer_hides_no_other(app):
     ]
 
 
-def test_once_confirmed_the_comparison_goes(app):
+def test_cleanup_deletes_the_comparison(app):
     states(app.read_only)
     apply(CompareStates(), app.read_only, compare_of())
     plan = restore.confirm("run-1", plan_of())

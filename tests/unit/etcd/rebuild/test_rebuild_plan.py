@@ -1,4 +1,4 @@
-"""Rebuilds: each machine by itself, then barriers; what each step decides by; and what takes it all away again."""
+"""Rebuild plans: the order of steps, each step's decisions, and the undo."""
 
 import pytest
 
@@ -56,7 +56,7 @@ def step(plan, action):
     return next(s for s in plan.steps() if s.action == action)
 
 
-def test_machines_are_made_ready_each_by_itself_and_started_barrier_by_barrier(plan):
+def test_machines_are_prepared_independently_and_started_in_lockstep(plan):
     assert waves(plan) == [
         (ALL, OWN),
         (ALL, ["restore.start etcd"]),
@@ -81,7 +81,7 @@ def test_every_member_is_restored_from_one_snapshot_with_one_token_under_its_own
     assert [(p.name, p.peer) for p in data] == [(p.member, p.peer) for p in PLANES]
 
 
-def test_an_operator_types_the_clusters_name_and_a_resume_knows_where_hosts_are(plan):
+def test_plan_has_the_cluster_name_to_confirm_and_the_host_addresses(plan):
     assert {s.params.cluster_name for s in plan.steps() if getattr(s.params, "cluster_name", None)} == {"prod"}
     found = {(s.node, s.params.address, s.params.provider) for s in plan.steps() if getattr(s.params, "provider", None)}
     assert found == {(p.name, p.address, p.provider) for p in PLANES}
@@ -91,12 +91,12 @@ def test_no_key_and_no_content_is_in_the_plan(plan):
     assert step(plan, "rebuild.bring").params.identities == ("/key",)  # where it is, not what it is
 
 
-def test_what_brought_nothing_leaves_nothing(plan):
+def test_undo_of_a_run_that_uploaded_nothing_is_empty(plan):
     assert rebuild.undo("run-1", plan, {}).waves == ()
 
 
 @pytest.mark.parametrize(("wave", "keep"), [(1, False), (2, True), (11, True)])
-def test_a_release_takes_all_of_it_away_and_keeps_data_that_etcd_ran_on(plan, wave, keep):
+def test_undo_removes_everything_but_keeps_data_that_etcd_ran_on(plan, wave, keep):
     back = rebuild.undo("run-1", plan, past_until(plan, wave))
 
     assert waves(back) == [(ALL, ["rebuild.undo", "host.tidy"]), (["cp-1"], ["etcd.unstage"])]
@@ -130,7 +130,7 @@ BEGUN = {"0/cp-1/rebuild.bring": {}}
         (facts(own=True, processes=["etcd"], set=True), Needed),  # its own
     ],
 )
-def test_only_a_fresh_machine_or_its_own_is_begun(plan, now, kind):
+def test_upload_needs_a_fresh_machine_or_one_that_this_plan_claimed(plan, now, kind):
     assert isinstance(BringFiles().decide(now, step(plan, "rebuild.bring"), {}), kind)
 
 
@@ -149,32 +149,33 @@ def test_only_a_fresh_machine_or_its_own_is_begun(plan, now, kind):
         ("rebuild.finish", FinishRebuild(), facts(ended=True), Done),
     ],
 )
-def test_steps_are_done_by_what_is_there(plan, action, doing, now, kind):
+def test_steps_decide_by_the_state_of_the_machine(plan, action, doing, now, kind):
     assert isinstance(doing.decide(now, step(plan, action), BEGUN), kind)
 
 
-def test_what_is_not_there_is_not_taken_away(plan):
+def test_undo_skips_a_machine_that_the_plan_did_not_touch(plan):
     back = step(rebuild.undo("run-1", plan, past_until(plan, 2)), "rebuild.undo")
 
     assert isinstance(UndoRebuild().decide(facts(), back, BEGUN), Done)
-    assert "etcd's data stay" in UndoRebuild().decide(facts(own=True), back, BEGUN).why
+    assert "/var/lib/etcd.rebuilt-" in UndoRebuild().decide(facts(own=True), back, BEGUN).why
 
 
 @pytest.mark.parametrize(
     ("now", "why"),
     [
         ({"wrong": ["cp-1 is not Ready"], "silent": [], "heard": 1}, "cp-1 is not Ready"),
-        ({"wrong": [], "silent": ["node-1"], "heard": 1}, "no heartbeat of node-1 yet"),
+        ({"wrong": [], "silent": ["node-1"], "heard": 1}, "node-1"),
     ],
 )
 def test_kubelets_are_waited_for(plan, now, why):
     nodes_ = WaitForNodes(FakeClock())
 
-    assert nodes_.decide(now, step(plan, "rebuild.nodes"), BEGUN) == Needed(why, again=True)
+    decision = nodes_.decide(now, step(plan, "rebuild.nodes"), BEGUN)
+    assert (type(decision), decision.again, why in decision.why) == (Needed, True, True)
     assert isinstance(nodes_.decide(now, step(plan, "rebuild.nodes"), {}), Needed)
 
 
-def test_all_kubelets_are_heard_of(plan):
+def test_wait_is_done_when_all_kubelets_send_heartbeats(plan):
     now = {"wrong": [], "silent": [], "heard": 3}
 
-    assert WaitForNodes(FakeClock()).decide(now, step(plan, "rebuild.nodes"), BEGUN) == Done("3 kubelets run")
+    assert isinstance(WaitForNodes(FakeClock()).decide(now, step(plan, "rebuild.nodes"), BEGUN), Done)

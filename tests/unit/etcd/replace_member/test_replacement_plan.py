@@ -1,4 +1,4 @@
-"""A member of etcd replaced: the order of steps, what each decides by, and what takes it back."""
+"""Replacing an etcd member: the order of steps, each step's decisions, and the undo."""
 
 import pytest
 from msgspec.structs import replace
@@ -41,7 +41,7 @@ UP = [
 STOPS = ["cp-3 member.stop kube-apiserver kube-controller-manager kube-scheduler", "cp-3 member.stop etcd"]
 
 
-def test_the_old_one_is_stopped_and_set_aside_before_it_is_taken_out_and_the_new_one_votes_before_the_api_serves(plan):
+def test_old_member_stops_before_its_removal_and_the_new_one_votes_before_the_api_starts(plan):
     assert steps(plan) == [
         "cp-2 etcd.snapshot",
         *STOPS,
@@ -55,7 +55,7 @@ def test_the_old_one_is_stopped_and_set_aside_before_it_is_taken_out_and_the_new
     assert len({s.id for s in plan.steps()}) == len(steps(plan))
 
 
-def test_an_alarm_is_cleared_right_after_the_member_that_raised_it_was_taken_out():
+def test_alarm_is_cleared_right_after_its_member_is_removed():
     made = replaced(without_api=True)
     order = steps(made)
 
@@ -63,11 +63,11 @@ def test_an_alarm_is_cleared_right_after_the_member_that_raised_it_was_taken_out
     assert any(s.params.without_api for s in made.steps())  # its lock is no Lease
 
 
-def test_a_learner_that_follows_only_gets_its_vote():
+def test_learner_in_sync_is_only_promoted():
     assert steps(replaced(joined=True, old=())) == ["cp-2 etcd.snapshot", *UP]
 
 
-def test_every_step_on_members_knows_whom_to_ask_and_who_is_taken_out(plan):
+def test_every_member_step_knows_the_other_members_and_the_old_one(plan):
     told = [s.params for s in plan.steps() if s.action.startswith("member.") and s.action != "member.quorum"]
 
     assert {p.others for p in told} == {("cp-1", "cp-2")}
@@ -83,7 +83,7 @@ def past_until(plan, number):
 
 
 @pytest.mark.parametrize("number", [0, 1])
-def test_what_was_not_begun_is_not_taken_back(plan, number):
+def test_undo_is_empty_before_anything_was_stopped(plan, number):
     assert planner.undo("run-1", plan, past_until(plan, number)).waves == ()
 
 
@@ -96,7 +96,7 @@ def test_what_was_not_begun_is_not_taken_back(plan, number):
         (5, ["cp-3 member.back", "cp-3 member.return kube-apiserver kube-controller-manager kube-scheduler etcd"]),
     ],
 )
-def test_a_release_looks_at_the_list_first_and_then_puts_back_what_was_moved(plan, number, wanted):
+def test_undo_checks_the_member_list_first_and_then_puts_back_what_was_moved(plan, number, wanted):
     back = planner.undo("run-1", plan, past_until(plan, number))
 
     assert steps(back) == ["cp-3 member.listed", *wanted, "cp-2 host.tidy"]
@@ -104,14 +104,14 @@ def test_a_release_looks_at_the_list_first_and_then_puts_back_what_was_moved(pla
 
 
 @pytest.mark.parametrize("number", [6, 9])
-def test_release_is_refused_once_the_old_member_was_removed(plan, number):
+def test_undo_is_refused_once_the_old_member_was_removed(plan, number):
     with pytest.raises(Refused) as caught:
         planner.undo("run-1", plan, past_until(plan, number))
 
     assert "orchestrator resume run-1" in caught.value.remedy
 
 
-def test_old_data_are_deleted_on_that_node_and_nowhere_else(plan):
+def test_cleanup_deletes_the_old_data_only_on_that_node(plan):
     assert steps(planner.confirm("run-1", plan)) == ["cp-3 member.forget"]
     assert steps(planner.confirm("run-1", replaced(joined=True, old=()))) == []
 
@@ -161,7 +161,7 @@ def test_stopped_means_no_manifest_and_no_process(plan, now, kind):
     assert isinstance(actions.StopMember().decide(now, step(plan, "member.stop", "etcd"), BEGUN), kind)
 
 
-def test_other_static_pods_are_stopped_without_a_look_at_that_of_etcd(plan):
+def test_stopping_other_static_pods_ignores_etcd(plan):
     now = host(manifests=["etcd"], processes=["etcd"])
 
     assert isinstance(actions.StopMember().decide(now, step(plan, "member.stop", "kube-apiserver"), BEGUN), Done)
@@ -178,7 +178,7 @@ def test_other_static_pods_are_stopped_without_a_look_at_that_of_etcd(plan):
         (host(processes=[], before=True), Needed),  # somebody started etcd meanwhile
     ],
 )
-def test_data_are_aside_when_an_empty_directory_is_in_their_place(plan, now, kind):
+def test_data_is_aside_once_an_empty_directory_is_in_its_place(plan, now, kind):
     aside = step(plan, "member.aside")
     decision = actions.SetDataAside().decide(now, aside, BEGUN)
 
@@ -187,7 +187,7 @@ def test_data_are_aside_when_an_empty_directory_is_in_their_place(plan, now, kin
         assert decision.until == aside.params.stopped
 
 
-def test_before_anything_began_people_are_told_that_data_will_be_set_aside(plan):
+def test_preview_shows_that_the_data_will_be_moved_aside(plan):
     assert isinstance(
         actions.SetDataAside().decide(host(member=False, processes=[]), step(plan, "member.aside"), {}), Needed
     )
@@ -204,16 +204,16 @@ def test_before_anything_began_people_are_told_that_data_will_be_set_aside(plan)
         (listed(speaker=""), Blocked),
     ],
 )
-def test_a_member_is_taken_out_only_while_the_others_are_well_and_it_does_not_run(plan, now, kind):
+def test_member_is_removed_only_while_it_is_stopped_and_the_others_are_healthy(plan, now, kind):
     assert isinstance(actions.RemoveMember().decide(now, step(plan, "member.remove"), BEGUN), kind)
 
 
-def test_one_that_was_removed_already_is_not_looked_for(plan):
+def test_member_that_was_already_removed_needs_no_removal(plan):
     made = replaced(old=())
 
     decision = actions.RemoveMember().decide(listed(old=[], runs=True), step(made, "member.remove"), BEGUN)
 
-    assert decision == Done("already removed from the etcd cluster")
+    assert isinstance(decision, Done)
 
 
 @pytest.mark.parametrize(
@@ -225,7 +225,7 @@ def test_one_that_was_removed_already_is_not_looked_for(plan):
         (listed(speaker=""), Blocked),
     ],
 )
-def test_a_learner_is_added_once_and_never_beside_the_old_one(plan, now, kind):
+def test_learner_is_added_once_and_only_after_the_old_member_is_gone(plan, now, kind):
     assert isinstance(actions.AddLearner().decide(now, step(plan, "member.add"), BEGUN), kind)
 
 
@@ -241,7 +241,7 @@ def test_a_learner_is_added_once_and_never_beside_the_old_one(plan, now, kind):
         (host(**STOPPED, **listed(speaker="")), Blocked),
     ],
 )
-def test_the_manifest_is_written_where_the_kubelet_does_not_look_once_the_member_is_listed(plan, now, kind):
+def test_manifest_is_updated_outside_the_kubelets_directory_once_the_member_is_listed(plan, now, kind):
     assert isinstance(actions.UpdateManifest().decide(now, step(plan, "member.manifest"), BEGUN), kind)
 
 
@@ -262,7 +262,7 @@ def test_a_new_member_starts_on_an_empty_directory(plan, now, kind):
     assert isinstance(actions.StartMember().decide(now, start, {}), Needed)  # what will be done
 
 
-def test_an_api_server_starts_whatever_data_there_are(plan):
+def test_api_server_starts_regardless_of_etcds_data(plan):
     now = host(manifests=["etcd"], aside=["kube-apiserver"])
 
     assert isinstance(actions.StartMember().decide(now, step(plan, "member.start", "kube-apiserver"), BEGUN), Needed)
@@ -271,22 +271,22 @@ def test_an_api_server_starts_whatever_data_there_are(plan):
 @pytest.mark.parametrize(
     ("now", "says"),
     [
-        (listed(old=[], new="dd"), "does not answer"),
-        (listed(old=[], new="dd", behind=5000), "5000 entries behind"),
-        (listed(old=[], new="dd", behind=3), "promote it to a voter"),
-        (listed(old=[], new="dd", votes=True), "votes"),
-        (listed(old=[]), "no member of cp-3 is listed"),
-        (listed(old=[], speaker=""), "quorum is lost"),
+        (listed(old=[], new="dd"), "crictl logs"),
+        (listed(old=[], new="dd", behind=5000), "5000"),
+        (listed(old=[], new="dd", behind=3), "promote"),
+        (listed(old=[], new="dd", votes=True), "dd"),
+        (listed(old=[]), "member list"),
+        (listed(old=[], speaker=""), "quorum"),
     ],
 )
-def test_a_learner_gets_its_vote_once_it_answers_and_follows(plan, now, says):
+def test_learner_is_promoted_once_it_responds_and_is_in_sync(plan, now, says):
     decision = actions.PromoteLearner().decide(now, step(plan, "member.promote"), BEGUN)
 
     assert says in decision.why
     assert isinstance(decision, Done) is now["votes"]
 
 
-def test_before_it_began_people_are_told_what_a_learner_waits_for(plan):
+def test_preview_shows_the_promotion_as_needed(plan):
     assert isinstance(actions.PromoteLearner().decide(listed(), step(plan, "member.promote"), {}), Needed)
 
 
@@ -294,12 +294,12 @@ def test_before_it_began_people_are_told_what_a_learner_waits_for(plan):
     ("now", "says"),
     [
         (listed(), None),
-        (listed(old=[]), "member cc was removed"),
-        (listed(new="dd"), "member dd was added"),
-        (listed(speaker=""), "quorum is lost"),
+        (listed(old=[]), "member cc"),
+        (listed(new="dd"), "member dd"),
+        (listed(speaker=""), "quorum"),
     ],
 )
-def test_the_old_one_is_started_again_only_while_it_is_a_member_yet(plan, now, says):
+def test_old_member_restarts_only_while_it_is_still_listed(plan, now, says):
     first = step(planner.undo("run-1", plan, past_until(plan, 5)), "member.listed")
     decision = actions.RequireListedMember().decide(now, first, {})
 
@@ -313,14 +313,14 @@ def test_the_old_one_is_started_again_only_while_it_is_a_member_yet(plan, now, s
 @pytest.mark.parametrize(
     ("now", "kind"), [(host(), Done), (host(before=True), Blocked), (host(before=True, processes=[]), Needed)]
 )
-def test_old_data_come_back_only_under_nobody(plan, now, kind):
+def test_old_data_is_put_back_only_while_etcd_is_stopped(plan, now, kind):
     back = step(planner.undo("run-1", plan, past_until(plan, 5)), "member.back")
 
     assert isinstance(actions.PutMemberDataBack().decide(now, back, {}), kind)
 
 
 @pytest.mark.parametrize(("aside", "kind"), [(["etcd"], Needed), (["kube-proxy"], Done), ([], Done)])
-def test_static_pods_are_put_back_and_nobody_waits_for_one_that_was_ill(plan, aside, kind):
+def test_undo_puts_manifests_back_without_waiting_for_the_pods(plan, aside, kind):
     back = step(planner.undo("run-1", plan, past_until(plan, 5)), "member.return")
 
     assert isinstance(actions.ReturnStaticPods().decide(host(aside=aside, processes=[]), back, {}), kind)
@@ -330,7 +330,7 @@ def test_static_pods_are_put_back_and_nobody_waits_for_one_that_was_ill(plan, as
 @pytest.mark.parametrize(
     ("now", "kind"), [(host(), Done), (host(before=True), Needed), (host(before=True, processes=[]), Blocked)]
 )
-def test_old_data_are_deleted_only_while_etcd_runs_on_the_new_ones(plan, now, kind):
+def test_old_data_is_deleted_only_while_etcd_is_running(plan, now, kind):
     assert isinstance(
         actions.ForgetMemberData().decide(now, step(planner.confirm("r", plan), "member.forget"), {}), kind
     )

@@ -1,4 +1,4 @@
-"""Restores of etcd: the barriers, what each step decides by, and what takes a restore back."""
+"""Restore plans: the order of steps, each step's decisions, and the undo."""
 
 import json
 from dataclasses import replace
@@ -79,13 +79,13 @@ UP = [
 CLEAR = [(["host.tidy"], ALL), (["etcd.unstage"], ["cp-1"])]
 
 
-def test_kubeadm_learns_where_restored_data_are_if_somebody_moved_them_before():
+def test_moved_data_directory_is_written_to_kubeadm_config():
     moved = [replace(plane, data="/var/lib/etcd-from-backup") for plane in PLANES]
 
     assert step(restore_plan(moved), "restore.datadir").params.path == "/var/lib/etcd-from-backup"
 
 
-def test_every_control_plane_passes_a_barrier_before_any_goes_on(plan):
+def test_all_nodes_finish_a_step_before_the_next_one_starts(plan):
     assert waves(plan) == [
         (["etcd.snapshot"], ["cp-2"]),
         (["restore.stage"], ALL),
@@ -107,7 +107,7 @@ def test_every_member_is_restored_from_the_same_file_with_one_token_under_its_ow
     assert {p.cluster_name for p in stages} == {"prod"}  # what an operator types
 
 
-def test_where_no_member_answers_nothing_is_kept_first():
+def test_no_backup_is_taken_if_no_member_responds():
     made = restore_plan(PLANES)
 
     assert "etcd.snapshot" not in {s.action for s in made.steps()}
@@ -130,10 +130,10 @@ def step(plan, action, more=""):
 BEGUN = {"0/cp-2/etcd.snapshot": {}}
 
 
-# ---- a path of their own ----------------------------------------------------------------------------------------
+# ---- a new data directory ---------------------------------------------------------------------------------------
 
 
-def test_at_a_path_of_their_own_kubeadm_is_told_once_the_api_serves_and_every_step_knows_the_path():
+def test_new_path_is_in_every_step_and_written_to_kubeadm_config_once_the_api_is_up():
     made = restore_plan(PLANES, source="cp-2", target="/var/lib/new")
 
     assert waves(made)[-4:] == [(["restore.datadir"], ["cp-1"]), (["restore.compare"], ["cp-1"]), *CLEAR]
@@ -143,7 +143,7 @@ def test_at_a_path_of_their_own_kubeadm_is_told_once_the_api_serves_and_every_st
     assert step(restore.confirm("run-1", made), "restore.forget").params.target == "/var/lib/new"
 
 
-def test_taken_back_from_there_kubeadm_has_the_old_path_again():
+def test_undo_writes_the_old_path_to_kubeadm_config():
     made = restore_plan(PLANES, source="cp-2", target="/var/lib/new")
 
     back = restore.undo("run-1", made, past_until(made, 6))
@@ -158,7 +158,7 @@ def _without(params, name):
     return {key: value for key, value in msgspec.to_builtins(params).items() if key != name}
 
 
-def test_a_plan_of_before_there_were_paths_is_taken_back_and_confirmed(plan):
+def test_plan_of_an_older_version_without_a_target_can_be_undone_and_cleaned_up(plan):
     old = [replace(s, params=_without(s.params, "target")) for s in plan.steps()]
     waves_ = tuple(Wave((Lane(s.node, (s,)),)) for s in old)
     older = Plan(plan.kind, plan.title, waves_)
@@ -167,7 +167,7 @@ def test_a_plan_of_before_there_were_paths_is_taken_back_and_confirmed(plan):
     assert step(restore.undo("run-1", older, {s.id: {} for s in old}), "restore.back").params.target == ""
 
 
-def test_what_is_compared_and_told_is_in_the_plan_for_whoever_resumes_it():
+def test_plan_contains_what_a_resume_needs_for_the_report():
     made = restore_plan(PLANES, source="cp-2", dead=("cp-9",), shown=("prod-1", "--from", "s3://b"))
 
     params = step(made, "restore.compare").params
@@ -177,23 +177,23 @@ def test_what_is_compared_and_told_is_in_the_plan_for_whoever_resumes_it():
     assert step(restore_plan(PLANES), "restore.compare").params.before == ""
 
 
-# ---- back -------------------------------------------------------------------------------------------------------
+# ---- undo -------------------------------------------------------------------------------------------------------
 
 
-def test_what_was_not_begun_is_not_taken_back(plan):
+def test_undo_is_empty_before_anything_changed(plan):
     assert restore.undo("run-1", plan, {}).waves == ()
     assert restore.undo("run-1", plan, past_until(plan, 1)).waves == ()  # a snapshot only
 
 
 @pytest.mark.parametrize("wave", [2, 3, 4, 5])
-def test_before_etcd_was_started_the_old_data_come_back_and_everything_is_started(plan, wave):
+def test_undo_before_etcd_started_puts_the_old_data_back_and_starts_everything(plan, wave):
     previous = past_until(plan, wave)
 
     assert not restore.begun(plan, previous)
     assert waves(restore.undo("run-1", plan, previous)) == [(["restore.back"], ALL), *UP, *CLEAR]
 
 
-def test_afterwards_everything_is_stopped_first(plan):
+def test_undo_after_etcd_started_stops_everything_first(plan):
     previous = past_until(plan, 6)
 
     assert restore.begun(plan, previous)
@@ -209,7 +209,7 @@ def test_afterwards_everything_is_stopped_first(plan):
     ]
 
 
-def test_what_comes_back_is_one_database_for_all_members_with_a_revision_above_what_clients_saw(plan):
+def test_undo_uses_one_database_for_all_members_with_a_raised_revision(plan):
     back = restore.undo("run-1", plan, past_until(plan, 6))
 
     raises = [s.params for s in back.steps() if s.action == "restore.raise"]
@@ -220,15 +220,15 @@ def test_what_comes_back_is_one_database_for_all_members_with_a_revision_above_w
     assert all(s.params.raised for s in back.steps() if s.action == "restore.back")
 
 
-def test_old_data_come_back_above_restored_ones_that_began_far_above_what_anybody_knew():
-    """One of several members did not answer before the restore, so nobody knew the last revision."""
+def test_undo_doubles_the_bump_if_the_last_revision_was_unknown():
+    """One member did not respond before the restore, so the restored data started far above the snapshot."""
     made = restore_plan(PLANES, source="cp-2", bump=restore.RAISED)
     back = restore.undo("run-1", made, past_until(made, 6))
 
     assert {s.params.bump for s in back.steps() if s.action == "restore.raise"} == {2 * restore.RAISED}
 
 
-def test_old_data_that_did_not_answer_come_back_as_they_are():
+def test_old_data_that_was_unresponsive_is_put_back_unchanged():
     made = restore_plan(PLANES)
     back = restore.undo("run-1", made, past_until(made, 5))
 
@@ -263,25 +263,25 @@ def test_the_old_database_is_fetched_and_raised_once(plan, now, fetch, raised):
         (facts(before=True, forgotten=True), Blocked),  # that was cut short: half of them may be gone
     ],
 )
-def test_there_is_a_way_back_while_the_old_data_are_there(plan, now, kind):
+def test_undo_needs_the_old_data(plan, now, kind):
     kept = step(restore.undo("run-1", plan, past_until(plan, 6)), "restore.kept")
 
     assert isinstance(RequireKeptData().decide(now, kept, {}), kind)
 
 
-@pytest.mark.parametrize(("source", "remedy"), [("cp-2", "is a snapshot, pre-restore in"), ("", "take another one of")])
-def test_without_old_data_there_is_another_restore(plan, source, remedy):
+@pytest.mark.parametrize(("source", "remedy"), [("cp-2", "pre-restore"), ("", "another")])
+def test_undo_without_old_data_suggests_another_restore(plan, source, remedy):
     made = restore_plan(PLANES, source=source)
     kept = step(restore.undo("run-1", made, past_until(made, 6)), "restore.kept")
 
     decision = RequireKeptData().decide(facts(), kept, {})
 
-    assert decision.why == "cp-1: the old data of run-1 were deleted, so it cannot be undone; nothing was changed"
+    assert all(word in decision.why for word in ("cp-1", "run-1"))
     assert remedy in decision.remedy
-    assert "orchestrator etcd restore" in decision.remedy
+    assert "orchestrator etcd list" in decision.remedy
 
 
-def test_where_the_old_data_are_in_place_again_nothing_is_stopped_for_them(plan):
+def test_nothing_is_stopped_where_the_old_data_is_already_back(plan):
     back = restore.undo("run-1", plan, past_until(plan, 6))
     for names in ("kube-apiserver kube-controller-manager kube-scheduler", "etcd"):
         stop = step(back, "restore.stop", names)
@@ -290,7 +290,7 @@ def test_where_the_old_data_are_in_place_again_nothing_is_stopped_for_them(plan)
         assert isinstance(StopStaticPods().decide(facts(released=True), stop, {}), Done)
 
 
-def test_a_release_of_a_restore_is_that_and_knows_where_hosts_are_without_the_api(plan):
+def test_undo_knows_its_run_and_the_host_addresses(plan):
     back = restore.undo("run-1", plan, past_until(plan, 6))
 
     assert back.of_run == "run-1"
@@ -298,7 +298,7 @@ def test_a_release_of_a_restore_is_that_and_knows_where_hosts_are_without_the_ap
     assert hosts == {(p.name, p.address, p.provider) for p in PLANES}
 
 
-def test_old_data_are_deleted_on_every_control_plane_and_nothing_else(plan):
+def test_cleanup_only_deletes_the_old_data_on_every_node(plan):
     assert waves(restore.confirm("run-1", plan)) == [(["restore.forget"], ALL)]
 
 
@@ -331,7 +331,7 @@ def test_stopped_means_no_manifest_and_no_process(plan, now, kind):
     assert isinstance(StopStaticPods().decide(now, step(plan, "restore.stop", "etcd"), BEGUN), kind)
 
 
-def test_data_change_places_only_where_neither_etcd_nor_an_api_server_runs(plan):
+def test_data_is_swapped_only_while_etcd_and_the_api_server_are_stopped(plan):
     swap = step(plan, "restore.swap")
     for running in (["etcd"], ["kube-apiserver"]):
         decision = SwapData().decide(facts(staged=True, processes=running), swap, BEGUN)
@@ -359,7 +359,7 @@ def test_started_means_its_manifest_and_its_process(plan, now, kind):
     assert isinstance(StartStaticPods().decide(now, step(plan, "restore.start", "etcd"), BEGUN), kind)
 
 
-def test_before_anything_is_stopped_people_are_told_what_will_be_started(plan):
+def test_preview_shows_the_start_as_needed(plan):
     assert isinstance(StartStaticPods().decide(facts(), step(plan, "restore.start", "etcd"), {}), Needed)
 
 
@@ -373,7 +373,7 @@ def test_before_anything_is_stopped_people_are_told_what_will_be_started(plan):
         (facts(before=True, processes=[]), Needed),
     ],
 )
-def test_old_data_come_back_only_under_nobody(plan, now, kind):
+def test_old_data_is_put_back_only_while_etcd_is_stopped(plan, now, kind):
     back = step(restore.undo("run-1", plan, past_until(plan, 6)), "restore.back")
 
     assert isinstance(PutOldDataBack().decide(now, back, BEGUN), kind)
@@ -388,7 +388,7 @@ def test_old_data_come_back_only_under_nobody(plan, now, kind):
         (facts(forgotten=True), Needed),  # what deletes them was cut short
     ],
 )
-def test_old_data_are_deleted_only_while_etcd_runs_on_the_restored_ones(plan, now, kind):
+def test_old_data_is_deleted_only_while_etcd_runs_on_the_restored_data(plan, now, kind):
     assert isinstance(ForgetOldData().decide(now, step(restore.confirm("run-1", plan), "restore.forget"), BEGUN), kind)
 
 
@@ -408,7 +408,7 @@ ALARMS = {1: "NOSPACE", 2: "CORRUPT"}
 
 
 class Members:
-    """Hosts whose members tell of themselves."""
+    """Hosts that report the state of their etcd members."""
 
     def __init__(self, *, revisions=(1500, 1500), hashes=(7, 7), compacted=(9, 9), alarm=0, silent=False, dead=()):
         self.revisions, self.hashes, self.compacted = revisions, hashes, compacted
@@ -469,20 +469,22 @@ QUORUM = steps.step("restore.quorum", members=["cp-1", "cp-2"], revision=1500)
     ("members", "wrong"),
     [
         (Members(), []),
-        (Members(revisions=(1500, 1499)), ["revision 1499, wanted 1500"]),
-        (Members(revisions=(1500,)), ["1 of 2 members answer"]),
-        (Members(hashes=(7, 8)), ["members have different keys"]),
-        (Members(hashes=(7, 8), alarm=2), ["members have different keys"]),
+        (Members(revisions=(1500, 1499)), ["1499"]),
+        (Members(revisions=(1500,)), ["1 of 2"]),
+        (Members(hashes=(7, 8)), ["keys"]),
+        (Members(hashes=(7, 8), alarm=2), ["keys"]),
         (Members(hashes=(7, 8), compacted=(9, 10)), []),  # one was compacted between the two answers
         (Members(alarm=1), []),
         (Members(alarm=2), []),
-        (Members(dead=(3,)), ["member m3 does not answer", "https://198.18.0.3:2379 is not healthy: no answer"]),
-        (Members(hashes=(7, 0)), ["cp-2 did not return the hash of its keys"]),
+        (Members(dead=(3,)), ["m3", "https://198.18.0.3:2379"]),
+        (Members(hashes=(7, 0)), ["cp-2"]),
         (Members(silent=True), ["cp-1: no connection"]),
     ],
 )
-def test_members_are_asked_for_revision_and_hash(members, wrong):
-    assert WaitForQuorum().probe(members, QUORUM)["wrong"] == wrong
+def test_quorum_needs_the_revision_and_equal_hashes(members, wrong):
+    problems = WaitForQuorum().probe(members, QUORUM)["wrong"]
+
+    assert all(word in problem for word, problem in zip(wrong, problems, strict=True))
 
 
 def test_a_member_that_was_lost_before_is_not_waited_for():

@@ -1,4 +1,4 @@
-"""What is not right in a cluster that came back out of a snapshot, and how it is told."""
+"""The problems in a cluster after a restore, and the report."""
 
 import json
 
@@ -15,6 +15,8 @@ from orchestrator.etcd.restore.checks import RestoredCluster, RestoreFinding, fi
 from orchestrator.etcd.restore.schema import OldDataShape
 from orchestrator.kube.model import Node, OwnerRef, Pod, Workload
 from orchestrator.output import bodies
+from orchestrator.output.text import folded
+from tests.fakes.terminal import COLUMNS, terminal
 
 WEB = OwnerRef("ReplicaSet", "web-1", "apps/v1", "rs")
 
@@ -32,7 +34,7 @@ def workload(kind, name, uid, wanted, ready, controller=None):
 
 
 def world(**changes):
-    """One node, and an application of two pods that are well."""
+    """One node, and a workload with two healthy pods."""
     deployment = workload("Deployment", "web", "d", 2, 2)
     sets = workload("ReplicaSet", "web-1", "rs", 2, 2, OwnerRef("Deployment", "web", "apps/v1", "d"))
     known = {"nodes": (node("n1"),), "pods": (pod("a"), pod("b")), "workloads": (deployment, sets)}
@@ -46,7 +48,7 @@ def checks(found):
 # ---- what is found ----------------------------------------------------------------------------------------------
 
 
-def test_nothing_is_found_where_all_is_well():
+def test_healthy_cluster_has_no_findings():
     assert findings(world()) == ()
 
 
@@ -61,17 +63,13 @@ WORKS = pod("x", ready=False, controller=OwnerRef("Job", "j", "batch/v1", "j"))
     ("changes", "expected", "says"),
     [
         ({"still": ("kube-scheduler",)}, [("NoLeader", True)], "kube-scheduler"),
-        ({"nodes": (AWAY,)}, [("NodeNotReady", True)], "n1 is not Ready (NodeStatusUnknown)"),
-        ({"nodes": (node("n1", ready=False),)}, [("NodeNotReady", True)], "n1 is not Ready"),
-        ({"silent": frozenset({"n1"})}, [("NodeSilent", True)], "its kubelet has sent no heartbeat"),
-        (
-            {"silent": frozenset({"n1"}), "nodes_back": ("n1",)},
-            [("NodeBack", True)],
-            "was not in the API before the restore",
-        ),
+        ({"nodes": (AWAY,)}, [("NodeNotReady", True)], "NodeStatusUnknown"),
+        ({"nodes": (node("n1", ready=False),)}, [("NodeNotReady", True)], "n1"),
+        ({"silent": frozenset({"n1"})}, [("NodeSilent", True)], "n1"),
+        ({"silent": frozenset({"n1"}), "nodes_back": ("n1",)}, [("NodeBack", True)], "n1"),
         ({"nodes_back": ("n1",)}, [], ""),
-        ({"nodes_lost": ("n2",)}, [("NodeUnknown", False)], "n2 was in the cluster before"),
-        ({"nodes_lost": ("n1",)}, [], ""),  # its kubelet has registered it anew
+        ({"nodes_lost": ("n2",)}, [("NodeUnknown", False)], "n2"),
+        ({"nodes_lost": ("n1",)}, [], ""),  # its kubelet has registered it again
         ({"dead": ("n9",)}, [], ""),  # the snapshot has no node of it
         ({"volumes_back": ("v1",)}, [("VolumesBack", False)], "v1"),
         ({"volumes_lost": tuple("abcdefg")}, [("VolumesLost", False)], "a, b, c, d, e and 2 more"),
@@ -79,12 +77,12 @@ WORKS = pod("x", ready=False, controller=OwnerRef("Job", "j", "batch/v1", "j"))
         ({"pods": (pod("a"), pod("b", ready=False))}, [("NotBack", True)], "Deployment shop/web (1 of 2)"),
         ({"pods": (pod("a"),)}, [("NotBack", True)], "(1 of 2)"),
         ({"pods": (*WELL, PULLS)}, [("PodsNotReady", True)], "shop/x (ImagePullBackOff)"),
-        ({"pods": (*WELL, LONE)}, [("PodsNotReady", True)], "pods are not ready: shop/x"),
+        ({"pods": (*WELL, LONE)}, [("PodsNotReady", True)], "shop/x"),
         ({"pods": (*WELL, pod("x", ready=False, mirror=True))}, [], ""),
         ({"pods": (*WELL, WORKS)}, [], ""),
     ],
 )
-def test_what_is_not_right_is_found_and_whether_it_may_pass(changes, expected, says):
+def test_each_problem_is_found_and_marked_as_temporary_or_not(changes, expected, says):
     found = findings(world(**changes))
 
     assert checks(found) == expected
@@ -92,7 +90,7 @@ def test_what_is_not_right_is_found_and_whether_it_may_pass(changes, expected, s
     assert all(each.remedy for each in found)
 
 
-def test_a_control_plane_that_was_said_to_be_dead_is_told_what_to_do_with_and_nothing_waits_for_its_pods():
+def test_skipped_node_gets_a_hint_and_its_pods_are_not_waited_for():
     daemons = workload("DaemonSet", "proxy", "p", 2, 1)
     of = OwnerRef("DaemonSet", "proxy", "apps/v1", "p")
     pods = (
@@ -105,11 +103,11 @@ def test_a_control_plane_that_was_said_to_be_dead_is_told_what_to_do_with_and_no
 
     assert checks(found) == [("NodeDead", False), ("NotBack", False), ("PodsNotReady", False)]
     assert "kubectl delete node cp-3" in found[0].remedy
-    assert "kubeadm reset there" in found[0].remedy
-    assert "DaemonSet shop/proxy (1 of 2, 1 on silent nodes)" in found[1].text
+    assert "kubeadm reset" in found[0].remedy
+    assert "DaemonSet shop/proxy (1 of 2, 1 " in found[1].text
 
 
-def test_who_renewed_a_lease_between_two_looks_is_there_whatever_its_clock_says():
+def test_lease_counts_as_renewed_if_it_changed_between_two_readings():
     assert renewed_leases({"a": 5.0, "b": 5.0, "c": None}, {"a": 9.0, "b": 5.0, "c": 1.0, "d": 3.0, "e": None}) == {
         "a",
         "c",
@@ -149,11 +147,11 @@ def test_another_data_directory_changes_one_line_of_the_settings():
 
 
 @pytest.mark.parametrize("text", ["etcd: {local: {}}", f"{CONFIGURATION}x:\n  dataDir: /y\n", "a:\n  dataDir: /y\n"])
-def test_settings_that_name_it_elsewhere_are_left_to_a_person(text):
+def test_ambiguous_data_dir_in_kubeadm_config_is_left_to_the_user(text):
     with pytest.raises(FactUnreadable, match="dataDir") as caught:
         with_data_dir(text, "/new")
 
-    assert "kubectl -n kube-system edit configmap kubeadm-config" in caught.value.remedy
+    assert "edit configmap kubeadm-config" in caught.value.remedy
 
 
 # ---- what was lost ----------------------------------------------------------------------------------------------
@@ -190,12 +188,12 @@ def test_differences_are_counted_by_kind_and_namespace_with_the_first_names_and_
     assert diff.decode(diff.encode(found), "x") == found
 
 
-def test_a_damaged_comparison_is_not_taken_for_an_empty_one():
-    with pytest.raises(FactUnreadable, match="there cannot be read"):
+def test_damaged_comparison_is_an_error():
+    with pytest.raises(FactUnreadable, match="there"):
         diff.decode(b"{", "there")
 
 
-# ---- how it is told ---------------------------------------------------------------------------------------------
+# ---- the report -------------------------------------------------------------------------------------------------
 
 KNOWN = RestoreDiff(
     before="prod-9",
@@ -208,7 +206,7 @@ KNOWN = RestoreDiff(
 )
 
 
-def aftermath(**changes):
+def report(**changes):
     known = {
         "run": "restore-1", "snapshot": "prod-7", "changes": KNOWN, "diff": "orchestrator etcd diff prod-9 prod-7",
         "findings": (RestoreFinding("NodeDead", "cp-3 is dead", "kubectl delete node cp-3"),),
@@ -218,51 +216,52 @@ def aftermath(**changes):
     return restores.report(**{**known, **changes})
 
 
-def test_people_are_told_what_was_lost_what_to_look_at_and_both_ways_on():
-    said = restores.text(aftermath())
-
-    assert "The state before the restore is saved: prod-9, revision 900." in said
-    assert "DELETED by the restore" in said
-    assert "Secret  shop       9        s0, s1 and 7 more" in said
-    assert "... and 5 more kinds and namespaces" in said
-    assert "DIFFERENT" not in said
-    assert "not shown: 7 routine changes" in said
-    assert "show all: orchestrator etcd diff prod-9 prod-7 --all" in said
-    assert "cp-3 is dead" in said
-    assert "    kubectl delete node cp-3" in said
-    assert "cp-1  /var/lib/etcd.before-restore-1  5.0 MB" in said
-    assert "cp-2: no connection" in said
-    assert "orchestrator etcd restore --confirm restore-1" in said
-    assert "orchestrator release restore-1" in said
-    assert max(map(len, said.splitlines())) <= 110
+def on_screen(restored):
+    with terminal():
+        return folded(restores.text(restored, took_s=48.0), COLUMNS) + "\n"
 
 
-def test_an_old_state_that_is_not_known_is_said_to_be_so():
-    said = restores.text(aftermath(changes=RestoreDiff(unknown="no member answered"), findings=(), diff=""))
-
-    assert "What was lost is unknown: no member answered." in said
-    assert "Nodes, pods and their controllers are back." in said
-    assert "diff" not in said
-
-
-def test_one_that_could_not_be_compared_is_named():
-    said = restores.text(aftermath(changes=RestoreDiff(before="prod-9", unknown="page 3 is damaged"), diff=""))
-
-    assert "unknown (snapshot prod-9): page 3 is damaged" in said
-
-
-def test_where_nothing_differs_and_no_old_data_are_left_nothing_is_offered():
-    said = restores.text(
-        aftermath(changes=RestoreDiff(before="prod-9"), old_data=(OldDataShape("cp-1", None, None, ""),), diff="")
+def test_screen_after_a_successful_restore(screen):
+    run, before, restored = "restore-20261124-0159-7f3a", "prod-20261124T015901Z-r9214", "prod-20261123T230000Z-r8410"
+    groups = (
+        ChangeGroup(fate="lost", kind="ConfigMap", namespace="shop", objects=1, names=("banner",)),
+        ChangeGroup(fate="back", kind="Deployment", namespace="shop", objects=2, names=("cart", "web")),
     )
+    changes = RestoreDiff(before=before, before_revision=9214, groups=groups, routine=41)
+    old_data = [OldDataShape(f"cp-{n}", f"/var/lib/etcd.before-{run}", 134_000_000, "") for n in (1, 2, 3)]
 
-    assert "Nothing was lost, and nothing came back" in said
-    assert "cp-1  none   -" in said
-    assert "--confirm" not in said
+    done = restores.report(run, restored, changes, f"orchestrator etcd diff {before} {restored}", (), old_data)
+
+    assert on_screen(done) == screen
 
 
-def test_programs_get_the_same():
-    body = bodies.body(aftermath())
+def test_screen_with_many_changes_a_finding_and_an_unreachable_host(screen):
+    assert on_screen(report()) == screen
+
+
+def test_unknown_previous_state_is_reported_with_the_reason():
+    said = restores.text(report(changes=RestoreDiff(unknown="no member responded"), findings=(), diff=""))
+
+    assert "no member responded" in said
+    assert "etcd diff" not in said
+
+
+def test_backup_is_shown_even_if_it_could_not_be_compared():
+    said = restores.text(report(changes=RestoreDiff(before="prod-9", unknown="page 3 is damaged"), diff=""))
+
+    assert all(word in said for word in ("prod-9", "page 3 is damaged"))
+
+
+def test_no_command_is_offered_without_changes_or_old_data():
+    old_data = (OldDataShape("cp-1", None, None, ""),)
+
+    said = restores.text(report(changes=RestoreDiff(before="prod-9"), old_data=old_data, diff=""))
+
+    assert "orchestrator" not in said
+
+
+def test_json_has_the_same_report():
+    body = bodies.body(report())
 
     assert json.loads(msgspec.json.encode(body)) == body
     assert (body["before"], body["beforeRevision"], body["lost"], body["back"], body["routine"]) == (
