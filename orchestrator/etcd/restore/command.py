@@ -364,7 +364,7 @@ def _refuse_needless(hosts: Mapping[str, EtcdHost], gone: Sequence[str], options
             f"etcd has quorum and needs no restore: {healthy} of {members} members are healthy, only {', '.join(lost)} "
             f"{'is' if len(lost) == 1 else 'are'} lost",
             remedy=f"replace the lost member instead: {suggest.orchestrator('etcd replace-member', lost[0])}\n"
-            "or, to lose everything written since the snapshot, run:",
+            "or, to restore anyway and lose all later writes, run:",
             with_flags=[accept_flag(ONE_MEMBER)],
         )
 

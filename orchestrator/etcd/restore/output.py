@@ -84,7 +84,7 @@ def _findings(report: RestoreReportShape) -> list[str]:
 
 def _result(report: RestoreReportShape, took_s: float | None) -> list[str]:
     took = "" if took_s is None else f" in {words.elapsed(took_s)}"
-    problems = f"See the {count(len(report.findings), 'problem')} under ATTENTION."
+    problems = f"ATTENTION above lists {count(len(report.findings), 'problem')}."
     lines = [
         f"Restored {report.snapshot or 'etcd'}{took}.",
         problems if report.findings else "Nodes and pods are healthy.",

@@ -44,8 +44,8 @@ class RestoreReportShape(Shape):
     lost: int  # The number of objects that the restore deleted.
     back: int  # The number of objects that the restore recreated.
     different: int  # The number of objects that the restore reverted.
-    #: The number of routine updates, which are not in any group: Leases, Events, and the status that kubelets report for
-    #: nodes and pods.
+    #: The number of routine updates, which are not in any group: Leases, Events, and the status that kubelets report
+    #: for nodes and pods.
     routine: int
     groups: list[RestoreGroupShape]  # The other differences, by `fate`, kind and namespace.
     diff: str  # The command that shows all differences. Empty if there is none.

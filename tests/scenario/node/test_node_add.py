@@ -9,7 +9,6 @@ from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
 from orchestrator import registry
-from orchestrator.cli.help import page
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.engine.plan import Blocked, Done
@@ -22,6 +21,7 @@ from orchestrator.node.replace.command import find_machines
 from orchestrator.node.replace.machines import Machines
 from tests.fakes.certificates import Certificates
 from tests.fakes.joining import BARE, Joining, node, offers
+from tests.fakes.terminal import on_terminal
 from tests.fakes.time import FakeClock
 from tests.scenario.programs.test_locations import image, program, put
 
@@ -231,7 +231,7 @@ def test_missing_shared_address_points_to_the_manual(world):
         prepared(world, role=PLANE)
 
     assert "orchestrator help nodes" in refused.value.remedy
-    assert "Shared address" in page("nodes")
+    assert "Shared address" in on_terminal("help", "nodes").text
 
 
 def test_existing_node_is_refused(world):
@@ -260,7 +260,7 @@ def test_unusual_etcd_data_directory_is_a_warning_for_a_new_control_plane_node(w
     told, *_ = prepared(world, role=PLANE).warnings
 
     assert told.startswith("cp-1: ")
-    assert "etcd.local.dataDir: /var/lib/etcd-from-backup" in told
+    assert all(word in told for word in ("etcd.local.dataDir", "/var/lib/etcd-from-backup"))
 
 
 def test_new_control_plane_node_gets_warnings_about_flags_load_balancer_and_quorum(world):

@@ -56,7 +56,8 @@ def test_removal_waits_for_volumes_but_not_forever(world):
     assert world.shortcomings("node-1", "node-2") == []
     done = [event.fields["why"] for event in world.sink.events if event.fields.get("action") == "remove.detach"]
     assert "csi^b" in done[-1]
-    assert not any("csi^a" in why for why in done[1:])
+    detached = [e for e in world.sink.events if e.name == "step.finished" and e.fields["action"] == "remove.detach"]
+    assert ["csi^" in event.fields["why"] for event in detached] == [False, True]
 
 
 def test_leadership_is_transferred_before_the_member_is_removed(world):

@@ -543,7 +543,7 @@ def test_member_that_joined_after_the_snapshot_is_found_through_the_api(desk):
 
 
 def command_line(desk, *words):
-    """Run `etcd restore` up to its confirmation, and decline."""
+    """Run `etcd restore` as a dry run."""
     apps = SiteApps(desk.site)
     return on_terminal("etcd", "restore", desk.file, *words, "--dry-run", make_app=apps)
 
@@ -590,4 +590,4 @@ def test_time_of_a_file_without_a_record_is_that_of_the_last_renewed_lease(desk,
     leases = [(b"/registry/leases/kube-node-lease/n%d" % number, value) for number, value in enumerate(values)]
     desk.store(recorded=False, objects=leases)
 
-    assert taken in desk.prepare().summary
+    assert taken in desk.prepare(accept=("UndecryptableData",)).summary

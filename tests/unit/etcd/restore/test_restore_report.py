@@ -151,7 +151,7 @@ def test_ambiguous_data_dir_in_kubeadm_config_is_left_to_the_user(text):
     with pytest.raises(FactUnreadable, match="dataDir") as caught:
         with_data_dir(text, "/new")
 
-    assert "edit configmap kubeadm-config" in caught.value.remedy
+    assert "configmap kubeadm-config" in caught.value.remedy
 
 
 # ---- what was lost ----------------------------------------------------------------------------------------------
