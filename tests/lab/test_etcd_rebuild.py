@@ -396,7 +396,7 @@ def test_three_control_plane_nodes_are_rebuilt_from_one_set_and_a_missing_worker
         figures("three control planes", said)
         silent = [e["why"] for e in told(said) if e["event"] == "rebuild.silent"]
         assert len(silent) == 1
-        assert f"kubectl delete node {gone.name}" in silent[0]
+        assert f"delete node {gone.name}" in silent[0]
         site.real.kubectl("delete", "node", gone.name)
         assert site.secret("before") == "kept"
         site.works("after")

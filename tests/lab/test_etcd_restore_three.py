@@ -224,7 +224,7 @@ def test_skipping_a_dead_node_restores_a_cluster_of_two(site, orchestrator):
     found = json.loads(orchestrator("etcd", "restore", "last", *words, timeout_s=LONG_S).stdout)["restore"]
 
     [told_of] = [each for each in found["findings"] if each["check"] == "NodeDead"]
-    assert f"kubectl delete node {dead}" in told_of["remedy"]
+    assert f"delete node {dead}" in told_of["remedy"]
     site.real.kubectl("delete", "node", dead)  # else pods of the rollout would be sent there, and waited for
     serves(site, orchestrator, {"kept"}, count=2)
 

@@ -18,8 +18,10 @@ class RestoreGroupShape(Shape):
 class RestoreFindingShape(Shape):
     """A problem after a restore, or something to know."""
 
-    #: `NoLeader`, `NodeDead`, `NodeBack`, `NodeSilent`, `NodeNotReady`, `NodeUnknown`, `VolumesBack`, `VolumesLost`,
-    #: `PodsOfUnknownNodes`, `NotBack`, `PodsNotReady` or `ApiUnread`: [disaster-recovery.md](disaster-recovery.md).
+    #: `NoLeader`, `NodeDead` (passed with `--skip-node`), `NodeBack` (recreated, without a heartbeat), `NodeSilent` (no
+    #: heartbeat), `NodeNotReady`, `NodeUnknown` (joined after the snapshot), `VolumesBack` (recreated PVs),
+    #: `VolumesLost` (deleted PVs), `PodsOfUnknownNodes`, `NotBack` (a workload is missing ready pods), `PodsNotReady`
+    #: or `ApiUnread` (the API did not respond).
     check: str
     text: str  # What is wrong.
     remedy: str  # What to do, or what happens automatically.

@@ -21,6 +21,7 @@ from orchestrator.etcd.restore import command as restores
 from orchestrator.etcd.restore import plan as planner
 from orchestrator.etcd.restore.command import MARGIN, RestoreOptions
 from orchestrator.etcd.restore.plan import RAISED
+from orchestrator.steps.static_pod_steps import RESTORE
 from tests.fakes import boltfiles
 from tests.fakes.application import SiteApps
 from tests.fakes.boltfiles import field
@@ -563,6 +564,20 @@ def test_refusal_of_a_restore_that_is_not_needed(desk, kubeconfig, monkeypatch, 
     session = on_terminal("etcd", "restore", desk.file.name, make_app=SiteApps(desk.site))
 
     assert (session.code, session.text) == (Refused.exit_code, screen)
+
+
+def test_declined_restore_shows_the_summary_and_leaves_no_staged_file(desk, kubeconfig, monkeypatch, screen):
+    monkeypatch.chdir(desk.file.parent)
+    desk.store(at=desk.site.clock.wall() - 3 * 3600)
+    for name in OURS:
+        desk.site.machines[name].answers[RESTORE] = lambda: "@@member\n@@end\n"
+    apps = SiteApps(desk.site, asks=True)
+
+    session = on_terminal("etcd", "restore", desk.file.name, make_app=apps, typed="no\n")
+
+    assert (session.code, apps[0].plan) == (Refused.exit_code, None)
+    assert session.text == screen
+    assert not list(Path(default_directory(), "staging").glob("*"))
 
 
 def test_confirmation_of_a_restore(desk, screen):
