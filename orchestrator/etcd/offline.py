@@ -63,7 +63,7 @@ def read_status_offline(
 
     cluster = topology.discover_offline(app, err, named, recorded)
     if not cluster.hosts:
-        via = suggest.orchestrator("etcd", command, "--via", "HOST")
+        via = suggest.orchestrator(f"etcd {command}", "--via", "HOST")
         err.remedy += f"\nor connect to a control plane node over SSH: {via}"
         raise err
     return _ask(cluster, newest(), _describe_api_error(err), say)

@@ -43,7 +43,7 @@ def table(etcd: Etcd, *, verbose: bool = False, wide: bool = False) -> str:
 
 
 def _unreached(etcd: Etcd) -> list[str]:
-    return [f"cannot reach {node}: {why.removeprefix(f'{node}: ')}" for node, why in etcd.unreached.items()]
+    return [f"{node} is unreachable: {why.removeprefix(f'{node}: ')}" for node, why in etcd.unreached.items()]
 
 
 def _duplicate_manifests(etcd: Etcd) -> Iterator[str]:

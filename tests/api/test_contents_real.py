@@ -137,7 +137,7 @@ def inside(value):
     return parts[0x0A], parts[0x12]
 
 
-def test_the_kind_that_a_key_tells_is_the_kind_of_its_value(quiet, tmp_path):
+def test_the_kind_that_a_key_reports_is_the_kind_of_its_value(quiet, tmp_path):
     path = save(quiet, tmp_path / "s.db")
 
     found = {entry.key: (parse_key(entry.key), inside(entry.value)) for entry in entries(path, prefix=b"/registry/")}
@@ -185,7 +185,7 @@ def test_objects_are_counted_as_the_api_server_lists_them(quiet, load, tmp_path)
     assert found.forms["json"] == sum(sum(told[known].values()) for known in told if known[0] in JSON)
 
 
-def test_what_kubeadm_stored_is_read_as_the_api_server_has_it(quiet, load, tmp_path):
+def test_kubeadm_configuration_matches_the_api_server(quiet, load, tmp_path):
     told = f"kind: ClusterConfiguration\nclusterName: prod-{secrets.token_hex(4)}\nx: {'é' * 9000}\n"
     data = {"ClusterConfiguration": told, "Another": "", "ClusterStatus": "old"}
     create(load, described("ConfigMap", "v1", "kubeadm-config", namespace="kube-system", data=data))

@@ -151,7 +151,7 @@ def test_a_killed_restore_is_resumed_to_its_end(export, aggregated, empty, comma
 
 
 @pytest.mark.lab_full
-def test_objects_that_are_created_again_have_the_same_bytes(plane, export, orchestrator, tmp_path):
+def test_objects_that_are_recreated_have_the_same_bytes(plane, export, orchestrator, tmp_path):
     done = orchestrator.json("resources", "restore", str(export), "--all", "--existing", "recreate", "--yes")
 
     assert {found["outcome"] for found in done["resources"]} == {"recreated", "existing", "owned"}

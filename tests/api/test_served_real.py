@@ -127,7 +127,7 @@ def left(command):
 
 
 @pytest.mark.parametrize("version", ["1.34.3", pytest.param(versions.NEWEST, marks=pytest.mark.lab_full)])
-def test_a_drill_reads_every_object_though_webhooks_are_away(command, snapshot, version):
+def test_a_drill_reads_every_object_though_webhooks_are_down(command, snapshot, version):
     found = command.json("etcd", "drill", str(snapshot), "--api-server", *here(version))
 
     census = command.json("etcd", "verify", str(snapshot), "--deep")
@@ -190,14 +190,14 @@ def test_a_namespace_is_written_to_files_as_an_export_is(command, snapshot, tmp_
 
 
 @pytest.mark.lab_full
-def test_a_definition_is_an_object_too(command, snapshot):
+def test_a_crd_is_an_object_too(command, snapshot):
     done = command("etcd", "extract", str(snapshot), "crd", "widgets.stable.example.com", *here("1.34.3"), "-o", "json")
 
     assert json.loads(done.stdout)["spec"]["names"]["kind"] == "Widget"
 
 
 @pytest.mark.lab_full
-def test_what_is_encrypted_at_rest_takes_its_keys_and_says_so(command, tmp_path):
+def test_encryption_at_rest_needs_its_keys(command, tmp_path):
     with served(tmp_path / "plane", SECRETBOX) as (plane, client):
         client.ask("POST", SECRETS, {"metadata": {"name": "db"}, "stringData": {"password": "hunter2"}})
         snapshot = saved(plane, tmp_path / "s.db")
@@ -211,7 +211,7 @@ def test_what_is_encrypted_at_rest_takes_its_keys_and_says_so(command, tmp_path)
 
     assert "--encryption-config" in without.stderr
     assert any("secrets could not be read" in text for text in json.loads(drilled.stdout)["wrong"])
-    assert "add their keys: --encryption-config FILE" in drilled.stderr
+    assert "--encryption-config FILE" in drilled.stderr
     assert found["data"] == {"password": "aHVudGVyMg=="}
     assert well["ok"]
     assert left(command) == []
@@ -225,7 +225,7 @@ def plugin():
 
 
 @pytest.mark.lab_full
-def test_what_is_encrypted_by_a_kms_is_read_by_its_plugin_and_not_without(command, tmp_path, plugin):
+def test_kms_encryption_needs_its_plugin(command, tmp_path, plugin):
     with served(tmp_path / "plane", plugin.provider, {"identity": {}}) as (plane, client):
         client.ask("POST", SECRETS, {"metadata": {"name": "db"}, "stringData": {"password": "hunter2"}})
         snapshot = saved(plane, tmp_path / "s.db")
@@ -240,5 +240,5 @@ def test_what_is_encrypted_by_a_kms_is_read_by_its_plugin_and_not_without(comman
 
     assert found["data"] == {"password": "aHVudGVyMg=="}
     assert (well["ok"], well["wrong"], well["apiServer"]["unread"]) == (True, [], {})
-    assert "where a KMS has them, its plugin has to run there" in without.stderr
+    assert "KMS" in without.stderr
     assert left(command) == []

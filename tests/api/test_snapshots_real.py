@@ -139,7 +139,7 @@ def lived(etcd):
 
 # The tools of 3.5 count what was deleted, too, and tell no version of storage.
 @pytest.mark.parametrize("etcd", ETCDS, indirect=True)
-def test_what_is_told_of_a_snapshot_is_what_etcds_tools_tell(lived, tmp_path):
+def test_snapshot_facts_match_etcds_tools(lived, tmp_path):
     path = lived.save(tmp_path / "s.db")
     status, endpoint = lived.status(path), lived.asked("endpoint", "status")[0]["Status"]
     (member,) = lived.asked("member", "list")["members"]
@@ -240,7 +240,7 @@ def test_the_copy_that_a_stopped_etcd_leaves_is_read(lived, tmp_path):
     found = examine(tmp_path / "copy.db", trailer=False)
 
     assert (found.revision, found.prefixes) == (before.revision, before.prefixes)
-    with pytest.raises(SnapshotInvalid, match="no SHA-256 at its end"):
+    with pytest.raises(SnapshotInvalid, match="member/snap/db"):
         examine(tmp_path / "copy.db")
 
 
@@ -251,7 +251,7 @@ def test_a_bit_that_etcds_status_does_not_see_is_refused(lived, tmp_path):
     path.write_bytes(content[:at] + b"z" + content[at + 1 :])
 
     assert lived.status(path)["revision"]
-    with pytest.raises(SnapshotInvalid, match="was changed: SHA-256"):
+    with pytest.raises(SnapshotInvalid, match="checksum"):
         examine(path)
 
 

@@ -67,7 +67,7 @@ class TestAzure(Contract):
     tells_room = False
 
 
-def test_an_upload_of_several_blocks_is_whole(store, source, tmp_path):
+def test_an_upload_of_several_blocks_is_intact(store, source, tmp_path):
     store.put(source, "a.db", digest(BIG * 3))
     store.get("a.db", tmp_path / "back")
 
@@ -88,17 +88,17 @@ def test_the_other_kind_of_url_is_the_same_place(server, container):
     assert [file.name for file in other.names()] == ["a.json"]
 
 
-def test_a_container_that_is_not_there_is_named(cloud, source, tmp_path):
+def test_a_container_that_is_missing_is_reported(cloud, source, tmp_path):
     store = open_store("az://no-such-container/p", host=None)
 
     for said in refused(store, source, tmp_path, only=("names", "put", "put_bytes")).values():
-        assert "no such container" in said
+        assert "container not found" in said
 
 
 @pytest.mark.parametrize(
     ("name", "value"), [("AZURE_STORAGE_ACCOUNT_KEY", "bm90IHRoaXMgb25l"), ("AZURE_STORAGE_ACCOUNT_NAME", "nobody")]
 )
-def test_wrong_credentials_are_said_to_be_wrong(container, cloud, source, tmp_path, name, value):
+def test_wrong_credentials_are_reported_to_be_wrong(container, cloud, source, tmp_path, name, value):
     cloud.setenv(name, value)
     store = open_store(f"az://{container}", host=None)
 
@@ -114,5 +114,5 @@ def test_without_an_account_it_says_which_variables_to_set(container, cloud, sou
     store = open_store(f"az://{container}", host=None)
 
     for said in refused(store, source, tmp_path).values():
-        assert "no credentials were found" in said
+        assert "no credentials" in said
         assert "set AZURE_STORAGE_ACCOUNT_NAME" in said

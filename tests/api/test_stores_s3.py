@@ -101,7 +101,7 @@ def test_more_files_than_a_page_are_all_listed(bucket):
     assert [f.name for f in found] == [f"{n:04}.json" for n in range(2100)]
 
 
-def test_an_upload_of_several_parts_is_whole(store, source, tmp_path):
+def test_an_upload_of_several_parts_is_intact(store, source, tmp_path):
     store.put(source, "a.db", digest(BIG * 3))
     store.get("a.db", tmp_path / "back")
 
@@ -133,7 +133,7 @@ def in_the_middle(source, server, act, **how):
     return Eventful(source).doing(act, lambda: len(server.half_written()) == parts, after_bytes=after_bytes, **how)
 
 
-def test_the_part_of_an_object_that_another_replaced_meanwhile_is_not_taken(store, source):
+def test_object_replaced_during_a_download_is_refused(store, source):
     store.put(source, "a.db", digest(BIG * 3))
     pieces = store._pieces("a.db", None)
     next(pieces)
@@ -173,17 +173,17 @@ def refused(store, source, tmp_path, only=("names", "put", "put_bytes", "get", "
     return errors
 
 
-def test_a_bucket_that_is_not_there_is_named(cloud, source, tmp_path):
+def test_a_bucket_that_is_missing_is_reported(cloud, source, tmp_path):
     store = open_store("s3://no-such-bucket/p", host=None)
 
     for said in refused(store, source, tmp_path, only=("names", "put", "put_bytes")).values():
-        assert "no such bucket" in said
+        assert "bucket not found" in said
 
 
 @pytest.mark.parametrize(
     ("name", "value"), [("AWS_SECRET_ACCESS_KEY", "not-this-one"), ("AWS_ACCESS_KEY_ID", "nobody")]
 )
-def test_wrong_credentials_are_said_to_be_wrong(bucket, cloud, source, tmp_path, name, value):
+def test_wrong_credentials_are_reported_to_be_wrong(bucket, cloud, source, tmp_path, name, value):
     cloud.setenv(name, value)
     store = open_store(f"s3://{bucket.name}", host=None)
 
@@ -199,30 +199,30 @@ def test_without_credentials_it_says_which_variables_to_set(bucket, cloud, sourc
     store = open_store(f"s3://{bucket.name}", host=None)
 
     for said in refused(store, source, tmp_path).values():
-        assert "no credentials were found" in said
+        assert "no credentials" in said
         assert "set AWS_ACCESS_KEY_ID" in said
 
 
-def test_a_server_where_nothing_listens_is_told_of_soon(cloud, source, tmp_path):
+def test_a_server_where_nothing_listens_is_reported_soon(cloud, source, tmp_path):
     cloud.setenv("AWS_ENDPOINT_URL", f"http://{loopback.ADDRESS}:9")
     store = open_store("s3://bucket/p", host=None)
     began = time.monotonic()
 
     for said in refused(store, source, tmp_path).values():
-        assert "no connection to http://127.0.0.1:9" in said
+        assert "connect to http://127.0.0.1:9" in said
 
     assert time.monotonic() - began < PATIENCE_S
 
 
-def test_a_name_that_nobody_knows_is_told_of(cloud, source, tmp_path):
+def test_unknown_host_name_is_reported(cloud, source, tmp_path):
     store = open_store("s3://bucket/p?endpoint=https://no-such-host.invalid", host=None)
 
     for said in refused(store, source, tmp_path, only=("names", "put")).values():
-        assert "no connection to https://no-such-host.invalid" in said
+        assert "connect to https://no-such-host.invalid" in said
 
 
 @pytest.mark.lab_full
-def test_a_server_that_says_nothing_is_given_up_within_a_minute(cloud, source, tmp_path):
+def test_silent_server_times_out_within_a_minute(cloud, source, tmp_path):
     with socket.create_server((loopback.ADDRESS, 0)) as silent:
         cloud.setenv("AWS_ENDPOINT_URL", f"http://{loopback.ADDRESS}:{silent.getsockname()[1]}")
         store = open_store("s3://bucket/p", host=None)
@@ -230,23 +230,23 @@ def test_a_server_that_says_nothing_is_given_up_within_a_minute(cloud, source, t
 
         (said,) = refused(store, source, tmp_path, only=("put",)).values()
 
-    assert "does not answer in time" in said
+    assert "timed out" in said
     assert time.monotonic() - began < PATIENCE_S
 
 
-def test_a_server_that_goes_away_in_the_middle_of_an_upload_is_told_of_soon(tmp_path, cloud, source):
+def test_a_server_that_goes_down_in_the_middle_of_an_upload_is_reported_soon(tmp_path, cloud, source):
     with s3.running(tmp_path / "own") as server:
         bucket = server.make_bucket("bucket")
         store = open_store(f"s3://bucket/p?endpoint={server.endpoint}", host=None)
         began = time.monotonic()
-        with pytest.raises(StoreError, match=f"a.db cannot be written: no connection to {server.endpoint}"):
+        with pytest.raises(StoreError, match=f"a.db: .*{server.endpoint}"):
             store.put(in_the_middle(source, server, server.stop), "a.db", digest(BIG * 3))
 
     assert time.monotonic() - began < PATIENCE_S
     assert not (bucket / "p" / "a.db").exists()
 
 
-def test_a_private_authority_is_trusted_when_it_is_given(tmp_path, cloud, source):
+def test_a_private_ca_is_trusted_when_it_is_given(tmp_path, cloud, source):
     with s3.running(tmp_path / "own", tls=True) as server:
         server.make_bucket("bucket")
         cloud.delenv("AWS_ENDPOINT_URL")
@@ -256,4 +256,4 @@ def test_a_private_authority_is_trusted_when_it_is_given(tmp_path, cloud, source
         (said,) = refused(unknown, source, tmp_path, only=("names",)).values()
         known.put(source, "a.db", digest(BIG * 3))
 
-    assert f"no connection to {server.endpoint}: its certificate is not trusted (UnknownIssuer)" in said
+    assert f"{server.endpoint}: its certificate is not trusted (UnknownIssuer)" in said

@@ -1,4 +1,4 @@
-"""Writes small files as bbolt and etcd do, and damages them in ways that keep every sum right."""
+"""Write small files as bbolt and etcd do, and damage them while keeping all checksums valid."""
 
 import hashlib
 import io

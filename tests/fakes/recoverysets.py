@@ -1,4 +1,4 @@
-"""Recovery sets as `etcd backup` makes them, and machines that answer how they stand."""
+"""Recovery sets as `etcd backup` creates them, and machines that report their state."""
 
 import io
 import json

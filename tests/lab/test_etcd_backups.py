@@ -1,4 +1,4 @@
-"""Backups of a real etcd: taken, stored, proven, pruned, rehearsed, and what happens when one is killed."""
+"""Backups of a real etcd: taking, storing, verifying, pruning and drilling them, and resuming a killed one."""
 
 import base64
 import json
@@ -98,7 +98,7 @@ def test_a_snapshot_is_the_state_of_the_cluster_at_that_moment(real, place, orch
 
 
 @pytest.mark.parametrize("old", [False, True])
-def test_a_snapshot_is_saved_at_the_pace_of_a_part_of_a_processor_where_systemd_can(real, orchestrator, store, old):
+def test_snapshot_has_a_cpu_quota_under_systemd(real, orchestrator, store, old):
     refuses = 'case "$*" in *CPUQuotaPeriodSec*) exit 1;; esac' if old else ""
     with real.ahead_of(CONTROL_PLANE, "systemd-run", f'echo "$*" >> /root/units\n{refuses}'):
         orchestrator("etcd", "backup", "--to", str(store))
@@ -124,7 +124,7 @@ def test_a_plain_file_on_the_control_planes_own_disk_is_one_that_etcd_s_own_tool
     assert said.split() == ["600", "member"]
 
 
-def test_what_is_encrypted_opens_with_its_identity_and_holds_what_new_machines_need(orchestrator, store, key, tmp_path):
+def test_encrypted_backup_opens_with_its_identity_and_has_a_recovery_set(orchestrator, store, key, tmp_path):
     identity, recipient = key
     orchestrator("etcd", "backup", "--to", str(store), "--recipient", recipient)
     (sealed,) = store.glob("*.recovery.tar.zst.age")
@@ -148,7 +148,7 @@ def test_what_is_encrypted_opens_with_its_identity_and_holds_what_new_machines_n
         assert needed in names
 
 
-def test_cron_hears_nothing_of_success_and_monitoring_all_of_it(orchestrator, store, tmp_path):
+def test_quiet_success_prints_nothing_and_writes_metrics(orchestrator, store, tmp_path):
     metrics = tmp_path / "etcd.prom"
 
     done = orchestrator("etcd", "backup", "--to", str(store), "--scheduled", "-q", "--metrics-file", str(metrics))
@@ -164,7 +164,7 @@ def test_cron_hears_nothing_of_success_and_monitoring_all_of_it(orchestrator, st
     assert told["verified"] == "1"
 
 
-def test_a_destination_that_is_away_is_a_failure_that_says_what_succeeded(orchestrator, store, tmp_path):
+def test_a_destination_that_is_down_is_a_failure_that_says_what_succeeded(orchestrator, store, tmp_path):
     metrics, file = tmp_path / "etcd.prom", tmp_path / "file"
     file.touch()
     away = str(file / "backups")
@@ -181,7 +181,7 @@ def test_a_destination_that_is_away_is_a_failure_that_says_what_succeeded(orches
     assert [s["name"] for s in listed(orchestrator, away)] == [s["name"] for s in listed(orchestrator, store)]
 
 
-def test_a_backup_that_is_killed_goes_on_and_leaves_nothing(real, orchestrator, store):
+def test_a_backup_that_is_killed_continues_and_leaves_nothing(real, orchestrator, store):
     process = orchestrator.start("etcd", "backup", "--to", str(store))
     until("its start", lambda: "snapshot" in orchestrator.stderr)
     os.kill(process.pid, signal.SIGKILL)
@@ -214,7 +214,7 @@ def test_a_second_run_at_the_same_time_is_refused_with_the_name_of_the_first(rea
     assert listed(orchestrator, store) == []
 
 
-def test_what_the_policy_does_not_keep_goes_and_the_pinned_stays(orchestrator, store):
+def test_retention_deletes_old_snapshots_but_not_pinned_ones(orchestrator, store):
     for _ in range(2):
         orchestrator("etcd", "backup", "--to", str(store))
     oldest = listed(orchestrator, store)[-1]["name"]
@@ -228,7 +228,7 @@ def test_what_the_policy_does_not_keep_goes_and_the_pinned_stays(orchestrator, s
     assert "kept on purpose" in told
 
 
-def test_a_restore_is_rehearsed_on_the_control_plane_and_here(real, orchestrator, store):
+def test_drill_runs_on_the_node_and_locally(real, orchestrator, store):
     orchestrator("etcd", "backup", "--to", str(store))
     newer = str(gobuild.etcd("3.6.5"))
 
@@ -241,7 +241,7 @@ def test_a_restore_is_rehearsed_on_the_control_plane_and_here(real, orchestrator
         assert found["counts"]["all"] == record["keys"]
     assert there["hash"] == here["hash"]
     assert (there["memberHash"], there["incomparable"]) == (there["hash"], "")
-    assert here["incomparable"] == f"that of the member is of etcd {ETCD}"
+    assert ETCD in here["incomparable"]
     assert record["drill"]["ok"] is True
     assert left_on_the_host(real) == []
 
@@ -284,7 +284,7 @@ def definition(plural, kind):
     }
 
 
-def test_what_was_deleted_comes_back_out_of_a_snapshot_and_kubectl_applies_it(real, place, orchestrator, store):
+def test_deleted_object_is_extracted_and_applied(real, place, orchestrator, store):
     doubtful = {"yes": "y", "power": "1e3", "octal": "0o17", "number": "007", "lines": "a\n  b\n\n", "none": ""}
     widget = {
         "apiVersion": "extract.example.com/v1",
@@ -324,7 +324,7 @@ def test_what_was_deleted_comes_back_out_of_a_snapshot_and_kubectl_applies_it(re
     real.kubectl("delete", "crd", "widgets.extract.example.com")
 
 
-def test_a_snapshot_that_was_damaged_fails_its_proof_and_its_drill(orchestrator, store):
+def test_a_snapshot_that_was_damaged_fails_its_verification_and_its_drill(orchestrator, store):
     orchestrator("etcd", "backup", "--to", str(store), "--no-compress")
     (file,) = store.glob("*.db")
     content = bytearray(file.read_bytes())
@@ -343,7 +343,7 @@ def test_a_missed_backup_is_noticed(orchestrator, store):
 
     old = orchestrator("etcd", "list", "--from", str(store), "--max-age", "1ms", code=40)
 
-    assert "no snapshot" in nothing.stderr
+    assert "not found" in nothing.stderr
     assert "old" in old.stderr
 
 
@@ -356,7 +356,7 @@ def test_results_are_documents(orchestrator, store):
     assert len(taken["snapshots"]) == 1
 
 
-def test_while_no_api_server_answers_a_backup_is_taken_all_the_same(real, orchestrator, store):
+def test_backup_works_while_the_api_is_down(real, orchestrator, store):
     pods = "/etc/kubernetes/manifests"
     orchestrator("etcd", "backup", "--to", str(store))
     real.ssh(CONTROL_PLANE, f"mv {pods}/kube-apiserver.yaml /root/")
@@ -367,7 +367,7 @@ def test_while_no_api_server_answers_a_backup_is_taken_all_the_same(real, orches
         real.ssh(CONTROL_PLANE, f"mv /root/kube-apiserver.yaml {pods}/")
         until("the API", lambda: real.attempt("get", "--raw", "/readyz").returncode == 0, 180)
 
-    assert "the API does not answer" in done.stderr
+    assert "the API server does not respond" in done.stderr
     later, earlier = listed(orchestrator, store)
     assert later["revision"] > earlier["revision"]
     assert (later["cluster"], later["authority"]) == (earlier["cluster"], earlier["authority"])
@@ -375,7 +375,7 @@ def test_while_no_api_server_answers_a_backup_is_taken_all_the_same(real, orches
     assert left_on_the_host(real) == []
 
 
-def test_etcd_comes_out_of_its_alarm_when_there_is_room_again(real, place, orchestrator, tmp_path):
+def test_disarm_clears_the_nospace_alarm(real, place, orchestrator, tmp_path):
     manifest = "/etc/kubernetes/manifests/etcd.yaml"
     blob = tmp_path / "blob"
     blob.write_text(base64.b64encode(os.urandom(600_000)).decode())

@@ -137,7 +137,8 @@ def backup(
             monitoring.write_failure(app, attempt, err)
         raise
     if outcome.exit_code or not outcome.run:
-        perform.finish(app, outcome, common.output, "backed up")
+        summary = f"Would back up etcd from {plan.nodes()[0]} to {', '.join(urls)}{perform.suffix(app)}."
+        perform.finish(app, outcome, common.output, "backed up", table=summary if outcome.exit_code else "")
         return
     result = backups.result_of_run(app, urls, outcome.run, plan.nodes()[0])
     if attempt:

@@ -63,7 +63,7 @@ def prepare(app: Connection, wanted: BackupRequest, log: Callable[[str], None]) 
         open_store(parse_destination(url).url, host=lambda name: cast("Host", name))
     etcd, api_answers = _read_etcd(app, wanted, log)
     for name, why in etcd.unreached.items():
-        log(f"cannot reach {name}: {why.removeprefix(f'{name}: ')}")
+        log(f"{name} is unreachable: {why.removeprefix(f'{name}: ')}")
     if wanted.node in etcd.unreached:
         raise HostUnreachable(etcd.unreached[wanted.node], remedy=suggest.orchestrator("hosts check", wanted.node))
     corrupt = _corrupt_nodes(etcd)

@@ -273,7 +273,8 @@ def verified_document(where: str, snapshot: Snapshot, copies: Sequence[Copy] = (
 def format_verified(result: SnapshotVerified) -> str:
     lines = [
         f"{result.where}: intact",
-        f"  size          {size(result.size_bytes)}, sha256 {result.sha256}",
+        f"  size          {size(result.size_bytes)}",
+        f"  SHA-256       {result.sha256}",
         f"  revision      {result.revision}, {compaction(result.compact_revision)}",
         f"  keys          {result.keys} live, {result.leases} leases",
         f"  data format   etcd {result.storage_version or 'before 3.6'}",

@@ -391,4 +391,4 @@ class UnstageFiles(_StagedFilesStep):
 
     def decide(self, facts: Facts, step: Step[UnstageParams], previous: Past) -> Decision:
         """Done when there are none. Before the first step, files are still to come."""
-        return Needed("temporary files to delete") if facts["left"] or not previous else Done("no temporary files")
+        return Needed("the staged snapshot") if facts["left"] or not previous else Done("no temporary files")

@@ -1,4 +1,4 @@
-"""What hosts answer about etcd: the real scripts, asked of a process that was started as etcd is, however it is set."""
+"""The real etcd host scripts, run against a process that is configured in each way that etcd supports."""
 
 import json
 import os
@@ -146,7 +146,7 @@ THERE = {
 
 
 @pytest.mark.parametrize("start", WAYS)
-def test_members_are_asked_where_and_as_the_process_says(host, start):
+def test_members_are_queried_with_the_processs_settings(host, start):
     start(host)
 
     found = parse_etcd(host.ask(ETCD))
@@ -157,7 +157,7 @@ def test_members_are_asked_where_and_as_the_process_says(host, start):
 
 
 @pytest.mark.parametrize("start", WAYS)
-def test_a_host_tells_the_same_of_its_member_however_that_was_set(host, start):
+def test_flags_variables_and_config_files_give_the_same_facts(host, start):
     start(host)
 
     found = parse_host("cp-1", host.ask(ETCD_HOST))
@@ -169,14 +169,14 @@ def test_a_host_tells_the_same_of_its_member_however_that_was_set(host, start):
     assert not found.health
 
 
-def test_a_file_of_settings_wins_over_all_else(host):
+def test_config_file_overrides_everything(host):
     by_file(host, ETCD_LISTEN_CLIENT_URLS="http://127.0.0.1:1", ETCD_NAME="other")
 
     assert parse_host("cp-1", host.ask(ETCD_HOST)).name == "etcd1"
     assert host.told() == [THERE] * 2
 
 
-def test_a_member_of_kubeadm_is_asked_as_ever(host):
+def test_a_member_of_kubeadm_is_queried_as_ever(host):
     by_flags(host, KUBEADM)
 
     assert parse_etcd(host.ask(ETCD)).members
@@ -184,7 +184,7 @@ def test_a_member_of_kubeadm_is_asked_as_ever(host):
     assert host.told() == [{"--endpoints": "https://127.0.0.1:2379", **pki}] * 4
 
 
-def test_without_a_listener_on_loopback_the_address_is_asked_that_clients_are_given(host):
+def test_without_a_listener_on_loopback_the_address_is_queried_that_clients_are_given(host):
     by_flags(host, SERVICE | {"listen-client-urls": "https://198.18.0.11:2379"})
 
     host.ask(ETCD_HOST)
@@ -192,7 +192,7 @@ def test_without_a_listener_on_loopback_the_address_is_asked_that_clients_are_gi
     assert host.told()[0]["--endpoints"] == "https://198.18.0.11:2379"
 
 
-def test_a_member_that_was_told_nothing_is_asked_at_etcd_s_own_address(host):
+def test_unconfigured_member_is_queried_at_the_default_address(host):
     host.start()
 
     host.ask(ETCD_HOST)
@@ -200,7 +200,7 @@ def test_a_member_that_was_told_nothing_is_asked_at_etcd_s_own_address(host):
     assert host.told() == [{"--endpoints": "http://localhost:2379"}] * 2
 
 
-def test_a_member_without_an_authority_of_clients_is_asked_without_one(host):
+def test_a_member_without_an_ca_of_clients_is_queried_without_one(host):
     by_flags(host, SERVICE | {"trusted-ca-file": ""})
 
     host.ask(ETCD_HOST)
@@ -208,7 +208,7 @@ def test_a_member_without_an_authority_of_clients_is_asked_without_one(host):
     assert host.told()[0].keys() == {"--endpoints", "--cert", "--key"}
 
 
-def test_where_no_etcd_runs_nothing_is_asked(host):
+def test_where_no_etcd_runs_nothing_is_queried(host):
     assert not parse_etcd(host.ask(ETCD)).members
     assert parse_host("cp-1", host.ask(ETCD_HOST)).how == ""
     assert not host.log.exists()
@@ -235,14 +235,14 @@ FLAGS = {
 AS_SERVER = {"--cacert": "/pki/etcd-ca.crt", "--cert": "/pki/client.crt", "--key": "/pki/client.key"}
 
 
-def test_an_etcd_on_other_machines_is_asked_as_the_api_server_asks_it(host):
+def test_an_external_etcd_is_queried_as_the_api_server_asks_it(host):
     server(host, **FLAGS)
 
     assert [m.name for m in parse_etcd(host.ask(ETCD_ELSEWHERE)).members] == ["etcd1"]
     assert host.told() == [{"--endpoints": "https://198.18.9.1:2379", **AS_SERVER}] * 5
 
 
-def test_a_snapshot_is_saved_of_the_first_that_is_well(host):
+def test_snapshot_comes_from_the_first_healthy_server(host):
     server(host, **FLAGS)
     host.program("etcdctl", f'echo "$*" >> {host.log}\ncase "$*" in *9.1*) exit 1;; *health*) exit;; esac\n'
                             'for file; do :; done; echo saved > "$file"')  # fmt: skip
@@ -272,7 +272,7 @@ def test_an_etcd_of_this_host_or_one_without_a_client_is_not_asked_elsewhere(hos
 # ---- beside an application's ------------------------------------------------------------------------------------
 
 
-def test_the_static_pod_s_member_is_asked_and_not_an_application_s(host):
+def test_the_static_pod_s_member_is_queried_and_not_an_application_s(host):
     (server(host, etcd_servers="https://127.0.0.1:2379") / "etcd.yaml").touch()
     own = host.processes.start("etcd", *(f"--{k}={v}" for k, v in KUBEADM.items()), cgroup=f"0::/kubepods/pod{HASH}/1")
     host.processes.start("etcd", "--name=app", cgroup=f"0::/kubepods/besteffort/pod{UUID}/1")
@@ -283,7 +283,7 @@ def test_the_static_pod_s_member_is_asked_and_not_an_application_s(host):
     assert {of["--endpoints"] for of in host.told()} == {"https://127.0.0.1:2379"}
 
 
-def test_an_application_s_etcd_is_never_asked_while_the_cluster_s_own_is_down(host):
+def test_an_application_s_etcd_is_never_queried_while_the_cluster_s_own_is_down(host):
     (server(host, etcd_servers="https://127.0.0.1:2379") / "etcd.yaml").touch()
     host.start(["--name=app"])
 
@@ -300,7 +300,7 @@ def test_an_application_s_etcd_is_never_asked_while_the_cluster_s_own_is_down(ho
         ("http://[::1]:2379", {"name": "etcd1", "listen-client-urls": "http://127.0.0.1:2379"}),
     ],
 )
-def test_of_several_services_the_one_is_asked_that_the_api_server_uses(host, servers, own):
+def test_service_that_the_api_server_uses_is_chosen(host, servers, own):
     server(host, etcd_servers=servers)
     app = ["--name=app", "--listen-client-urls=http://127.0.0.1:12379", "--advertise-client-urls=http://10.0.0.1:12379"]
     host.start(app)
@@ -310,7 +310,7 @@ def test_of_several_services_the_one_is_asked_that_the_api_server_uses(host, ser
     assert parse_host("cp-1", host.ask(ETCD_HOST)).name == "etcd1"
 
 
-def test_an_api_server_that_is_a_service_itself_tells_which_etcd_it_uses(host):
+def test_an_api_server_that_is_a_service_itself_reports_which_etcd_it_uses(host):
     host.start(["--name=app", "--listen-client-urls=http://127.0.0.1:12379"])
     host.processes.start("kube-apiserver", "--etcd-servers", "https://127.0.0.1:2379")
 
@@ -370,7 +370,7 @@ def test_the_member_on_the_host_is_changed_by_its_own_client(host, script):
     assert host.log.read_text().endswith("alarm disarm\n")
 
 
-def test_a_member_that_was_not_defragmented_is_told_and_not_noted(host):
+def test_a_member_that_was_not_defragmented_is_reported_and_not_noted(host):
     script = _DEFRAGMENT.replace("/var/lib/orchestrator", str(host.directory / "state"))
     host.program("etcdctl", "exit 5")
     host.start([f"--{name}={value}" for name, value in KUBEADM.items()])
@@ -428,7 +428,7 @@ def stopped_behind_a_shell(host):
 @pytest.mark.parametrize(
     "make", [stopped_with_flags, stopped_with_variables, stopped_with_a_file, stopped_behind_a_shell]
 )
-def test_a_stopped_service_tells_what_its_process_would(host, make):
+def test_a_stopped_service_reports_what_its_process_would(host, make):
     make(host)
 
     found = parse_host("cp-1", host.ask(ETCD_HOST))
@@ -457,14 +457,14 @@ def test_neither_the_etcd_for_events_nor_a_backup_job_is_the_member(host):
     assert (found.how, found.name, found.units) == ("stopped", "etcd1", {"etcd": "etcd-main.service"})
 
 
-def test_the_unit_of_a_package_that_nobody_has_set_up_is_no_member(host):
+def test_unconfigured_package_unit_is_not_a_member(host):
     unit(host, "etcd.service", "/usr/bin/etcd", "Environment=ETCD_NAME=cp-1 ETCD_DATA_DIR=/var/lib/etcd/default")
 
     assert parse_host("cp-1", host.ask(ETCD_HOST)).how == ""
 
 
 @pytest.mark.parametrize(("given", "data"), [("link/", "disk"), ("disk/", "disk"), ("", "etcd1.etcd")])
-def test_the_data_directory_of_a_service_is_where_the_data_are(host, given, data):
+def test_data_directory_of_a_service_is_resolved(host, given, data):
     (host.directory / "disk").mkdir()
     (host.directory / "link").symlink_to("disk")
     settings = variables(host, SERVICE | {"data-dir": given})
@@ -481,7 +481,7 @@ def test_flags_behind_a_shell_that_forbid_a_new_member_are_found(host, flag, fac
 
 
 @pytest.mark.parametrize(("help_text", "restores"), [("--data-dir string", True), ("COMMANDS: save", False)])
-def test_an_etcdctl_that_restores_stands_in_for_etcdutl(host, help_text, restores):
+def test_etcdctl_that_can_restore_replaces_etcdutl(host, help_text, restores):
     stopped_with_variables(host)
     host.program("etcdctl", f"echo '{help_text}'")
 

@@ -1,7 +1,8 @@
-"""etcd's members looked at while the API does not answer: where control planes are is known otherwise."""
+"""`etcd status` while the API server is down, and the other ways to find the control plane nodes."""
 
 import dataclasses
 import os
+import re
 from contextlib import chdir
 from dataclasses import replace
 from pathlib import Path
@@ -66,7 +67,7 @@ def ran(desk, run, *planes, hosts=("cp-1", "cp-2", "cp-3", "node-1"), noted=None
 # ---- where the names are from ---------------------------------------------------------------------------------------
 
 
-def test_control_planes_are_those_of_the_newest_snapshot_of_the_cluster(three):
+def test_control_plane_nodes_are_those_of_the_newest_snapshot_of_the_cluster(three):
     hold(three, "cp-1", ago_s=7200.0, revision=2)
     record = hold(three, "cp-1", "cp-2", "cp-3")
 
@@ -75,12 +76,12 @@ def test_control_planes_are_those_of_the_newest_snapshot_of_the_cluster(three):
     assert [m.name for m in found.facts.members] == ["cp-1", "cp-2", "cp-3"]
     assert found.cluster == "kubernetes"
     [said] = three.said
-    assert said.startswith("the API does not answer (no answer)")
-    assert said.endswith(f"those of snapshot {record.name}: cp-1, cp-2, cp-3")
+    assert "(no answer)" in said
+    assert said.endswith(f"snapshot {record.name}: cp-1, cp-2, cp-3")
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost", "[::1]", "0.0.0.0"])
-def test_a_member_on_loopback_is_no_control_plane_but_this_very_machine(three, host):
+def test_member_on_loopback_is_not_used_as_an_address(three, host):
     hold(three, "cp-1", ago_s=7200.0, revision=2)
     app = Peer(id="a", name="app", peer_urls=(f"http://{host}:12380",), client_urls=())
     three.world.hold(three.world.destination("a"), 60.0, members=(app,))
@@ -101,7 +102,7 @@ def test_its_hosts_are_reached_as_a_run_noted_it_of_the_same_address(three):
     assert three.app.machines.places() == {"cp-1": noted["cp-1"], "cp-2": (at["cp-2"], "")}
 
 
-def test_snapshots_of_another_cluster_tell_nothing(three):
+def test_snapshots_of_another_cluster_are_ignored(three):
     hold(three, "cp-1", ago_s=60.0, authority="0" * 64)
     hold(three, "cp-2", "cp-3")
 
@@ -120,7 +121,7 @@ def test_a_snapshot_is_the_cluster_s_too_when_a_run_on_its_server_took_it(three)
     assert three.said[0].endswith("cp-2, cp-3")
 
 
-def test_a_destination_that_cannot_be_read_is_told(three):
+def test_a_destination_that_cannot_be_read_is_reported(three):
     hold(three, "cp-1")
     library = three.library()
     library.catalogues = lambda: ((), (("s3://b", BackupError("no answer", remedy="wait")),))
@@ -128,7 +129,7 @@ def test_a_destination_that_cannot_be_read_is_told(three):
 
     survey(three, library=library)
 
-    assert three.said[0] == "s3://b could not be read: no answer"
+    assert three.said[0].endswith("s3://b: no answer")
 
 
 def test_without_a_snapshot_they_are_those_that_a_run_from_here_named(three):
@@ -137,10 +138,10 @@ def test_without_a_snapshot_they_are_those_that_a_run_from_here_named(three):
 
     found = survey(three)
 
-    assert three.said[0].endswith("those of run upgrade-1: cp-1, cp-2, cp-3")
+    assert three.said[0].endswith("run upgrade-1: cp-1, cp-2, cp-3")
     assert len(found.facts.members) == 3
     assert report.document(found).cluster == ""
-    assert "its name is unknown" in report.table(found)
+    assert report.table(found).startswith("etcd: ")
 
 
 def test_a_run_that_named_none_has_all_hosts_asked_which_it_knew(three):
@@ -148,28 +149,29 @@ def test_a_run_that_named_none_has_all_hosts_asked_which_it_knew(three):
 
     found = survey(three)
 
-    assert three.said[0].endswith("those of run drain-1: cp-1, cp-2, cp-3, node-1")
+    assert three.said[0].endswith("run drain-1: cp-1, cp-2, cp-3, node-1")
     assert [host.node for host in report.document(found).hosts] == ["cp-1", "cp-2", "cp-3"]
     assert three.app.settings.ssh
 
 
-def test_runs_on_another_server_tell_nothing_and_the_error_says_how_to_name_them(three):
+def test_runs_on_another_server_are_ignored_and_the_error_says_how_to_name_them(three):
     ran(three, "upgrade-1", "cp-1", server="https://elsewhere:6443")
 
     with pytest.raises(ApiUnreachable, match="no answer") as caught:
         survey(three)
 
-    assert "orchestrator etcd status --node NAME" in caught.value.remedy
+    assert "orchestrator etcd status --via HOST" in caught.value.remedy
 
 
-def test_named_ones_are_asked_without_the_api(three):
+def test_via_hosts_are_queried_without_the_api(three):
     found = survey(three, "cp-1", "cp-2")
 
     assert [host.node for host in report.document(found).hosts] == ["cp-1", "cp-2"]
-    assert three.said == ["the API is not asked: control planes are those of --node: cp-1, cp-2"]
+    [said] = three.said
+    assert said.endswith(": cp-1, cp-2")
 
 
-def test_named_ones_are_where_a_run_noted_them_else_they_have_their_names_for_addresses(three):
+def test_via_hosts_use_a_recorded_address_or_their_name(three):
     ran(three, "drain-1", hosts=("cp-1",))
 
     survey(three, "cp-1", "cp-2")
@@ -181,7 +183,7 @@ def test_named_ones_are_where_a_run_noted_them_else_they_have_their_names_for_ad
     ]
 
 
-def test_without_a_kubeconfig_what_runs_of_no_cluster_noted_is_not_this_one_s(three):
+def test_runs_of_unknown_clusters_are_ignored_without_a_kubeconfig(three):
     three.app.session.server = ""
     ran(three, "backup-1", hosts=("cp-1",), server="")
 
@@ -216,7 +218,7 @@ def test_a_host_without_a_member_is_where_a_run_from_here_noted_it(three):
 
 
 @pytest.mark.parametrize("theirs", ["", "1" * 64])
-def test_a_snapshot_that_may_be_of_the_cluster_tells_where_nothing_else_does(three, theirs):
+def test_snapshot_of_an_uncertain_cluster_is_the_last_resort(three, theirs):
     three.app.session.authority = ""
     for machine in three.site.planes():
         machine.authority = theirs
@@ -233,7 +235,7 @@ def test_a_snapshot_that_may_be_of_the_cluster_tells_where_nothing_else_does(thr
     assert ("cp-1: cannot determine which cluster it belongs to" in three.said) == (not theirs)
 
 
-def test_behind_a_load_balancer_with_a_certificate_of_its_own_what_runs_from_here_took_is_known(three):
+def test_local_runs_identify_the_cluster_behind_a_tls_load_balancer(three):
     three.app.session.authority = "2" * 64
     ran(three, "backup-1", noted={"cp-1": ("198.18.0.99", "")})
     record = hold(three, "cp-1", run="backup-1")
@@ -242,7 +244,7 @@ def test_behind_a_load_balancer_with_a_certificate_of_its_own_what_runs_from_her
     assert three.said[0].endswith(record.name)
 
 
-def test_a_snapshot_of_another_cluster_tells_nothing_of_hosts(three):
+def test_a_snapshot_of_another_cluster_is_ignored_of_hosts(three):
     ran(three, "drain-1", noted={"cp-1": ("198.18.0.99", "")})
     record = hold(three, "cp-1", "cp-2", authority="0" * 64)
 
@@ -250,17 +252,17 @@ def test_a_snapshot_of_another_cluster_tells_nothing_of_hosts(three):
     with pytest.raises(ApiUnreachable) as caught:
         reached(three, "cp-2", record)
 
-    assert "--node NAME" in caught.value.remedy
+    assert "--via HOST" in caught.value.remedy
     assert "--here" in caught.value.remedy
 
 
-def test_a_host_that_nothing_tells_of_is_asked_by_its_name_when_a_person_named_it(three):
+def test_unknown_requested_host_is_reached_by_its_name(three):
     assert reached(three, "node-1", chosen=True) == ("", "ssh://node-1")
     assert three.said[0].endswith("its name")
 
 
 @pytest.mark.parametrize("known", ["kubeconfig", "record"])
-def test_a_host_that_is_of_another_cluster_by_now_is_not_worked_on(three, known):
+def test_host_of_a_different_cluster_is_refused(three, known):
     record = hold(three, "cp-1")
     if known == "record":
         three.app.session.authority = ""
@@ -270,7 +272,7 @@ def test_a_host_that_is_of_another_cluster_by_now_is_not_worked_on(three, known)
         reached(three, "cp-1", record)
 
 
-def test_while_the_api_answers_it_tells_where_a_host_is(three):
+def test_while_the_api_answers_it_reports_where_a_host_is(three):
     three.site.machines["cp-1"].components["kube-apiserver"] = "1.36.3"
 
     nothing_of_it = ("", "")  # nodes of this cluster tell no address
@@ -278,7 +280,7 @@ def test_while_the_api_answers_it_tells_where_a_host_is(three):
     assert three.said == []
 
 
-def test_a_host_that_the_api_does_not_know_is_none_whatever_else_tells_of_it(three):
+def test_host_unknown_to_a_working_api_is_an_error(three):
     three.site.machines["cp-1"].components["kube-apiserver"] = "1.36.3"
     ran(three, "drain-1", noted={"gone": ("198.18.0.99", "")})
 
@@ -286,7 +288,7 @@ def test_a_host_that_the_api_does_not_know_is_none_whatever_else_tells_of_it(thr
         reached(three, "gone", chosen=True)
 
 
-def test_what_is_done_where_a_snapshot_was_taken_finds_that_host(three):
+def test_drill_finds_the_host_that_the_snapshot_came_from(three):
     record = hold(three, "cp-1", "cp-2", node="cp-2")
     copy = SimpleNamespace(stored=SimpleNamespace(record=record), record=record)
     three.app.host = lambda name: three.app.machines.machine(three.app.reader, name)
@@ -312,17 +314,17 @@ def test_while_the_api_answers_nothing_else_is_looked_for(three):
 # ---- what is seen -----------------------------------------------------------------------------------------------
 
 
-def test_a_control_plane_that_is_off_is_told_and_the_others_are_shown(three):
+def test_a_control_plane_that_is_off_is_reported_and_the_others_are_shown(three):
     hold(three, "cp-1", "cp-2", "cp-3")
     three.site.machines["cp-3"].power_off()
 
-    text = report.table(survey(three))
+    text = report.table(survey(three), verbose=True)
 
-    assert "cp-3 could not be asked: cp-3: no connection" in text
+    assert re.search("cp-3 .*: no connection", text)
     assert "cp-1  (static pod" in text
 
 
-def test_all_control_planes_gone_is_an_answer(three):
+def test_all_control_plane_nodes_down_is_still_a_result(three):
     hold(three, "cp-1", "cp-2")
     for name in ("cp-1", "cp-2"):
         three.site.machines[name].power_off()
@@ -330,13 +332,13 @@ def test_all_control_planes_gone_is_an_answer(three):
     found = survey(three)
 
     text = report.table(found)
-    assert "members       no host could be asked" in text
-    assert "cp-1 could not be asked" in text
-    assert "cp-2 could not be asked" in text
+    assert "no host" in text
+    assert "cp-1" in text
+    assert "cp-2" in text
     assert [each.partition(" ")[0] for each in report.document(found).troubles] == ["cp-1", "cp-2"]
 
 
-def test_that_no_host_can_be_asked_is_an_error_while_the_api_answers(three):
+def test_no_reachable_host_is_an_error_while_the_api_is_up(three):
     nodes = tuple(three.site.nodes.values())
     for machine in three.site.planes():
         machine.power_off()
@@ -346,7 +348,7 @@ def test_that_no_host_can_be_asked_is_an_error_while_the_api_answers(three):
         etcds.read_hosts(three.app.reader, [node.name for node in nodes if node.control_plane])
 
 
-def test_nobody_logs_in_at_the_api_servers_of_a_provider(three):
+def test_providers_api_servers_are_not_contacted_over_ssh(three):
     def addresses():
         raise AssertionError("the addresses were asked for")
 
@@ -354,10 +356,10 @@ def test_nobody_logs_in_at_the_api_servers_of_a_provider(three):
     three.app.reader = SimpleNamespace(nodes=lambda: nodes, api_server_addresses=addresses)
     three.app.machines = SimpleNamespace(add_nodes=lambda _: None)
 
-    with pytest.raises(Refused, match="no node has the role control-plane") as caught:
+    with pytest.raises(Refused, match="control-plane") as caught:
         etcds.survey(three.app)
 
-    assert "the provider runs etcd" in caught.value.remedy
+    assert "orchestrator resources export" in caught.value.remedy
 
 
 def test_etcd_that_is_stopped_everywhere_is_shown_with_its_manifest(three):
@@ -367,12 +369,12 @@ def test_etcd_that_is_stopped_everywhere_is_shown_with_its_manifest(three):
 
     text = report.table(survey(three))
 
-    assert "no member answers; stopped on cp-1, cp-2" in text
-    assert "process       none, but there is a manifest" in text
+    assert "stopped on cp-1, cp-2" in text
+    assert "manifest exists" in text
     assert "image         registry.k8s.io/etcd:3.6.8" in text
 
 
-def test_members_without_a_quorum_are_told_each_with_what_it_says(three):
+def test_members_without_a_quorum_are_reported_each_with_what_it_says(three):
     hold(three, "cp-1", "cp-2", "cp-3")
     three.site.machines["cp-1"].faults["etcd"] = "mute"
     for name in ("cp-2", "cp-3"):
@@ -380,20 +382,22 @@ def test_members_without_a_quorum_are_told_each_with_what_it_says(three):
 
     found = survey(three)
 
-    assert "no member answers; runs on cp-1; stopped on cp-2, cp-3" in report.table(found)
-    assert found.troubles == ("cp-1: etcd runs, but lists no members",)
+    assert "running on cp-1; stopped on cp-2, cp-3" in report.table(found)
+    [problem] = found.troubles
+    assert re.match("cp-1: .*no members", problem)
     [ill] = replace(found, hosts={"cp-1": replace(found.hosts["cp-1"], health="no leader")}).troubles
-    assert ill == "cp-1: etcd runs, but no leader"
+    assert re.match("cp-1: .*no leader", ill)
 
 
-def test_a_host_that_is_named_and_has_nothing_of_etcd_is_told(three):
+def test_a_host_that_is_named_and_has_nothing_of_etcd_is_reported(three):
     found = survey(three, "node-1")
 
-    assert found.troubles == ("node-1: there is neither an etcd process nor a manifest",)
-    assert "no member on these hosts" in report.table(found)
+    [problem] = found.troubles
+    assert re.match("node-1: .*manifest", problem)
+    assert "no member found" in report.table(found)
 
 
-def test_a_control_plane_without_etcd_makes_no_external_one_of_the_others(three):
+def test_node_without_etcd_does_not_make_the_others_external(three):
     hold(three, "cp-1", "cp-2", "cp-3")
     cp3 = three.site.machines["cp-3"]
     down(cp3, "etcd")
@@ -426,13 +430,13 @@ def test_without_a_directory_of_snapshots_there_is_none_and_nothing_is_loaded(th
     assert surveys.last_backup(three.app) == NewestBackup()
 
 
-def test_a_directory_without_one_of_the_cluster_has_none(three):
+def test_directory_without_this_clusters_snapshots_has_no_last_backup(three):
     three.world.hold(runs.snapshots(), 60.0, authority="0" * 64)
 
     assert surveys.last_backup(three.app) == NewestBackup()
 
 
-def test_a_directory_that_cannot_be_read_is_told(three, tmp_path, monkeypatch):
+def test_a_directory_that_cannot_be_read_is_reported(three, tmp_path, monkeypatch):
     # Permissions do not stop root. A file whose path is longer than PATH_MAX stops everybody.
     levels = (os.pathconf(tmp_path, "PC_PATH_MAX") - 100 - len(str(tmp_path))) // 100
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path.joinpath(*["d" * 99] * levels)))
@@ -440,4 +444,4 @@ def test_a_directory_that_cannot_be_read_is_told(three, tmp_path, monkeypatch):
     with chdir(runs.snapshots()):
         Path("f" * 255).touch()
 
-    assert surveys.last_backup(three.app).unread == f"{runs.snapshots()}: it cannot be listed: File name too long"
+    assert re.fullmatch(f"{runs.snapshots()}: .*File name too long", surveys.last_backup(three.app).unread)

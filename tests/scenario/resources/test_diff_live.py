@@ -39,7 +39,7 @@ def test_an_export_is_compared_with_the_same_objects_of_the_cluster(run, tmp_pat
     assert (same, other) == (0, 3)
     assert text == (
         "changed  ConfigMap shop/settings\n  data.colour: red → blue\n0 added, 0 removed, 1 changed\n"
-        "not compared: the values of 1 Secret, which were left out\n"
+        "not compared: the values of 1 Secret that an export omits\n"
     )
 
 

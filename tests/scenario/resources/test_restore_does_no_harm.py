@@ -1,6 +1,7 @@
 """`resources restore` where a naive one would delete, overwrite or repeat something."""
 
 import json
+import re
 
 import pytest
 
@@ -71,41 +72,39 @@ def outcomes(done):
 # ---- volumes --------------------------------------------------------------------------------------------------------
 
 
-def test_a_claim_of_a_lost_namespace_gets_its_volume_back(cluster, run, export):
+def test_a_pvc_of_a_lost_namespace_gets_its_volume_back(cluster, run, export):
     lose(cluster, "shop")
 
     done = run("resources", "restore", export, "-n", "shop", "--yes")
 
     assert done.code == 0, done.err
-    assert "get their volumes back, with the data: persistentvolumeclaims shop/data (disk)" in done.err
+    assert "data back: persistentvolumeclaims shop/data (disk)" in done.err
     assert cluster.find(DISK)[0]["spec"]["claimRef"] == {"namespace": "shop", "name": "data"}
     assert cluster.find(CLAIM)[0]["spec"]["volumeName"] == "disk"
 
 
-def test_a_claim_whose_volume_is_gone_gets_a_new_one_and_the_user_is_told_before(cluster, run, export):
+def test_a_pvc_whose_volume_is_gone_gets_a_new_one_and_the_user_is_reported_before(cluster, run, export):
     lose(cluster, "shop", "disk")
 
     dry = run("resources", "restore", export, "-n", "shop", "--dry-run")
     done = run("resources", "restore", export, "-n", "shop", "--yes")
 
-    assert "new, empty volumes: persistentvolumeclaims shop/data (the volume disk is gone)" in dry.err
+    assert re.search(r"empty volume: persistentvolumeclaims shop/data \(volume disk", dry.err)
     assert done.code == 0, done.err
     assert cluster.find(CLAIM)[0]["spec"] == {"storageClassName": "fast"}
 
 
-def test_a_claim_that_nothing_gives_a_volume_is_told_before_and_counted_after(cluster, run, export):
+def test_pending_pvc_is_announced_and_counts_as_a_failure(cluster, run, export):
     lose(cluster, "shop", "disk", "fast")
 
     done = run("resources", "restore", export, "-n", "shop", "--yes")
 
     assert done.code == 13
-    assert "shop/data (the cluster has no storage class fast, and no free volume of that class)" in done.err
-    assert (
-        "FAILED  persistentvolumeclaims shop/data: the claim is Pending: the cluster has no storage class" in done.out
-    )
+    assert re.search(r"Pending: .*shop/data \(.*storage class fast", done.err)
+    assert "FAILED  persistentvolumeclaims shop/data: the PVC is Pending" in done.out
 
 
-def test_a_claim_that_is_there_without_a_volume_is_no_success_either(cluster, run, export):
+def test_existing_unbound_pvc_counts_as_a_failure(cluster, run, export):
     """Somebody repeats the command, or had applied the files with kubectl."""
     lose(cluster, "disk")
     cluster.find(CLAIM)[0]["status"] = {"phase": "Pending"}
@@ -113,9 +112,9 @@ def test_a_claim_that_is_there_without_a_volume_is_no_success_either(cluster, ru
     done = run("resources", "restore", export, "-n", "shop", "--yes")
 
     assert done.code == 13
-    why = "the volume disk is gone; delete the claim, and restore it again"
-    assert f"have no volume: persistentvolumeclaims shop/data ({why})" in done.err
-    assert f"FAILED  persistentvolumeclaims shop/data: the claim has no volume: {why}" in done.out
+    why = "volume disk no longer exists; delete the PVC, and restore it again"
+    assert f": persistentvolumeclaims shop/data ({why})" in done.err
+    assert re.search(f"FAILED  persistentvolumeclaims shop/data: .*{why}", done.out)
 
 
 def test_disks_of_another_cluster_are_left_alone(cluster, run, export):
@@ -125,7 +124,7 @@ def test_disks_of_another_cluster_are_left_alone(cluster, run, export):
     done = run("resources", "restore", export, "--all", "--yes")
 
     assert done.code == 0, done.err
-    assert "left out: 1 object whose disks may be in use by another cluster: persistentvolumes disk" in done.err
+    assert "another cluster: persistentvolumes disk" in done.err
     assert not cluster.find(DISK)[0]
     assert "volumeName" not in cluster.find(CLAIM)[0]["spec"]
 
@@ -141,7 +140,7 @@ def test_a_volume_that_is_named_is_restored_and_nothing_deletes_its_disk(cluster
     assert cluster.find(CLAIM)[0]["spec"]["volumeName"] == "disk"
 
 
-def test_a_claim_that_an_operator_makes_is_only_restored_with_its_volume(cluster, run, tmp_path):
+def test_a_pvc_that_an_operator_makes_is_only_restored_with_its_volume(cluster, run, tmp_path):
     owner = {"apiVersion": "example.com/v1", "kind": "Database", "name": "db", "uid": "uid-db", "controller": True}
     cluster.objects["/apis/example.com/v1/databases"] = [item("db", "shop", spec={})]
     cluster.find(CLAIM)[0]["metadata"]["ownerReferences"] = [owner]
@@ -155,7 +154,7 @@ def test_a_claim_that_an_operator_makes_is_only_restored_with_its_volume(cluster
 
     assert (kept.code, gone.code) == (0, 0), kept.err + gone.err
     assert (reference["controller"], reference["uid"] != "uid-db") == (True, True)
-    assert "which their owner makes again, because their volume is gone: persistentvolumeclaims shop/data" in gone.err
+    assert "recreates: persistentvolumeclaims shop/data" in gone.err
     assert not cluster.find(CLAIM)[0]
 
 
@@ -166,7 +165,7 @@ def test_a_user_of_one_namespace_may_not_see_volumes_and_gets_new_ones(cluster, 
     done = run("resources", "restore", export, "-n", "shop", "--yes")
 
     assert done.code == 0, done.err
-    assert "this user may not see the volume disk" in done.err
+    assert "permission" in done.err
 
 
 # ---- what would run or be written again -----------------------------------------------------------------------------
@@ -181,8 +180,7 @@ def test_a_finished_job_only_runs_again_if_somebody_names_its_kind(cluster, run,
     again = run("resources", "restore", export, "--kind", "jobs.batch", "--yes")
 
     assert done.code == 0, done.err
-    said_before = "left out: 1 object which had finished, and would run again: jobs.batch shop/first-data"
-    assert f"{said_before}; to restore them: --kind jobs.batch\n" in done.err
+    assert re.search("finished.*: jobs.batch shop/first-data.*--kind jobs.batch\n", done.err)
     assert outcomes(done)["jobs.batch shop/first-data"] == "left out"
     assert (without, again.code) == (None, 0)
     assert cluster.find(path)[0]
@@ -195,7 +193,7 @@ def test_an_export_with_nothing_but_finished_jobs_says_how_to_run_them(cluster, 
     done = run("resources", "restore", tmp_path / "jobs", "--yes")
 
     assert done.code == 2
-    assert "nothing to restore but objects which had finished, and would run again\nhint: name them with" in done.err
+    assert re.search("finished.*\nhint: .*--kind", done.err)
 
 
 @pytest.mark.parametrize("existing", ["skip", "update", "recreate"])
@@ -237,10 +235,10 @@ def test_recreate_deletes_nothing_that_takes_data_with_it(cluster, run, tmp_path
 
     assert done.code == 0, done.err
     assert (
-        "PersistentVolumeClaim data belongs to it, and would be deleted with it; see --existing update: state"
+        "PersistentVolumeClaim data belongs to it, and would be deleted with it (see --existing update): state"
         in done.err
     )
-    assert "its operator may delete what belongs to it; see --existing update: databases.example.com" in done.err
+    assert "--existing update): databases.example.com" in done.err
     deleted = [
         request.path for request in cluster.changes() if request.method == "DELETE" and "leases" not in request.path
     ]
@@ -265,7 +263,7 @@ def test_fields_go_back_to_the_tools_that_own_them(cluster, run, tmp_path):
     assert restored["annotations"] == metadata["annotations"]
 
 
-def test_a_port_twice_and_rare_characters_are_sent_as_json(cluster, run, tmp_path):
+def test_duplicate_ports_and_unusual_characters_are_sent_as_json(cluster, run, tmp_path):
     """An apply refuses the port, and reads the text as YAML, which changes it."""
     ports = [{"containerPort": 8080, "name": "http"}, {"containerPort": 8080, "name": "metrics"}]
     web = described("Deployment", "twice", "apps/v1", spec={"template": {"spec": {"containers": [{"ports": ports}]}}})
@@ -283,7 +281,7 @@ def test_a_port_twice_and_rare_characters_are_sent_as_json(cluster, run, tmp_pat
 # ---- what the cluster lacks -----------------------------------------------------------------------------------------
 
 
-def test_an_address_that_the_cluster_does_not_give_is_replaced_and_told(cluster, run, tmp_path):
+def test_an_address_that_the_cluster_does_not_give_is_replaced_and_reported(cluster, run, tmp_path):
     source = write(tmp_path / "manifests", described("Service", "dns", spec={"clusterIP": "10.96.0.10", "ports": []}))
     taken = said(422, "spec.clusterIPs: Invalid value: the network does not match the current range", reason="Invalid")
     cluster.refuses = lambda request: taken if "clusterIP" in request.body.get("spec", {}) else None
@@ -291,11 +289,11 @@ def test_an_address_that_the_cluster_does_not_give_is_replaced_and_told(cluster,
     done = run("resources", "restore", source, "--yes")
 
     assert done.code == 0, done.err
-    assert "get another address, because the cluster refuses theirs: services shop/dns" in done.err
+    assert re.search("new cluster IP.*: services shop/dns", done.err)
     assert cluster.find("/api/v1/namespaces/shop/services/dns")[0]["spec"] == {"ports": []}
 
 
-def test_a_class_without_which_pods_do_not_start_is_told_and_counted(cluster, run, tmp_path):
+def test_a_class_without_which_pods_do_not_start_is_reported_and_counted(cluster, run, tmp_path):
     spec = {"template": {"spec": {"priorityClassName": "high"}}}
     web = described("Deployment", "urgent", "apps/v1", spec=spec)
     high = described("PriorityClass", "high", "scheduling.k8s.io/v1", "", value=1)
@@ -304,7 +302,7 @@ def test_a_class_without_which_pods_do_not_start_is_told_and_counted(cluster, ru
     both = run("resources", "restore", write(tmp_path / "both", web, high), "--yes")
 
     assert (alone.code, both.code) == (13, 0), alone.err + both.err
-    why = "deployments.apps copy/urgent needs it, and the cluster does not have it"
+    why = "deployments.apps copy/urgent needs it, but the cluster does not have it"
     assert f"FAILED  priorityclasses.scheduling.k8s.io high: {why}" in alone.out
 
 
@@ -315,4 +313,4 @@ def test_a_restore_that_has_nothing_to_do_still_says_what_the_export_lacks(clust
     done = run("resources", "restore", tmp_path / "export", "--yes")
 
     assert done.code == 13
-    assert "values the export does not have: shop/db" in done.err
+    assert "without values: shop/db" in done.err

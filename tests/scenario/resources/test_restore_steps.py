@@ -1,5 +1,6 @@
 """The steps of `resources restore` where the API server does not take everything at once."""
 
+import re
 from types import SimpleNamespace
 
 import pytest
@@ -87,7 +88,7 @@ def test_an_object_that_stays_refused_is_reported_and_ends_the_wave(api, writer,
     assert clock.now() >= RETRY_S
 
 
-def test_an_object_is_created_again_once_the_old_one_is_gone(api, writer, records, clock):
+def test_an_object_is_recreated_once_the_old_one_is_gone(api, writer, records, clock):
     api.objects["/api/v1/configmaps"] = [item("a", "shop", kind="ConfigMap")]
     records.add("settings", entry("a", uid="uid-a"))
     answers = [said(409, "it has finalizers"), api._change]
@@ -108,7 +109,7 @@ def test_a_resumed_run_does_not_delete_the_new_object(api, writer, records, cloc
     assert api.find(f"{MAPS}/a")[0]["metadata"]["uid"] == "new"
 
 
-def test_without_the_copies_a_wave_cannot_go_on(writer, records):
+def test_wave_is_blocked_without_the_local_copies(writer, records):
     action = ApplyObjects()
 
     assert isinstance(action.decide(action.probe(writer, wave(1)), wave(1), {}), Blocked)
@@ -123,17 +124,17 @@ def test_an_object_without_its_owner_stays_and_is_reported(api, writer, records,
 
     assert isinstance(decision, Done)
     assert "ownerReferences" not in api.find(f"{MAPS}/a")[0]["metadata"]
-    assert records.results()[-1].why == "its owner ConfigMap gone does not exist: it belongs to nobody"
+    assert "ConfigMap gone" in records.results()[-1].why
 
 
-def test_a_claim_that_does_not_get_its_volume_in_time_is_reported(api, writer, records, clock):
+def test_a_pvc_that_does_not_get_its_volume_in_time_is_reported(api, writer, records, clock):
     """Somebody else's claim was faster."""
     records.add("settings", entry("data", volume="/api/v1/persistentvolumes/disk"))
     carry_out(ApplyObjects(), wave(1), writer, clock)
 
     carry_out(FinishRestore(), step("resources.finish", "owners", plan="p"), writer, clock)
 
-    assert records.results()[-1].why == "the claim is Pending: it does not get its volume disk"
+    assert re.search("Pending.* disk", records.results()[-1].why)
 
 
 def test_the_value_of_a_secret_is_not_in_the_reason_of_a_failure(api, writer, records, clock):

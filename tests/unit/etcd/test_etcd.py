@@ -1,4 +1,4 @@
-"""What etcd's members tell, out of captured answers, and whether one may be stopped."""
+"""Parse captured etcdctl output, and decide whether a member may be stopped."""
 
 from pathlib import Path
 
@@ -38,7 +38,7 @@ def captured(name):
         ("memberID:3 alarm:CORRUPT", True), ("context deadline exceeded", False),
     ],
 )  # fmt: skip
-def test_a_member_that_only_tells_of_an_alarm_serves(why, only_alarms):
+def test_member_with_only_an_alarm_still_serves(why, only_alarms):
     assert etcd.serves(why) is only_alarms
 
 
@@ -50,7 +50,7 @@ def test_the_quota_of_etcd_before_3_6_is_that_of_its_flag(statuses, flag, quota)
     assert etcd.with_quota(statuses, 5)[0].limit_bytes == (statuses[0].quota_bytes or 5)
 
 
-def test_the_member_whose_data_differ_is_known_by_its_id(statuses):
+def test_the_member_whose_data_differs_is_known_by_its_id(statuses):
     mine, other = (f"memberID:{s.id} alarm:CORRUPT" for s in statuses[:2])
 
     assert etcd.is_corrupt(replace(statuses[0], errors=(other, mine)))
@@ -96,7 +96,7 @@ def test_a_member_has_its_urls_and_votes_unless_it_says_otherwise(members):
     assert not any(m.learner for m in members)
 
 
-def test_ids_are_read_whole(members):
+def test_member_ids_keep_all_64_bits(members):
     assert max(m.id for m in members) > 2**63
 
 
@@ -107,7 +107,7 @@ def test_a_member_that_was_added_and_has_not_joined_has_no_name():
     assert member.learner
 
 
-def test_a_status_tells_version_size_and_place_in_the_log(statuses):
+def test_a_status_reports_version_size_and_place_in_the_log(statuses):
     one = statuses[0]
 
     assert one.version == "3.6.8"
@@ -117,14 +117,14 @@ def test_a_status_tells_version_size_and_place_in_the_log(statuses):
     assert {s.leader for s in statuses} <= {s.id for s in statuses}
 
 
-def test_those_that_answer_are_read_though_one_does_not():
+def test_statuses_are_read_although_one_member_is_down():
     found = etcd.parse_status(captured("status.one-down"))
 
     assert [s.endpoint for s in found] == ["https://198.18.0.6:2379", "https://198.18.0.4:2379"]
     assert {s.version for s in found} == {"3.7.0"}
 
 
-def test_health_says_why_a_member_is_not(health):
+def test_health_has_the_reason(health):
     down = etcd.parse_health(captured("health.one-down"))
 
     assert sorted(health) == THREE
@@ -148,7 +148,7 @@ def test_hashes_are_those_of_a_revision():
         ('{"alarms":[{"memberID":1,"alarm":2},{"alarm":9}]}', ("CORRUPT on member 1", "9 on member 0")),
     ],
 )
-def test_alarms_are_told_in_words_with_their_member(answer, alarms):
+def test_alarms_are_reported_in_words_with_their_member(answer, alarms):
     assert etcd.parse_alarms(answer) == alarms
 
 
@@ -159,22 +159,22 @@ def test_alarms_that_cannot_be_read_are_an_error_and_not_none(text):
 
 
 @pytest.mark.parametrize("parse", [etcd.parse_status, etcd.parse_hashes])
-def test_where_no_member_answered_etcdctl_says_null_and_that_is_nobody(parse):
+def test_null_means_that_no_member_responded(parse):
     assert parse("null\n") == ()
 
 
 @pytest.mark.parametrize("parse", [etcd.parse_members, etcd.parse_status, etcd.parse_health, etcd.parse_hashes])
 @pytest.mark.parametrize("text", ["", "[", '{"error":"x"}', '[{"Endpoint":"x"}]', "Error: context deadline exceeded"])
-def test_an_answer_of_another_form_is_an_error_and_not_an_empty_cluster(parse, text):
-    with pytest.raises(FactUnreadable, match="the answer of `etcdctl") as caught:
+def test_a_response_of_another_form_is_an_error_and_not_an_empty_cluster(parse, text):
+    with pytest.raises(FactUnreadable, match="`etcdctl") as caught:
         parse(text)
 
     assert caught.value.exit_code == 10
 
 
 @pytest.mark.parametrize("parse", [etcd.parse_members, etcd.parse_health])
-def test_null_is_no_list_of_members_and_no_health(parse):
-    with pytest.raises(FactUnreadable, match="the answer of `etcdctl"):
+def test_null_is_invalid_for_members_and_health(parse):
+    with pytest.raises(FactUnreadable, match="`etcdctl"):
         parse("null")
 
 
@@ -186,11 +186,11 @@ def test_a_list_without_members_is_an_error_and_not_an_empty_cluster():
 # ---- judging ----------------------------------------------------------------------------------------------------
 
 
-def test_a_healthy_cluster_has_no_troubles(members, statuses, health):
+def test_healthy_cluster_has_no_problems(members, statuses, health):
     assert find_problems(EtcdFacts(members, statuses, health)) == ()
 
 
-def test_a_dead_member_is_named_by_what_lists_it_and_by_what_asked_it():
+def test_dead_member_is_reported_by_name_and_endpoint():
     found = find_problems(
         EtcdFacts(
             etcd.parse_members(captured("members.one-down")),
@@ -200,7 +200,7 @@ def test_a_dead_member_is_named_by_what_lists_it_and_by_what_asked_it():
     )
 
     assert found == (
-        "member ha-control-plane3 does not answer",
+        "member ha-control-plane3 does not respond",
         "https://198.18.0.5:2379 is not healthy: context deadline exceeded",
     )
 
@@ -208,14 +208,14 @@ def test_a_dead_member_is_named_by_what_lists_it_and_by_what_asked_it():
 @pytest.mark.parametrize(
     ("change", "why"),
     [
-        ({"leader": 0}, "there is no leader"),
-        ({"leader": 5}, "members name different leaders: 5, "),
-        ({"raft_term": 999}, "members are in different terms: "),
+        ({"leader": 0}, "no leader"),
+        ({"leader": 5}, "different leaders: 5, "),
+        ({"raft_term": 999}, "terms: "),
         ({"raft_applied": 1}, "entries behind"),
         ({"errors": ("memberID:1 alarm:NOSPACE",)}, "reports: memberID:1 alarm:NOSPACE"),
     ],
 )
-def test_members_that_disagree_or_complain_are_in_trouble(members, statuses, health, change, why):
+def test_disagreeing_members_are_reported(members, statuses, health, change, why):
     statuses = (replace(statuses[0], **change), *statuses[1:])
 
     (found,) = find_problems(EtcdFacts(members, statuses, health))
@@ -223,7 +223,7 @@ def test_members_that_disagree_or_complain_are_in_trouble(members, statuses, hea
     assert why in found
 
 
-def test_a_member_that_never_started_is_in_trouble(members, statuses, health):
+def test_member_that_never_started_is_reported(members, statuses, health):
     (found,) = find_problems(EtcdFacts([*members, Member(255, "", (), ())], statuses, health))
 
     assert found == "member ff has never started"
@@ -236,7 +236,7 @@ def test_the_learner_of_a_failed_join_is_absent_and_says_nothing_of_the_others(m
     assert find_problems(without_absent(facts)) == ()
 
 
-def test_without_any_answer_every_member_is_in_trouble(members):
+def test_without_responses_every_member_is_reported(members):
     assert len(find_problems(EtcdFacts(members, (), {}))) == 3
 
 
@@ -252,7 +252,7 @@ def test_without_any_answer_every_member_is_in_trouble(members):
         (2, 0, 2, False),
     ],
 )
-def test_one_may_be_stopped_only_while_a_majority_stays(voters, learners, healthy, allowed):
+def test_member_may_stop_only_if_quorum_remains(voters, learners, healthy, allowed):
     members = [Member(i, f"m{i}", (), (), learner=i >= voters) for i in range(voters + learners)]
 
     found = may_stop_one(members, range(healthy))
@@ -260,7 +260,7 @@ def test_one_may_be_stopped_only_while_a_majority_stays(voters, learners, health
     assert (found == "") is allowed
 
 
-def test_what_forbids_to_stop_one_has_the_numbers():
+def test_refusal_has_the_member_counts():
     members = [Member(i, f"m{i}", (), ()) for i in range(3)]
 
     assert may_stop_one(members, [0, 1]) == (

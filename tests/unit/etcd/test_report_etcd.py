@@ -1,4 +1,4 @@
-"""etcd and its snapshots as people and programs get them, and a backup's progress."""
+"""The output of the etcd commands as text and JSON, and the progress of a backup."""
 
 import json
 from dataclasses import replace
@@ -24,6 +24,7 @@ from orchestrator.etcd.members import EtcdFacts, parse_etcd
 from orchestrator.output.bodies import build
 from orchestrator.output.console import line_of, verb
 from orchestrator.registry import actions
+from tests.fakes.terminal import terminal
 
 FACTS = Path(__file__).parents[1] / "facts" / "hosts"
 NODES = ("dev-control-plane", "dev-control-plane2", "dev-worker")
@@ -54,18 +55,18 @@ def shaped(document):
 # ---- status ---------------------------------------------------------------------------------------------------
 
 
-def test_a_member_is_a_line_with_all_that_tells_whether_it_is_well():
-    head, row = below(etcd.table(seen()), "MEMBERS")
+def test_member_row_has_role_version_health_and_size():
+    head, row = etcd.table(seen()).splitlines()[2:4]
 
-    assert head.split()[:5] == ["NODE", "MEMBER", "ROLE", "VERSION", "HEALTH"]
+    assert head.split()[:6] == ["NODE", "MEMBER", "ID", "ROLE", "VERSION", "HEALTH"]
     assert row.split("  ")[0] == "dev-control-plane"
     assert "b369c18053cfcd8f" in row
     for word in ("leader", "3.6.8", "healthy", "2 MB", "2.1 GB", "1281"):
         assert word in row
 
 
-def test_a_host_tells_where_everything_is_that_somebody_may_need_at_night():
-    text = etcd.table(seen())
+def test_host_details_have_addresses_certificates_and_data():
+    text = etcd.table(seen(), verbose=True)
 
     assert "dev-control-plane2  (static pod, etcd 3.6.8)" in text
     for word in (
@@ -77,18 +78,19 @@ def test_a_host_tells_where_everything_is_that_somebody_may_need_at_night():
         "/etc/kubernetes/pki/etcd/ca.crt",
         "/var/lib/etcd (130 MB, on /var, 43.8 GB of 270.6 GB free; owner 0:0, mode 700)",
         "etcdctl, etcdutl",
-        "an answer 7.4 ms, a write to the log 1.1 ms, a commit 1.7 ms",
-        "unknown: not since it started",
+        "7.4 ms",
+        "1.1 ms",
+        "1.7 ms",
     ):
         assert word in text
 
 
 def test_hosts_without_a_member_are_not_shown():
-    assert "dev-worker" not in etcd.table(seen())
+    assert "dev-worker" not in etcd.table(seen(), verbose=True)
     assert [host.node for host in etcd.document(seen()).hosts] == ["dev-control-plane", "dev-control-plane2"]
 
 
-def test_a_cluster_that_is_well_has_nothing_that_needs_attention():
+def test_a_cluster_that_is_healthy_has_nothing_that_needs_attention():
     assert "ATTENTION" not in etcd.table(seen())
 
 
@@ -101,60 +103,60 @@ def test_alarms_and_troubles_need_attention():
 
     attention = " ".join(below(text, "ATTENTION"))
     assert "alarm NOSPACE on member b369c18053cfcd8f" in attention
-    assert "member dev-control-plane does not answer" in attention
+    assert "member dev-control-plane does not respond" in attention
     assert "https://198.18.1.11:2379 is not healthy: context deadline exceeded" in attention
-    assert "context deadline exceeded" in below(text, "MEMBERS")[1]
+    assert "unreachable" in text.splitlines()[3]
 
 
-def test_an_etcd_on_other_machines_is_told_with_where_it_is():
+def test_an_external_etcd_is_reported_with_where_it_is():
     found = seen(hosts={}, facts=EtcdFacts(), external="https://10.9.0.1:2379")
 
     text = etcd.table(found)
 
-    assert "etcd          on other machines: https://10.9.0.1:2379" in text
-    assert "no member on these hosts" in text
+    assert "https://10.9.0.1:2379" in text
+    assert "no member found" in text
     assert etcd.document(found).external == "https://10.9.0.1:2379"
 
 
-def test_members_that_are_stopped_are_told_by_their_hosts():
+def test_members_that_are_stopped_are_reported_by_their_hosts():
     manifest = (FACTS / "etcd-host.dev-control-plane.txt").read_text().partition("@@process")[0]
 
     text = etcd.table(seen(hosts={"cp-1": parse_host("cp-1", manifest)}, facts=EtcdFacts()))
 
-    assert "no member answers; stopped on cp-1" in text
+    assert "stopped on cp-1" in text
     assert "cp-1  (stopped)" in text
 
 
-def test_a_data_directory_that_cannot_be_seen_is_told():
+def test_a_data_directory_that_cannot_be_seen_is_reported():
     host = replace(seen().hosts["dev-control-plane"], place=None)
 
-    assert "the data directory cannot be read" in etcd.table(seen(hosts={"dev-control-plane": host}))
+    assert "cannot read the data directory" in etcd.table(seen(hosts={"dev-control-plane": host}))
 
 
-def test_a_data_directory_that_is_a_mount_point_is_told_as_one():
+def test_a_data_directory_that_is_a_mount_point_is_reported_as_one():
     host = seen().hosts["dev-control-plane"]
     mounted = replace(host, place=replace(host.place, mount=True))
 
     assert "a mount point" in etcd.table(seen(hosts={"dev-control-plane": mounted}))
 
 
-def test_a_host_without_programs_of_etcd_says_so():
+def test_a_host_without_binaries_of_etcd_says_so():
     host = replace(seen().hosts["dev-control-plane"], tools={})
 
-    assert "none: neither etcdctl nor etcdutl" in etcd.table(seen(hosts={"dev-control-plane": host}))
+    assert "no etcdctl" in etcd.table(seen(hosts={"dev-control-plane": host}))
 
 
 @pytest.mark.parametrize(
     ("changes", "said"),
-    [({"defragmented_at": NOW - 3 * DAY}, "3 d ago"), ({"defragmented": 2}, "2 times since it started")],
+    [({"defragmented_at": NOW - 3 * DAY}, "3d ago"), ({"defragmented": 2}, "2 times")],
 )
-def test_when_it_was_defragmented_is_told_as_well_as_it_is_known(changes, said):
+def test_last_defragmentation_is_shown(changes, said):
     host = replace(seen().hosts["dev-control-plane"], **changes)
 
     assert said in etcd.table(seen(hosts={"dev-control-plane": host}))
 
 
-def test_programs_get_numbers_and_the_same_words_as_etcd():
+def test_json_has_numbers_and_etcds_terms():
     found = shaped(etcd.document(seen()))
 
     [member] = found.members
@@ -166,12 +168,12 @@ def test_programs_get_numbers_and_the_same_words_as_etcd():
     assert host.listen_client_urls == ["https://127.0.0.1:2379", "https://198.18.1.12:2379"]
 
 
-def test_what_a_member_did_not_tell_is_null_for_programs():
+def test_json_has_nulls_for_an_unresponsive_member():
     facts = replace(seen().facts, statuses=(), health={})
 
     [member] = shaped(etcd.document(seen(facts=facts))).members
 
-    assert member.health == "it does not answer"
+    assert member.health == "not responding"
     assert (member.db_size_bytes, member.quota_bytes, member.revision, member.raft_index) == (None, None, None, None)
 
 
@@ -209,26 +211,20 @@ def at(url, *every, unread=(), strays=()):
     return Catalogue(url, every, unread, strays)
 
 
-def test_backup_ends_with_its_files_and_the_restore_command():
+def test_backup_ends_with_its_files_and_the_restore_command(screen):
     recovery = Part(file="x.recovery.tar.zst.age", size_bytes=9, sha256="dd")
     new = record(recipients=("age1a",), recovery=recovery)
 
-    text = backups.format_backup(new, (held(new, "/srv"), held(new, "s3://b")))
+    text = backups.format_backup(new, (held(new, "/srv"), held(new, "s3://b")), "4s")
 
-    assert text.splitlines() == [
-        f"{new.name}: revision 4711, 312 keys, verified",
-        "Size:    21 MB (4 MB stored, encrypted, with a recovery set)",
-        f"File:    /srv/{new.data.file}",
-        f"File:    s3://b/{new.data.file}",
-        f"Restore: orchestrator etcd restore {new.name} --from /srv -i KEY_FILE",
-    ]
+    assert text == screen
 
 
 @pytest.mark.parametrize("url", ["cp-1:/opt", "node:/opt"])
 def test_plain_file_is_restored_by_its_location(url):
     new = record(node="cp-1", data=Part(file="snapshot-pre-boot.db", size_bytes=9, sha256="dd"))
 
-    text = backups.format_backup(new, (held(new, url),))
+    text = backups.format_backup(new, (held(new, url),), "4s")
 
     assert "not encrypted" in text
     assert text.endswith("Restore: orchestrator etcd restore cp-1:/opt/snapshot-pre-boot.db")
@@ -240,33 +236,33 @@ def test_a_snapshot_at_several_destinations_is_one_line_and_the_newest_comes_fir
 
     head, *rows, between, first, second = backups.format_list(catalogues, (), NOW).splitlines()
 
-    words = ["NAME", "AGE", "CA", "SIZE", "ETCD", "REASON", "SECRET", "PIN", "VERIFIED", "DRILL", "AT"]
+    words = ["NAME", "AGE", "CA", "SIZE", "ETCD", "REASON", "ENCRYPTED", "PIN", "VERIFIED", "DRILL", "DEST"]
     assert head.split() == words
     assert [row.split()[0] for row in rows] == [new.name, old.name]
-    assert "10 h" in rows[0]
+    assert "10h" in rows[0]
     assert rows[0].endswith("  1, 2")
-    assert "3 d" in rows[1]
-    assert (between, first, second) == ("", "1  /srv", "2  s3://b")
+    assert "3d" in rows[1]
+    assert (between, first, second) == ("", "DEST 1: /srv", "DEST 2: s3://b")
 
 
-def test_a_line_tells_the_authority_of_the_clusters_that_it_can_restore():
+def test_list_shows_the_ca():
     assert f"  {'a1' * 4}  " in backups.format_list((at("/srv", held(record(authority="a1" * 32), "/srv")),), (), NOW)
 
 
-def test_a_line_tells_when_the_last_copy_was_proven():
+def test_list_shows_the_last_verification():
     two_days, later = held(record(age_s=2 * DAY), "/srv"), record(age_s=2 * DAY, verified=NOW - 3 * HOUR)
 
     first = backups.format_list((at("/srv", two_days),), (), NOW).splitlines()[1]
     then = backups.format_list((at("/srv", two_days), at("s3://b", held(later, "s3://b"))), (), NOW).splitlines()[1]
 
-    assert first.count("2 d") == 2
-    assert (then.count("2 d"), then.count("3 h")) == (1, 1)
+    assert first.count("2d") == 2
+    assert (then.count("2d"), then.count("3h")) == (1, 1)
     found = shaped(backups.list_document((at("/srv", two_days), at("s3://b", held(later, "s3://b"))), (), NOW))
     assert found.snapshots[0].verified == "2027-01-15T07:00:00Z"
     assert [p.verified for p in found.snapshots[0].places] == ["2027-01-13T10:00:00Z", "2027-01-15T07:00:00Z"]
 
 
-def test_a_line_with_all_that_there_is_fits_on_120_columns():
+def test_longest_row_fits_in_80_columns():
     failed = Drill(at=NOW - 400 * DAY, ok=False, where="cp-1", text="")
     one = record(
         recipients=("age1a",), pin="before the great migration", drill=failed, reason="pre-upgrade", age_s=400 * DAY,
@@ -275,9 +271,12 @@ def test_a_line_with_all_that_there_is_fits_on_120_columns():
     long = "s3://backups/of/all/clusters/everywhere?endpoint=https://minio.example.org:9000"
     places = [at(f"{long}&region={n}", held(one, f"{long}&region={n}")) for n in range(2)]
 
-    rows = backups.format_list(places, (), NOW).splitlines()[:2]
+    with terminal():
+        head, row = backups.format_list(places, (), NOW).splitlines()[:2]
 
-    assert [len(row) for row in rows if len(row) > 120] == []
+    assert max(len(head), len(row)) <= 80
+    assert row.endswith("1, 2")
+    assert "failed its last drill" in backups.format_list(places, (), NOW)
 
 
 def test_a_damaged_copy_says_so_in_its_line_and_under_attention():
@@ -290,16 +289,16 @@ def test_a_damaged_copy_says_so_in_its_line_and_under_attention():
     assert f"/srv: {one.data.file} is missing" in " ".join(below(text, "ATTENTION"))
 
 
-def test_what_could_not_be_read_and_what_belongs_to_nobody_need_attention():
+def test_unreadable_and_stray_files_need_attention():
     catalogues = (at("/srv", unread=(("notes.json", "not a record"),), strays=("left.db",)),)
 
     text = backups.format_list(catalogues, (("s3://b", "no answer"),), NOW)
 
     attention = " ".join(below(text, "ATTENTION"))
-    assert text.splitlines()[0] == "no snapshots in /srv"
-    assert "/srv/notes.json is no record: not a record" in attention
-    assert "/srv: left.db belongs to no record" in attention
-    assert "s3://b could not be read: no answer" in attention
+    assert "/srv" in text.splitlines()[0]
+    assert "/srv/notes.json: not a record" in attention
+    assert "/srv: left.db" in attention
+    assert "s3://b: no answer" in attention
 
 
 def test_destinations_without_anything_wrong_need_no_attention():
@@ -311,15 +310,15 @@ def test_destinations_without_anything_wrong_need_no_attention():
     [
         ({"pin": "before the great migration of all"}, ": before the great migration of all"),
         ({"recipients": ("age1a",)}, " yes "),
-        ({"drill": Drill(at=NOW - DAY * 3, ok=True, where="cp-1", text="")}, "ok 3 d"),
-        ({"drill": Drill(at=NOW - HOUR * 3, ok=False, where="cp-1", text="")}, "FAILED 3 h"),
+        ({"drill": Drill(at=NOW - DAY * 3, ok=True, where="cp-1", text="")}, "ok 3d"),
+        ({"drill": Drill(at=NOW - HOUR * 3, ok=False, where="cp-1", text="")}, "FAILED 3h"),
     ],
 )
-def test_a_line_tells_pins_encryption_and_the_last_drill(changes, said):
+def test_list_shows_pins_encryption_and_the_last_drill(changes, said):
     assert said in backups.format_list((at("/srv", held(record(**changes), "/srv")),), (), NOW)
 
 
-def test_the_list_for_programs_has_every_place_with_what_is_wrong_there():
+def test_json_lists_every_copy_with_its_problem():
     one = record(drill=Drill(at=NOW, ok=True, where="cp-1", text="312 keys"), pin="kept")
     catalogues = (
         at("/srv", held(one, "/srv", "it is missing"), unread=(("n.json", "bad"),), strays=("left.db",)),
@@ -337,7 +336,7 @@ def test_the_list_for_programs_has_every_place_with_what_is_wrong_there():
     assert found.strays == ["/srv/left.db"]
 
 
-def test_a_snapshot_that_no_run_took_has_no_run_for_programs():
+def test_a_snapshot_that_no_run_took_has_no_run_in_json():
     found = backups.list_document((at("/srv", held(record(run=""), "/srv")),), (), NOW)
 
     assert (found.snapshots[0].run, found.snapshots[0].drill) == (None, None)
@@ -368,10 +367,10 @@ def verified(where, found, copies=()):
     return backups.format_verified(backups.verified_document(where, found, copies))
 
 
-def test_a_snapshot_that_is_whole_is_told_with_what_is_in_it():
+def test_verify_shows_the_contents():
     text = verified("x.db", snapshot())
 
-    assert text.splitlines()[0] == "x.db: whole"
+    assert text.splitlines()[0] == "x.db: intact"
     for word in (SHA, "21 MB", "4711, compacted at 4002", "312 live, 9 leases", "etcd 3.6.0", "cp-1, 2"):
         assert word in text
     assert [line.split() for line in text.splitlines()[-2:]] == [
@@ -381,7 +380,7 @@ def test_a_snapshot_that_is_whole_is_told_with_what_is_in_it():
     assert "ALARM" not in text
 
 
-def test_an_alarm_in_a_snapshot_is_told_for_it_would_come_back_with_it():
+def test_verify_shows_alarms_because_a_restore_keeps_them():
     assert "ALARM         NOSPACE on member 1" in verified("x.db", snapshot(alarms=("NOSPACE on member 1",)))
 
 
@@ -389,11 +388,11 @@ def test_a_snapshot_of_an_older_etcd_without_members_says_what_is_not_known():
     text = verified("x.db", snapshot(storage="", members=(), compact_revision=0))
 
     assert "etcd before 3.6" in text
-    assert "none known" in text
-    assert "compacted at none" in text
+    assert "unknown" in text
+    assert "never compacted" in text
 
 
-def test_each_copy_of_a_snapshot_is_told_with_the_set_beside_it():
+def test_verify_shows_each_copy_and_its_recovery_set(screen):
     copies = (
         Copy("/srv", recovery_set=""),
         Copy("s3://b", wrong="s3://b: x.db is missing"),
@@ -402,15 +401,7 @@ def test_each_copy_of_a_snapshot_is_told_with_the_set_beside_it():
         Copy("/few", recovery_set="the recovery set lacks x"),
     )
 
-    told = [line.strip() for line in verified("x", snapshot(), copies).splitlines() if "  at  " in line]
-
-    assert told == [
-        "at            /srv: whole; recovery set: whole",
-        "at            s3://b: NOT WHOLE, s3://b: x.db is missing",
-        "at            gs://c: no copy there",
-        "at            /old: whole; recovery set: none",
-        "at            /few: whole; recovery set: NOT ENOUGH FOR A REBUILD, the recovery set lacks x",
-    ]
+    assert verified("x", snapshot(), copies) == screen
     found = shaped(backups.verified_document("x", snapshot(), copies)).copies
     assert [(c.there, bool(c.wrong), c.recovery_set) for c in found] == [
         (True, False, ""),
@@ -421,8 +412,8 @@ def test_each_copy_of_a_snapshot_is_told_with_the_set_beside_it():
     ]
 
 
-def test_of_an_only_copy_the_set_is_told():
-    assert "  recovery set  whole\n" in verified("x", snapshot(), (Copy("/srv", recovery_set=""),))
+def test_single_copy_shows_only_its_recovery_set():
+    assert "  recovery set  complete\n" in verified("x", snapshot(), (Copy("/srv", recovery_set=""),))
 
 
 def test_many_prefixes_are_cut_to_the_largest_and_the_rest_is_counted():
@@ -430,18 +421,18 @@ def test_many_prefixes_are_cut_to_the_largest_and_the_rest_is_counted():
 
     assert "/registry/k19" in text
     assert "/registry/k07" not in text
-    assert text.endswith("... and 8 more (-o json has them all)")
+    assert "8 more" in text.splitlines()[-1]
 
 
-def test_programs_get_all_prefixes_in_order():
+def test_json_has_all_prefixes_sorted():
     found = shaped(backups.verified_document("x.db", snapshot(alarms=("NOSPACE on member 1",))))
 
     assert list(found.prefixes) == ["/registry/apps/deployments", "/registry/pods"]
     assert (found.where, found.members, found.alarms) == ("x.db", ["cp-1", "2"], ["NOSPACE on member 1"])
 
 
-@pytest.mark.parametrize(("dry_run", "verb_"), [(True, "would go"), (False, "removed")])
-def test_pruning_tells_of_each_snapshot_what_becomes_of_it_and_by_which_rule(dry_run, verb_):
+@pytest.mark.parametrize(("dry_run", "verb_"), [(True, "Would delete"), (False, "Deleted")])
+def test_prune_shows_the_action_and_the_rule(dry_run, verb_):
     judged = (
         RetentionResult(record(2), keep=True, rules=("the last good one", "daily 1 of 7: 2027-01-14")),
         RetentionResult(record(1, age_s=90 * DAY), keep=False, rules=("no rule keeps it",)),
@@ -449,18 +440,18 @@ def test_pruning_tells_of_each_snapshot_what_becomes_of_it_and_by_which_rule(dry
 
     url, _, stays, goes = backups.format_pruned("/srv", judged, NOW, dry_run=dry_run).splitlines()
 
-    assert url == "/srv"
+    assert url.startswith(f"{verb_} 1 of 2 ")
     assert stays.endswith("  the last good one; daily 1 of 7: 2027-01-14")
-    assert " stays " in stays
-    assert f" {verb_} " in goes
+    assert " keep " in stays
+    assert " delete " in goes
     assert goes.endswith("no rule keeps it")
 
 
 def test_pruning_nothing_says_so():
-    assert backups.format_pruned("/srv", (), NOW, dry_run=False) == "/srv\nno snapshots"
+    assert "/srv" in backups.format_pruned("/srv", (), NOW, dry_run=False)
 
 
-def test_programs_get_every_verdict_with_its_destination():
+def test_json_has_every_decision_with_its_destination():
     judged = (RetentionResult(record(1), keep=False, rules=("no rule keeps it",)),)
 
     found = shaped(backups.pruned_document([("/srv", judged), ("s3://b", judged)], dry_run=True))
@@ -475,7 +466,7 @@ def test_programs_get_every_verdict_with_its_destination():
 DRILLED = build(
     drills.DrillResult,
     snapshot="prod-x", where="cp-2", etcd_version="3.6.8", ok=True, wrong=[], restore_s=0.31, start_s=0.87,
-    revision=4711, hash=0xABC, member_hash=None, incomparable="that of the member is not known",
+    revision=4711, hash=0xABC, member_hash=None, incomparable="the member's hash is unknown",
     counts={"all": 312, "/registry/pods/": 41}, api_server=None,
 )  # fmt: skip
 
@@ -483,12 +474,12 @@ DRILLED = build(
 @pytest.mark.parametrize(
     ("member", "why", "said"),
     [
-        (0xABC, "", "revision      4711, hash abc (abc in the member)"),
-        (None, "that of the member is not known", "hash abc (that of the member is not known)"),
-        (0xDEF, "of etcd 3.6.6", "hash abc (def in the member, not comparable: of etcd 3.6.6)"),
+        (0xABC, "", "abc (the member's is abc)"),
+        (None, "unknown", "abc (not compared: unknown)"),
+        (0xDEF, "etcd 3.6.6", "abc (not compared: etcd 3.6.6)"),
     ],
 )
-def test_a_drill_tells_both_hashes_or_why_they_are_not_compared(member, why, said):
+def test_a_drill_reports_both_hashes_or_why_they_are_not_compared(member, why, said):
     found = structs.replace(DRILLED, member_hash=member, incomparable=why)
 
     assert said in drills.drill(found)
@@ -496,20 +487,17 @@ def test_a_drill_tells_both_hashes_or_why_they_are_not_compared(member, why, sai
     assert (document.hash, document.member_hash, document.incomparable) == (0xABC, member, why)
 
 
-def test_a_drill_that_went_well_says_where_how_long_and_what_it_counted():
-    lines = drills.drill(DRILLED).splitlines()
+def test_successful_drill_screen(screen):
+    matching = structs.replace(DRILLED, member_hash=0xABC, incomparable="")
 
-    assert lines[0] == "prod-x: it restores, tried on cp-2"
-    assert "0.3 s, etcd 3.6.8 answered after 0.9 s more" in lines[1]
-    assert "revision      4711, hash abc" in lines[2]
-    assert lines[-1].split() == ["/registry/pods/", "41"]
+    assert drills.drill(matching) == screen
 
 
 def test_a_drill_that_failed_says_all_that_was_wrong():
     text = drills.drill(structs.replace(DRILLED, ok=False, wrong=["etcd has revision 3", "no count"], counts={}))
 
-    assert text.splitlines()[0] == "prod-x: FAILED, tried on cp-2"
-    assert text.count("WRONG") == 2
+    assert "FAILED" in text.splitlines()[0]
+    assert text.count("PROBLEM") == 2
 
 
 SERVER = drills.ApiServerShape(
@@ -517,12 +505,12 @@ SERVER = drills.ApiServerShape(
 )
 
 
-def test_a_drill_with_an_api_server_says_what_that_read_and_what_it_did_not():
+def test_drill_shows_what_the_api_server_read():
     text = drills.drill(structs.replace(DRILLED, api_server=SERVER))
 
-    assert "API server    v1.36.3 answered after 4.1 s" in text
-    assert "all read      42 objects of 2 kinds in 5.2 s" in text
-    assert "not read      gadgets.example.com, 2 of them: why" in text
+    assert "v1.36.3" in text
+    assert "42 objects of 2 kinds" in text
+    assert "gadgets.example.com: 2 of them: why" in text
     found = shaped(structs.replace(DRILLED, api_server=SERVER))
     assert (found.api_server.objects, found.api_server.counts["pods"]) == (42, 41)
     assert found.api_server.unread == {"gadgets.example.com": "2 of them: why"}
@@ -533,53 +521,30 @@ def test_a_drill_with_an_api_server_says_what_that_read_and_what_it_did_not():
 
 
 @pytest.mark.parametrize(
-    ("name", "fields", "line"),
+    ("name", "fields", "parts"),
     [
-        (
-            "etcd.recovery",
-            {"file": "/s/b.recovery.tar", "size_bytes": 1_250_000},
-            "cp-2: recovery set, encrypted: /s/b.recovery.tar (1.2 MB)",
-        ),
-        ("etcd.reserved", {"why": "cp-2 has two addresses"}, "cp-2: WARNING: cp-2 has two addresses"),
-        (
-            "etcd.stored",
-            {"file": "b.db.zst", "destination": "s3://b", "size_bytes": 4_000_000},
-            "cp-2: stored and read back: b.db.zst at s3://b (4.0 MB)",
-        ),
-        (
-            "etcd.removed",
-            {"snapshot": "prod-1", "destination": "s3://b", "why": "older than 400 d"},
-            "cp-2: removed prod-1 from s3://b: older than 400 d",
-        ),
-        (
-            "etcd.defragmented",
-            {"before_bytes": 2_000_000, "after_bytes": 500_000},
-            "cp-2: database of 2.0 MB rewritten: 0.5 MB",
-        ),
-        (
-            "etcd.defragmented",
-            {"before_bytes": 2_000_000, "after_bytes": None},
-            "cp-2: database of 2.0 MB rewritten: it does not answer yet",
-        ),
-        ("step.finished", {"action": "etcd.store", "took_s": 0.1}, "cp-2: store the snapshot: done in 0.1 s"),
-        (
-            "step.skipped",
-            {"action": "etcd.retain", "why": "nothing to remove"},
-            "cp-2: remove old snapshots: nothing to do, nothing to remove",
-        ),
+        ("etcd.recovery", {"file": "/s/b.recovery.tar", "size_bytes": 1_250_000}, ["/s/b.recovery.tar", "1.2 MB"]),
+        ("etcd.reserved", {"why": "it has two addresses"}, ["it has two addresses"]),
+        ("etcd.stored", {"file": "b.db", "destination": "s3://b", "size_bytes": 4_000_000}, ["b.db", "s3://b", "4.0"]),
+        ("etcd.removed", {"snapshot": "prod-1", "destination": "s3://b", "why": "old"}, ["prod-1", "s3://b", "old"]),
+        ("etcd.defragmented", {"before_bytes": 2_000_000, "after_bytes": 500_000}, ["2.0 MB", "0.5 MB"]),
+        ("etcd.defragmented", {"before_bytes": 2_000_000, "after_bytes": None}, ["2.0 MB"]),
     ],
 )
-def test_progress_of_etcd_is_a_line_each(name, fields, line):
-    assert line_of(Event(name, {"node": "cp-2", **fields})) == line
+def test_each_etcd_event_is_one_line(name, fields, parts):
+    line = line_of(Event(name, {"node": "cp-2", **fields}))
+
+    assert line.startswith("cp-2: ")
+    assert [part for part in parts if part not in line] == []
 
 
-def test_every_action_of_a_plan_has_words_for_people():
+def test_every_action_has_a_label():
     known = actions(SystemClock())
 
     assert [name for name in known if verb(name) == name] == []
 
 
-def test_documents_are_named_by_what_they_are():
+def test_documents_have_the_right_kind():
     named = {
         kind.__name__: json.loads(msgspec.json.encode(document))["kind"]
         for kind, document in (

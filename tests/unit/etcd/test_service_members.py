@@ -1,4 +1,4 @@
-"""Members that are services: what their hosts tell, what is refused, and the plans around them."""
+"""etcd members that are systemd services: their facts, refusals and plans."""
 
 import pytest
 from msgspec.structs import replace
@@ -61,7 +61,7 @@ def test_a_service_that_would_not_start_on_new_data_is_refused(host, why, remedy
     assert remedy in caught.value.remedy
 
 
-def test_files_beside_the_data_directory_are_no_obstacle():
+def test_files_next_to_the_data_directory_are_fine():
     refuse_services(stopped(flags=" key-file=/data/etcd-ssl/key.pem\n"))
 
 
@@ -77,10 +77,10 @@ def test_the_status_names_units_holds_and_a_missing_client():
     etcd = Etcd("prod", 0.0, {"a": stopped(holds=f" {HOLD}\n"), "b": runs}, EtcdFacts())
 
     assert etcd.troubles[:2] == (
-        "a: `cluster stop` or an unfinished run keeps services down: orchestrator status",
-        "b has no etcdctl to ask its member: copy etcdctl from etcd-v3.6.5-linux-*.tar.gz to /opt/etcd on b",
+        "a: `cluster stop` or an unfinished run keeps its services stopped; see `orchestrator status`",
+        "b has no etcdctl to query its member: copy etcdctl from etcd-v3.6.5-linux-*.tar.gz to /opt/etcd on b",
     )
-    assert "none, but there is a unit" in table(etcd)
+    assert "unit exists" in table(etcd)
     assert [host.unit for host in document(etcd).hosts] == ["etcd.service"] * 2
 
 
@@ -114,7 +114,7 @@ def waves(plan):
     return found
 
 
-def test_in_a_restore_each_host_stops_and_starts_what_it_has_and_kubeadm_is_told_nothing():
+def test_restore_stops_and_starts_each_hosts_services_without_kubeadm():
     plan = restore_plan(APART, source="a")
 
     assert waves(plan) == [
@@ -126,7 +126,7 @@ def test_in_a_restore_each_host_stops_and_starts_what_it_has_and_kubeadm_is_told
     assert (stage.params.cluster, stage.params.units) == ("ma=https://a:2380,mb=https://b:2380", UNITS)
 
 
-def test_its_undo_stops_api_servers_on_hosts_without_old_data_too():
+def test_undo_also_stops_api_servers_on_hosts_without_old_data():
     plan = restore_plan(APART)
 
     undo = restores.undo("run-1", plan, {step.id: {} for step in plan.steps()})
@@ -137,7 +137,7 @@ def test_its_undo_stops_api_servers_on_hosts_without_old_data_too():
     assert waves(restores.confirm("run-1", plan)) == ["a b: restore.forget"]
 
 
-def test_units_that_were_held_down_are_no_packages_that_a_release_holds_again():
+def test_undo_does_not_mistake_held_units_for_held_packages():
     plan = restore_plan(APART)
     facts = parse_static_pods(sections("@@held etcd\n"))
     previous = {step.id: facts for step in plan.steps() if step.action == "restore.swap"}
@@ -168,7 +168,7 @@ def step_of(action):
     return next(step for step in replacement().steps() if step.action == action)
 
 
-def test_a_service_joins_by_a_drop_in_that_goes_again_and_no_api_server_stops():
+def test_service_joins_with_a_temporary_drop_in_while_api_servers_keep_running():
     assert waves(replacement()) == [
         "a: etcd.snapshot", "c: member.stop etcd", "c: member.aside", "c: member.remove", "c: member.add",
         "c: member.join", "c: member.start etcd", "c: member.promote", "c: member.joined", "a: member.quorum",
@@ -185,20 +185,20 @@ def test_a_service_joins_by_a_drop_in_that_goes_again_and_no_api_server_stops():
         ({"speaker": ""}, Blocked),
     ],
 )
-def test_the_drop_in_has_to_name_the_members_of_now(facts, decision):
+def test_drop_in_must_list_the_current_members(facts, decision):
     now = {"speaker": "a", "new": "c1", "cluster": "all", "joins": ""} | facts
 
     assert isinstance(steps.JoinByUnit().decide(now, step_of("member.join"), {"begun": {}}), decision)
 
 
-def test_a_service_that_does_not_answer_is_told_with_its_journal():
+def test_a_service_that_does_not_respond_is_reported_with_its_journal():
     now = {"speaker": "a", "new": "c1", "votes": False, "behind": None}
     step = step_of("member.promote")
 
     assert "journalctl -u etcd.service on c" in steps.PromoteLearner().decide(now, step, {"begun": {}}).why
 
 
-def test_a_learner_that_only_gets_its_vote_loses_the_drop_in_of_an_earlier_run():
+def test_promoting_a_learner_removes_an_earlier_runs_drop_in():
     plan = replacements.replace("c", replace(MEMBER, old=()), "a", joined=True, stops=(), servers=("cp",))
 
     assert waves(plan)[1:3] == ["c: member.promote", "c: member.joined"]

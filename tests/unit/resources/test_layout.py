@@ -22,7 +22,7 @@ REFS = some.builds(
 @seed(18)
 @settings(max_examples=examples(200), deadline=None, database=None)
 @given(REFS, some.sampled_from([MANIFEST, ENCRYPTED, LEFT_OUT]))
-def test_a_path_leads_back_to_its_object(ref, ending):
+def test_path_round_trips(ref, ending):
     path = path_of(ref, ending)
 
     assert parse_path(path) == ref

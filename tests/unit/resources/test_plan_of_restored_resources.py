@@ -15,7 +15,7 @@ def test_each_wave_with_objects_has_a_step_and_owners_come_last(plan):
     assert plan.nodes() == ("namespaces", "workloads", "owners")
 
 
-def test_a_release_names_the_namespaces_that_the_run_created(plan):
+def test_undo_names_the_namespaces_that_the_run_created(plan):
     first = next(plan.steps()).id
 
     (begun,) = planner.undo("r", plan, {first: {}}).steps()

@@ -46,6 +46,6 @@ def test_documents_are_those_of_kubectl(text, documents):
     "text",
     ["a: .inf", "~: x", "? [a]\n: x", "a: {<<: 1}", "a: &x\n  <<: *x", "a: 1\n---\nb: *x", "a:\n\tb: 1", "a: b: c"],
 )
-def test_what_kubectl_refuses_is_refused(text):
+def test_yaml_that_kubectl_rejects_is_rejected(text):
     with pytest.raises(yaml.YAMLError):
         read_documents(text)

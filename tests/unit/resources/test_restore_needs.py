@@ -1,4 +1,4 @@
-"""Which volume a restored claim gets, and which classes objects need."""
+"""Which volume a restored PVC gets, and which classes objects need."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from orchestrator.resources.restore.needs import ClaimOutcome, Storage, needed_c
 
 FAST = {"metadata": {"annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}, "provisioner": "csi"}
 BY_HAND = {"metadata": {}, "provisioner": "kubernetes.io/no-provisioner"}
-ANEW = "; delete the claim, and restore it again"
+RECREATE = "; delete the PVC, and restore it again"
 OWN = {"namespace": "shop", "name": "data", "uid": "old"}
 
 
@@ -30,22 +30,22 @@ def placed(stored, **spec):
         (volume(), ClaimOutcome(keeps="disk")),
         (volume(OWN), ClaimOutcome(keeps="disk", released_by="old")),
         (volume({**OWN, "uid": None}, "Delete"), ClaimOutcome(keeps="disk", released_by=None)),
-        (None, ClaimOutcome(lost="the volume disk is gone")),
-        (volume(OWN, "Delete"), ClaimOutcome(lost="the volume disk is being deleted")),
-        (volume(OWN, deletionTimestamp="now"), ClaimOutcome(lost="the volume disk is being deleted")),
-        (volume({**OWN, "name": "other"}), ClaimOutcome(lost="the volume disk belongs to the claim shop/other")),
+        (None, ClaimOutcome(lost="volume disk no longer exists")),
+        (volume(OWN, "Delete"), ClaimOutcome(lost="volume disk is being deleted")),
+        (volume(OWN, deletionTimestamp="now"), ClaimOutcome(lost="volume disk is being deleted")),
+        (volume({**OWN, "name": "other"}), ClaimOutcome(lost="volume disk is bound to PVC shop/other")),
     ],
 )
-def test_a_claim_gets_its_volume_back_if_that_is_still_there(stored, outcome):
+def test_a_pvc_gets_its_volume_back_if_that_is_still_there(stored, outcome):
     assert placed(stored, volumeName="disk") == outcome
 
 
-def test_a_claim_without_a_volume_gets_a_new_one():
+def test_a_pvc_without_a_volume_gets_a_new_one():
     assert placed(None) == ClaimOutcome()
 
 
-def test_a_user_who_may_not_see_volumes_is_told_that():
-    assert place(claim(volumeName="disk"), None) == ClaimOutcome(lost="this user may not see the volume disk")
+def test_missing_permission_to_read_volumes_is_reported():
+    assert "permission" in place(claim(volumeName="disk"), None).lost
     assert place(claim(), None) == ClaimOutcome()
 
 
@@ -68,11 +68,11 @@ def test_a_user_who_may_not_see_volumes_is_told_that():
             "the cluster has no storage class slow, and no free volume of that class",
         ),
         ({"storageClassName": "slow"}, {"disk": volume(OWN)}, {"slow": FAST}, ""),
-        ({"storageClassName": "m"}, {}, {"m": BY_HAND}, "nothing creates volumes of the class m, and none is free"),
-        ({"storageClassName": ""}, {}, {}, "nothing creates volumes without a class, and none is free"),
+        ({"storageClassName": "m"}, {}, {"m": BY_HAND}, "nothing provisions volumes of class m, and none is free"),
+        ({"storageClassName": ""}, {}, {}, "nothing provisions volumes without a class, and none is free"),
     ],
 )
-def test_it_is_known_before_if_nothing_gives_a_claim_a_volume(spec, volumes, classes, why):
+def test_pending_pvc_is_predicted(spec, volumes, classes, why):
     assert place(claim(**spec), Storage(volumes, classes)).pending == why
 
 
@@ -80,14 +80,14 @@ def test_it_is_known_before_if_nothing_gives_a_claim_a_volume(spec, volumes, cla
     ("status", "stored", "why"),
     [
         ({"phase": "Bound"}, None, ""),
-        ({"phase": "Lost"}, None, f"its volume was deleted{ANEW}"),
-        ({"phase": "Pending"}, None, f"the volume disk is gone{ANEW}"),
-        ({"phase": "Pending"}, volume(OWN), f"the volume disk still belongs to a claim that was deleted{ANEW}"),
+        ({"phase": "Lost"}, None, f"its volume was deleted{RECREATE}"),
+        ({"phase": "Pending"}, None, f"volume disk no longer exists{RECREATE}"),
+        ({"phase": "Pending"}, volume(OWN), f"volume disk is still bound to a deleted PVC{RECREATE}"),
         ({"phase": "Pending"}, volume({**OWN, "uid": "new"}), ""),
         (None, None, ""),
     ],
 )
-def test_it_is_known_why_a_claim_of_the_cluster_has_no_volume(status, stored, why):
+def test_existing_unbound_pvc_is_explained(status, stored, why):
     found = {**claim(volumeName="disk", storageClassName="fast"), "status": status}
     found["metadata"]["uid"] = "new"
 

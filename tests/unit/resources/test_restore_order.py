@@ -22,5 +22,5 @@ from orchestrator.resources.restore.order import WAVES, wave_of
         (("example.com", "Widget"), ("admissionregistration.k8s.io", "ValidatingWebhookConfiguration")),
     ],
 )
-def test_what_others_need_comes_first(first, then):
+def test_dependencies_come_first(first, then):
     assert WAVES.index(wave_of(*first)) < WAVES.index(wave_of(*then))

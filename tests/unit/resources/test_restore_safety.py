@@ -40,7 +40,7 @@ def known(name, group, kind):
         (BLOCK, {"allocations": []}, {}, ""),
     ],
 )
-def test_what_does_harm_is_left_out_unless_a_person_wrote_it(kind, spec, facts, harm):
+def test_harmful_objects_are_skipped_unless_handwritten(kind, spec, facts, harm):
     manifest = {"kind": kind[2], "metadata": {"name": "x"}, "spec": spec}
 
     assert why_left_out(known(*kind), manifest, facts) == harm
@@ -54,11 +54,11 @@ def test_what_does_harm_is_left_out_unless_a_person_wrote_it(kind, spec, facts, 
         (
             ("services", "", "Service"),
             {"uid": "u", "finalizers": ["service.kubernetes.io/load-balancer-cleanup"]},
-            "what service.kubernetes.io/load-balancer-cleanup stands for would be deleted with it",
+            "its finalizer service.kubernetes.io/load-balancer-cleanup may delete other resources",
         ),
         (WEB, {"uid": "owner"}, "PersistentVolumeClaim data belongs to it, and would be deleted with it"),
         (WEB, {"uid": "u"}, ""),
     ],
 )
-def test_what_takes_others_with_it_is_not_deleted(kind, stored, why):
+def test_object_with_dependents_is_not_deleted(kind, stored, why):
     assert why_kept(known(*kind), stored, lambda: {"owner": "PersistentVolumeClaim data"}) == why

@@ -49,7 +49,7 @@ def test_options_select_objects(selection, kind, namespace, selected):
         (RestoreSelection(), APIS, "", "aggregated APIs"),
     ],
 )
-def test_what_can_take_over_a_cluster_has_to_be_named(selection, kind, namespace, what):
+def test_sensitive_kinds_must_be_selected_explicitly(selection, kind, namespace, what):
     assert has_to_be_named(selection, kind, namespace) == what
 
 
@@ -57,7 +57,7 @@ def test_what_can_take_over_a_cluster_has_to_be_named(selection, kind, namespace
     ("selection", "renamed", "error", "remedy"),
     [
         (RestoreSelection(namespaces=("shop", "shpo")), (), "--namespace=shpo", "did you mean shop?"),
-        (RestoreSelection(), ("other",), "--rename=other", "it has kube-system, shop"),
+        (RestoreSelection(), ("other",), "--rename=other", "the export contains kube-system, shop"),
         (
             RestoreSelection(namespaces=("shop",)),
             ("kube-system",),
@@ -68,7 +68,7 @@ def test_what_can_take_over_a_cluster_has_to_be_named(selection, kind, namespace
         (RestoreSelection(excluded=("deploymnt",)), (), "--exclude=deploymnt", "did you mean deployments.apps?"),
     ],
 )
-def test_a_name_that_means_nothing_is_refused_with_those_that_the_export_has(selection, renamed, error, remedy):
+def test_unknown_name_is_refused_with_suggestions(selection, renamed, error, remedy):
     with pytest.raises(BadUsage, match=error) as refused:
         check_names(selection, renamed, {"shop", "kube-system"}, [DEPLOYMENTS], [DEPLOYMENTS, ROLES])
 

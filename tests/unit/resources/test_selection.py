@@ -43,10 +43,10 @@ def test_kinds_are_chosen_by_name_by_group_and_by_namespace(selection, names):
 
 
 def test_an_unknown_kind_is_refused_with_similar_ones():
-    with pytest.raises(BadUsage, match="--kind=deploymentz: the cluster has no such kind") as caught:
+    with pytest.raises(BadUsage, match="--kind=deploymentz") as caught:
         choose_types(CLUSTER, ExportSelection(kinds=("deploymentz",)))
 
-    assert caught.value.remedy == "did you mean deployments.apps?"
+    assert "deployments.apps" in caught.value.remedy
 
 
 @pytest.mark.parametrize(

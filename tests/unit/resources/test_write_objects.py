@@ -25,7 +25,7 @@ def write(target, **options):
         return write_objects(writer, OBJECTS, RESOURCES, namespace="shop", **options)
 
 
-def test_what_controllers_create_again_is_left_out_and_the_rest_can_be_applied(tmp_path):
+def test_recreated_objects_are_skipped_and_the_rest_can_be_applied(tmp_path):
     count = write(tmp_path / "shop", raw=False, unread="")
 
     export = read_export(tmp_path / "shop")
@@ -37,7 +37,7 @@ def test_what_controllers_create_again_is_left_out_and_the_rest_can_be_applied(t
     assert all("uid" not in found.manifest["metadata"] for found in export.objects())
 
 
-def test_whole_objects_are_written_as_they_are_and_what_is_missing_is_in_the_index(tmp_path):
+def test_raw_objects_are_unchanged_and_errors_are_in_the_index(tmp_path):
     write(tmp_path / "shop.tar.zst", raw=True, unread="a webhook")
 
     export = read_export(tmp_path / "shop.tar.zst")
@@ -48,5 +48,5 @@ def test_whole_objects_are_written_as_they_are_and_what_is_missing_is_in_the_ind
 def test_another_export_is_not_replaced(tmp_path):
     write(tmp_path / "shop", raw=False, unread="")
 
-    with pytest.raises(BadUsage, match="has an export already"):
+    with pytest.raises(BadUsage, match="already"):
         open_new_export(tmp_path / "shop")

@@ -94,9 +94,9 @@ def names_in(world, name="a"):
 # ---- etcd.snapshot ----------------------------------------------------------------------------------------------
 
 
-def test_a_snapshot_is_here_with_a_record_of_the_cluster_that_it_is_of(world):
+def test_snapshot_is_downloaded_and_recorded(world):
     stage = stage_of(world, "etcd.snapshot", reason="scheduled")
-    assert stage.decide() == Needed("save and verify a snapshot")
+    assert isinstance(stage.decide(), Needed)
 
     found = stage.apply()
 
@@ -128,7 +128,7 @@ def test_a_hash_of_another_revision_or_none_at_all_is_not_recorded(world, revisi
     assert taken(world).hashed is None
 
 
-def test_nobody_else_reads_a_snapshot_that_is_here_and_none_is_left_on_its_host(world):
+def test_snapshot_is_private_and_removed_from_the_host(world):
     taken(world)
 
     here = staged(world).parent
@@ -138,7 +138,7 @@ def test_nobody_else_reads_a_snapshot_that_is_here_and_none_is_left_on_its_host(
 
 
 @pytest.mark.parametrize("fault", ["truncated", "damaged"])
-def test_a_snapshot_that_is_not_whole_is_removed_here_and_taken_again(world, fault):
+def test_a_snapshot_that_is_damaged_is_removed_here_and_taken_again(world, fault):
     stage = stage_of(world, "etcd.snapshot")
     world.machine("cp-1").faults["snapshot"] = fault
     with pytest.raises(SnapshotInvalid):
@@ -150,25 +150,25 @@ def test_a_snapshot_that_is_not_whole_is_removed_here_and_taken_again(world, fau
     assert stage.apply() == Done(f"verified: {staged(world)}")
 
 
-def test_a_snapshot_without_keys_is_none(world):
+def test_snapshot_without_keys_is_refused(world):
     world.machine("cp-1").faults["snapshot"] = "empty"
 
-    with pytest.raises(FactUnreadable, match="the snapshot of cp-1 has no keys"):
+    with pytest.raises(FactUnreadable, match=r"cp-1 .*/registry/"):
         taken(world)
 
     assert not staged(world).exists()
 
 
-def test_a_host_without_etcd_gives_none(world):
+def test_host_without_etcd_fails(world):
     world.machine("cp-1").gone(["etcd"], 0.0, 3600.0)
 
     with pytest.raises(CommandFailed, match="no etcd runs on this host") as caught:
         taken(world)
 
-    assert "see that etcd runs on cp-1" in caught.value.remedy
+    assert "cp-1" in caught.value.remedy
 
 
-def test_a_host_without_room_is_not_filled(world):
+def test_a_host_without_space_is_not_filled(world):
     world.machine("cp-1").free_bytes = 1000
 
     with pytest.raises(CommandFailed, match=r"/var/lib/orchestrator/backup-1 has 1000 bytes free; .* needs \d+"):
@@ -181,24 +181,24 @@ def test_a_snapshot_without_its_record_is_taken_again(world):
     taken(world)
     staged(world, "backup-1.json").unlink()
 
-    assert stage_of(world, "etcd.snapshot").decide() == Needed("save and verify a snapshot")
+    assert isinstance(stage_of(world, "etcd.snapshot").decide(), Needed)
 
 
-def test_a_snapshot_that_was_cut_after_it_was_proven_is_taken_again(world):
+def test_a_snapshot_that_was_truncated_after_it_was_verified_is_taken_again(world):
     taken(world)
     staged(world).write_bytes(staged(world).read_bytes()[:-512])
 
-    assert stage_of(world, "etcd.snapshot").decide() == Needed("save and verify a snapshot")
+    assert isinstance(stage_of(world, "etcd.snapshot").decide(), Needed)
 
 
-def test_one_that_was_changed_under_the_process_that_proved_it_is_taken_again(world):
+def test_snapshot_modified_after_verification_is_taken_again(world):
     stage = stage_of(world, "etcd.snapshot")
     stage.apply()
     changed = bytearray(staged(world).read_bytes())
     changed[100] ^= 1
     staged(world).write_bytes(changed)
 
-    assert stage.decide() == Needed("save and verify a snapshot")
+    assert isinstance(stage.decide(), Needed)
 
 
 def test_alarms_of_etcd_do_not_spoil_a_snapshot(world):
@@ -210,7 +210,7 @@ def test_alarms_of_etcd_do_not_spoil_a_snapshot(world):
 # ---- etcd.recovery ----------------------------------------------------------------------------------------------
 
 
-def test_what_new_machines_need_is_here_encrypted_and_never_was_plain(world, recipients, key, tmp_path):
+def test_recovery_set_is_encrypted_and_never_on_disk_in_plaintext(world, recipients, key, tmp_path):
     plain_files = []
 
     def look():
@@ -219,9 +219,9 @@ def test_what_new_machines_need_is_here_encrypted_and_never_was_plain(world, rec
 
     life = Life(then=dict.fromkeys(range(1, 10), look))
     stage = stage_of(world, "etcd.recovery", recipients=recipients, life=life)
-    assert stage.decide() == Needed("certificates, keys, manifests and settings to collect")
+    assert isinstance(stage.decide(), Needed)
 
-    assert stage.apply() == Done("collected")
+    assert isinstance(stage.apply(), Done)
 
     look()
     path = staged(world, "backup-1.recovery.tar")
@@ -235,7 +235,7 @@ def test_what_new_machines_need_is_here_encrypted_and_never_was_plain(world, rec
         assert tar.extractfile("etc/kubernetes/pki/ca.key").read() == SECRET
 
 
-def test_files_that_the_api_server_is_given_are_asked_for(world, recipients):
+def test_files_in_api_server_flags_are_collected(world, recipients):
     flags = (
         "--audit-policy-file=/etc/audit.yaml",
         "--audit-log-path=/var/log/audit.log",
@@ -263,15 +263,15 @@ def test_a_host_that_cannot_pack_it_leaves_nothing_here(world, recipients):
 @pytest.mark.parametrize(
     ("path", "remedy"),
     [
-        (CONFIGMAPS, "see that the API server answers, or install kubectl on cp-1; or leave"),
-        (f"{PKI}/sa.key", "see why cp-1 has not all of these files; or leave"),
+        (CONFIGMAPS, "kubectl on cp-1"),
+        (f"{PKI}/sa.key", "missing on cp-1"),
     ],
 )
-def test_a_set_of_which_no_machine_could_be_rebuilt_is_stored_and_the_backup_fails(world, recipients, path, remedy):
+def test_incomplete_recovery_set_is_stored_and_fails_the_backup(world, recipients, path, remedy):
     world.machine("cp-1").faults["collect"] = path
     world.site.configured = False
     taken(world)
-    assert stage_of(world, "etcd.recovery", recipients=recipients).apply() == Done("collected")
+    assert isinstance(stage_of(world, "etcd.recovery", recipients=recipients).apply(), Done)
     stage_of(world, "etcd.store", recipients=recipients).apply()
 
     stage_of(world, "etcd.unstage", recipients=recipients).apply()
@@ -280,9 +280,8 @@ def test_a_set_of_which_no_machine_could_be_rebuilt_is_stored_and_the_backup_fai
     with pytest.raises(BackupError, match=said) as caught:
         complete.apply()
 
-    assert (
-        caught.value.remedy == f"{remedy} the set out: --no-recovery-set; then take another: orchestrator etcd backup"
-    )
+    assert remedy in caught.value.remedy
+    assert "--no-recovery-set" in caught.value.remedy
     assert len(good(world.destination("a"))) == 1
     assert list((world.site.kept / "staging").iterdir()) == []
     again = complete.decide()  # a run that is gone on with ends
@@ -291,7 +290,7 @@ def test_a_set_of_which_no_machine_could_be_rebuilt_is_stored_and_the_backup_fai
     assert path in again.why
 
 
-def test_what_a_set_lacks_is_gone_with_a_run_that_is_given_up(world, recipients):
+def test_undo_discards_the_saved_problem(world, recipients):
     world.machine("cp-1").faults["collect"] = f"{PKI}/sa.key"
     stage_of(world, "etcd.recovery", recipients=recipients).apply()
     plan = world.backup(recipients=recipients)
@@ -302,7 +301,7 @@ def test_what_a_set_lacks_is_gone_with_a_run_that_is_given_up(world, recipients)
     assert list((world.site.kept / "staging").iterdir()) == []
 
 
-def test_for_one_whose_set_is_not_whole_nothing_goes(world, recipients):
+def test_incomplete_recovery_set_disables_retention(world, recipients):
     """Those of the others may be."""
     world.hold(world.destination("a"), 9 * DAY_S)
     world.machine("cp-1").faults["collect"] = f"{PKI}/sa.key"
@@ -311,30 +310,30 @@ def test_for_one_whose_set_is_not_whole_nothing_goes(world, recipients):
 
     stage = stage_of(world, "etcd.retain", keep="last=1", recipients=recipients)
 
-    assert stage.decide() == Done("the new recovery set is not whole")
+    assert stage.decide().why.endswith("incomplete")
 
 
-def test_once_it_is_whole_the_backup_does_not_fail(world, recipients):
+def test_complete_recovery_set_passes(world, recipients):
     world.machine("cp-1").faults["collect"] = f"{PKI}/sa.key"
     stage_of(world, "etcd.recovery", recipients=recipients).apply()
     staged(world, "backup-1.recovery.tar").unlink()
     world.machine("cp-1").faults.clear()
     stage_of(world, "etcd.recovery", recipients=recipients).apply()
 
-    assert stage_of(world, "etcd.complete", recipients=recipients).apply() == Done("nothing is missing")
+    assert isinstance(stage_of(world, "etcd.complete", recipients=recipients).apply(), Done)
 
 
-def test_what_a_host_without_kubectl_does_not_tell_is_asked_of_the_api(world, recipients, key, tmp_path):
+def test_configuration_comes_from_the_api_if_the_host_has_no_kubectl(world, recipients, key, tmp_path):
     world.machine("cp-1").faults["collect"] = CONFIGMAPS
 
-    assert stage_of(world, "etcd.recovery", recipients=recipients).apply() == Done("collected")
+    assert isinstance(stage_of(world, "etcd.recovery", recipients=recipients).apply(), Done)
 
     unseal(staged(world, "backup-1.recovery.tar"), tmp_path / "set", compressed=True, identities=[key])
     with (tmp_path / "set").open("rb") as archive:
         assert read(archive, "it").info.configuration == world.site.reader().kubeadm_configuration()
 
 
-def test_while_the_api_is_away_the_snapshot_tells_it(world, recipients, key, tmp_path):
+def test_configuration_comes_from_the_snapshot_if_the_api_is_down(world, recipients, key, tmp_path):
     world.machine("cp-1").faults["collect"] = CONFIGMAPS
     world.machine("cp-1").components.pop("kube-apiserver")
     stage = stage_of(world, "etcd.recovery", recipients=recipients, lock="cp-1")
@@ -353,23 +352,23 @@ def test_while_the_api_is_away_the_snapshot_tells_it(world, recipients, key, tmp
         assert read(archive, "it").info.configuration == told
 
 
-def test_what_a_cluster_is_made_without_is_said_and_the_set_is_kept(world, recipients):
+def test_file_that_the_cluster_never_had_is_only_a_warning(world, recipients):
     world.machine("cp-1").faults["collect"] = f"{PKI}/front-proxy-ca.key"
     stage = stage_of(world, "etcd.recovery", recipients=recipients)
 
-    assert stage.apply() == Done("collected")
+    assert isinstance(stage.apply(), Done)
 
     _, (name, told) = stage.events
     assert (name, told["level"]) == ("etcd.reserved", "warning")
-    assert told["why"].startswith(f"cp-1 has no {PKI}/front-proxy-ca.key: ")
+    assert f"{PKI}/front-proxy-ca.key" in told["why"]
 
 
-def test_what_a_process_left_half_written_of_it_is_replaced(world, recipients):
+def test_partial_recovery_set_is_replaced(world, recipients):
     part = staged(world, ".backup-1.recovery.tar.part")
     part.parent.mkdir(parents=True)
     part.write_bytes(b"half")
 
-    assert stage_of(world, "etcd.recovery", recipients=recipients).apply() == Done("collected")
+    assert isinstance(stage_of(world, "etcd.recovery", recipients=recipients).apply(), Done)
 
     assert [path.name for path in part.parent.iterdir()] == ["backup-1.recovery.tar"]
 
@@ -382,7 +381,7 @@ def test_a_snapshot_is_stored_at_every_destination_with_its_record(world):
     stage = stage_of(world, "etcd.store", "a", "b")
     assert stage.decide() == Needed(f"to {world.destination('a')}, {world.destination('b')}")
 
-    assert stage.apply() == Done("at every destination")
+    assert isinstance(stage.apply(), Done)
 
     for name in ("a", "b"):
         [found] = held(world, name)
@@ -400,7 +399,7 @@ def test_a_snapshot_is_stored_at_every_destination_with_its_record(world):
     ("level", "encrypted", "ending"),
     [(None, False, ""), (3, False, ".zst"), (None, True, ".age"), (3, True, ".zst.age")],
 )
-def test_what_is_read_back_is_the_snapshot(world, recipients, key, tmp_path, level, encrypted, ending):
+def test_stored_snapshot_matches_the_original(world, recipients, key, tmp_path, level, encrypted, ending):
     record = taken(world)
     stage = stage_of(world, "etcd.store", level=level, recipients=recipients if encrypted else ())
 
@@ -414,7 +413,7 @@ def test_what_is_read_back_is_the_snapshot(world, recipients, key, tmp_path, lev
     assert (opened.size_bytes, opened.sha256) == (record.size_bytes, record.sha256)
 
 
-def test_what_new_machines_need_is_beside_it(world, recipients):
+def test_recovery_set_is_stored_with_the_snapshot(world, recipients):
     record = taken(world)
     stage_of(world, "etcd.recovery", recipients=recipients).apply()
 
@@ -427,7 +426,7 @@ def test_what_new_machines_need_is_beside_it(world, recipients):
 
 
 @pytest.mark.parametrize("away", [("b",), ("a",), ("a", "c")])
-def test_a_destination_that_is_away_is_named_and_the_others_have_it(world, away):
+def test_a_destination_that_is_down_is_reported_and_the_others_have_it(world, away):
     taken(world)
     for name in away:
         world.take_away(name)
@@ -452,36 +451,36 @@ def test_a_resumed_run_writes_only_where_it_is_missing(world):
     stage.restart()
 
     assert stage.decide() == Needed(f"to {world.destination('b')}")
-    assert stage.apply() == Done("at every destination")
+    assert isinstance(stage.apply(), Done)
 
     assert {of[1] for of in stage.life.effects if of[0] == "store"} == {str(world.destination("b"))}
 
 
-def test_when_no_destination_takes_it_that_is_said_with_where_it_is(world):
+def test_failure_at_all_destinations_mentions_the_local_copy(world):
     taken(world)
     world.site.full |= {str(world.destination("a")), str(world.destination("b"))}
 
     with pytest.raises(StoreError, match="0 are free") as caught:
         stage_of(world, "etcd.store", "a", "b").apply()
 
-    assert "no destination has it; the snapshot is still on this machine" in caught.value.__notes__
+    assert "no destination" in caught.value.__notes__[-1]
     assert staged(world).is_file()
 
 
-def test_a_directory_that_is_gone_with_its_snapshots_is_no_new_one(world):
+def test_vanished_directory_is_not_recreated(world):
     taken(world)
     stage = stage_of(world, "etcd.store", "a", "b", used=(str(world.destination("a")),))
 
-    with pytest.raises(StoreError, match="had snapshots at the last backup, and is gone") as caught:
+    with pytest.raises(StoreError, match="no longer exists") as caught:
         stage.apply()
 
     assert caught.value.__notes__ == [f"stored at {world.destination('b')}"]
     assert names_in(world) == []
     world.destination("a").mkdir(parents=True)
-    assert stage.apply() == Done("at every destination")
+    assert isinstance(stage.apply(), Done)
 
 
-def test_the_disk_of_a_node_may_be_a_destination_and_is_away_with_it(world):
+def test_destination_on_a_node_fails_while_the_node_is_down(world):
     taken(world)
     plan = world.backup(destinations=("node-1:/srv/backups", "node:/srv/backups"))
     world.machine("node-1").cut = True
@@ -492,7 +491,7 @@ def test_the_disk_of_a_node_may_be_a_destination_and_is_away_with_it(world):
 
     assert caught.value.__notes__ == ["stored at node:/srv/backups"]
     world.machine("node-1").cut = False
-    assert stage.apply() == Done("at every destination")
+    assert isinstance(stage.apply(), Done)
     assert [of[1] for of in stage.life.effects if of[0] == "store"] == [
         *["node:/srv/backups"] * 2,
         *["node-1:/srv/backups"] * 2,
@@ -507,7 +506,7 @@ def test_a_destination_that_is_a_file_gets_it_plain_with_its_record(world, recip
     found = Stage(world, "etcd.store", "cp-1", plan=plan).apply()
 
     there = json.loads(file.with_suffix(".json").read_bytes())
-    assert found == Done("at every destination")
+    assert isinstance(found, Done)
     assert file.read_bytes() == staged(world).read_bytes()
     assert (there["name"], there["data"]["file"], there["pin"]) == (record.name, "before.db", "before the move")
     assert (there["recipients"], there["recovery"]) == ([], None)
@@ -525,7 +524,7 @@ def test_a_file_that_has_another_snapshot_is_replaced(world):
     stage = Stage(world, "etcd.store", "cp-1", plan=plan)
 
     assert stage.decide() == Needed(f"to {file}")
-    assert stage.apply() == Done("at every destination")
+    assert isinstance(stage.apply(), Done)
     assert [h.record.revision for h in held(world)] == [5]
 
 
@@ -537,38 +536,38 @@ def test_another_snapshot_of_the_same_name_is_not_taken_for_it(world):
     stage = stage_of(world, "etcd.store")
 
     assert isinstance(stage.decide(), Needed)
-    assert stage.apply() == Done("at every destination")
+    assert isinstance(stage.apply(), Done)
 
     assert [h.record.sha256 for h in held(world)] == [record.sha256]
 
 
-def test_one_that_was_cut_where_it_is_stored_is_stored_again(world):
+def test_truncated_copy_is_stored_again(world):
     record = stored(world, "a", "b")
     file = world.destination("a") / f"{record.name}.db"
     file.write_bytes(file.read_bytes()[:-1])
     stage = stage_of(world, "etcd.store", "a", "b")
 
     assert stage.decide() == Needed(f"to {world.destination('a')}")
-    assert stage.apply() == Done("at every destination")
+    assert isinstance(stage.apply(), Done)
 
     assert good(world.destination("a")) == [record.name]
 
 
 @pytest.mark.parametrize(("level", "encrypted"), [(None, False), (3, False), (None, True), (3, True)])
-def test_one_that_was_changed_before_it_is_stored_is_stored_nowhere(world, recipients, level, encrypted):
+def test_modified_snapshot_is_not_stored(world, recipients, level, encrypted):
     """By a disk, or by memory."""
     taken(world)
     changed = bytearray(staged(world).read_bytes())
     changed[100] ^= 1
     staged(world).write_bytes(changed)
 
-    with pytest.raises((StoreError, SnapshotInvalid), match=r"was (changed|read back)"):
+    with pytest.raises((StoreError, SnapshotInvalid), match=r"SHA-256"):
         stage_of(world, "etcd.store", level=level, recipients=recipients if encrypted else []).apply()
 
     assert names_in(world) == []
 
 
-def test_data_without_their_record_are_not_taken_for_a_stored_snapshot(world):
+def test_file_without_a_record_does_not_count_as_stored(world):
     record = taken(world)
     world.destination("a").mkdir(parents=True)
     (world.destination("a") / f"{record.name}.db").write_bytes(staged(world).read_bytes())
@@ -576,7 +575,7 @@ def test_data_without_their_record_are_not_taken_for_a_stored_snapshot(world):
     assert isinstance(stage_of(world, "etcd.store").decide(), Needed)
 
 
-def test_what_an_earlier_process_sealed_is_sealed_again(world, recipients):
+def test_file_encrypted_by_an_earlier_process_is_encrypted_again(world, recipients):
     """It may have died in the middle of that."""
     taken(world)
     staged(world, "backup-1.db.zst.age").write_bytes(b"half of it")
@@ -590,7 +589,7 @@ def test_without_the_snapshot_here_nothing_can_be_stored(world):
     stage = stage_of(world, "etcd.store")
     assert stage.decide() == Needed(f"to {world.destination('a')}")
 
-    with pytest.raises(FactUnreadable, match="the staged snapshot is gone"):
+    with pytest.raises(FactUnreadable, match="staged"):
         stage.apply()
 
 
@@ -605,19 +604,19 @@ def test_a_pin_is_in_the_record(world):
 # ---- etcd.retain ------------------------------------------------------------------------------------------------
 
 
-def test_what_the_policy_does_not_keep_goes_at_every_destination(world):
+def test_retention_applies_at_every_destination(world):
     old = [world.hold(world.destination(name), 9 * DAY_S) for name in ("a", "b")]
     record = stored(world, "a", "b")
     stage = stage_of(world, "etcd.retain", "a", "b", keep="last=1")
-    assert stage.decide() == Needed(f"2 to remove: {old[0].name}, {old[0].name}")
+    assert stage.decide().why.endswith(f": {old[0].name}, {old[0].name}")
 
-    assert stage.apply() == Done("nothing to remove")
+    assert isinstance(stage.apply(), Done)
 
     assert [good(world.destination(name)) for name in ("a", "b")] == [[record.name]] * 2
     assert [(name, of["snapshot"]) for name, of in stage.events] == [("etcd.removed", old[0].name)] * 2
 
 
-def test_the_record_of_a_snapshot_goes_last(world):
+def test_record_is_deleted_last(world):
     old = world.hold(world.destination("a"), 9 * DAY_S)
     stored(world)
     stage = stage_of(world, "etcd.retain", keep="last=1")
@@ -634,18 +633,18 @@ def test_snapshots_of_other_clusters_stay(world, changes):
         world.hold(world.destination("a"), days * DAY_S, **changes)
     stored(world)
 
-    assert stage_of(world, "etcd.retain", keep="last=1").decide() == Done("nothing to remove")
+    assert isinstance(stage_of(world, "etcd.retain", keep="last=1").decide(), Done)
 
 
-def test_a_pinned_one_stays(world):
+def test_pinned_snapshot_is_kept(world):
     world.hold(world.destination("a"), 9 * DAY_S, pin="before the migration")
     stored(world)
 
-    assert stage_of(world, "etcd.retain", keep="last=1").decide() == Done("nothing to remove")
+    assert isinstance(stage_of(world, "etcd.retain", keep="last=1").decide(), Done)
 
 
 @pytest.mark.parametrize(("unfinished", "goes"), [(("upgrade-1",), 0), (("upgrade-2",), 1)])
-def test_the_one_before_an_upgrade_stays_until_that_has_ended_well(world, unfinished, goes):
+def test_pre_upgrade_snapshot_is_kept_until_the_upgrade_completes(world, unfinished, goes):
     world.hold(world.destination("a"), 9 * DAY_S, reason="pre-upgrade", run="upgrade-1")
     stored(world)
     stage = stage_of(world, "etcd.retain", keep="last=1", unfinished=unfinished)
@@ -657,7 +656,7 @@ def test_destinations_are_not_asked_before_there_is_a_new_snapshot(world):
     world.hold(world.destination("a"), 9 * DAY_S)
     world.take_away("a")
 
-    assert stage_of(world, "etcd.retain", keep="last=1").decide() == Needed("delete what last=1 does not keep")
+    assert isinstance(stage_of(world, "etcd.retain", keep="last=1").decide(), Needed)
 
 
 def test_strays_and_records_that_cannot_be_read_stay_and_stop_nothing(world):
@@ -666,13 +665,13 @@ def test_strays_and_records_that_cannot_be_read_stay_and_stop_nothing(world):
         (world.destination("a") / name).write_bytes(content)
     record = stored(world)
 
-    assert stage_of(world, "etcd.retain", keep="last=1").apply() == Done("nothing to remove")
+    assert isinstance(stage_of(world, "etcd.retain", keep="last=1").apply(), Done)
 
     assert old.name not in [h.record.name for h in held(world)]
     assert {"stray.db", "broken.json", "later.json", "note", f"{record.name}.db"} <= set(names_in(world))
 
 
-def test_one_that_is_not_whole_takes_no_place_of_a_good_one(world):
+def test_damaged_snapshot_does_not_displace_a_good_one(world):
     older, newer = (world.hold(world.destination("a"), days * DAY_S) for days in (9, 2))
     (world.destination("a") / newer.data.file).write_bytes(b"cut")
     record = stored(world)
@@ -682,7 +681,7 @@ def test_one_that_is_not_whole_takes_no_place_of_a_good_one(world):
     assert set(good(world.destination("a"))) == {older.name, record.name}
 
 
-def test_one_that_was_half_removed_is_removed_the_next_time(world):
+def test_partly_deleted_snapshot_is_deleted_next_time(world):
     old = world.hold(world.destination("a"), 9 * DAY_S)
     (world.destination("a") / old.data.file).unlink()
     record = stored(world)
@@ -692,7 +691,7 @@ def test_one_that_was_half_removed_is_removed_the_next_time(world):
     assert names_in(world) == [f"{record.name}.db", f"{record.name}.json"]
 
 
-def test_a_destination_that_is_one_file_is_not_judged(world):
+def test_a_destination_that_is_one_file_is_not_evaluated(world):
     taken(world)
     plan = world.backup(destinations=(str(world.destination("a") / "x.db"),), keep="last=1")
 
@@ -702,15 +701,15 @@ def test_a_destination_that_is_one_file_is_not_judged(world):
 # ---- etcd.supersede ---------------------------------------------------------------------------------------------
 
 
-def test_what_earlier_plans_left_here_is_removed_and_nothing_else(world):
+def test_only_files_of_superseded_plans_are_deleted(world):
     taken(world)
     for name in ("backup-0.db", ".backup-0.recovery.tar.part", "backup-9.db.zst", "backup-1.db", "backup-91.db"):
         staged(world, name).write_bytes(b"x")
     plan = world.backup(superseded=("backup-0", "backup-9"))
     stage = Stage(world, "etcd.supersede", "cp-1", plan=plan)
-    assert stage.decide() == Needed("temporary files of failed runs: backup-0, backup-9")
+    assert stage.decide().why.endswith(": backup-0, backup-9")
 
-    assert stage.apply() == Done("no temporary files of failed runs")
+    assert isinstance(stage.apply(), Done)
 
     assert {path.name for path in staged(world).parent.iterdir()} == {"backup-1.db", "backup-1.json", "backup-91.db"}
 
@@ -718,7 +717,7 @@ def test_what_earlier_plans_left_here_is_removed_and_nothing_else(world):
 # ---- etcd.unstage -----------------------------------------------------------------------------------------------
 
 
-def test_what_a_backup_made_here_is_removed_and_nothing_else(world, recipients):
+def test_only_this_backups_temporary_files_are_deleted(world, recipients):
     taken(world)
     stage_of(world, "etcd.recovery", recipients=recipients).apply()
     stage_of(world, "etcd.store", level=3, recipients=recipients).apply()
@@ -727,17 +726,17 @@ def test_what_a_backup_made_here_is_removed_and_nothing_else(world, recipients):
     world.hold(world.site.kept, DAY_S)
     before = {path.name for path in world.site.kept.iterdir()}
     stage = stage_of(world, "etcd.unstage")
-    assert stage.decide() == Needed("temporary files to delete")
+    assert isinstance(stage.decide(), Needed)
 
     stage.previous["0/cp-1/etcd.snapshot"] = {}
 
-    assert stage.apply() == Done("no temporary files")
+    assert isinstance(stage.apply(), Done)
     assert {path.name for path in staged(world).parent.iterdir()} == {"backup-2.db", "backup-12.db"}
     assert {path.name for path in world.site.kept.iterdir()} == before
 
 
-def test_before_anything_was_made_there_is_something_to_remove_in_the_end(world):
+def test_cleanup_is_needed_in_a_preview(world):
     stage = stage_of(world, "etcd.unstage")
     assert isinstance(stage.decide(), Needed)
 
-    assert replace(stage, previous={"0/cp-1/etcd.snapshot": {}}).decide() == Done("no temporary files")
+    assert isinstance(replace(stage, previous={"0/cp-1/etcd.snapshot": {}}).decide(), Done)

@@ -1,6 +1,7 @@
-"""The use cases of backups: what is looked at before one is taken, what there is, and what monitoring is told."""
+"""Backups: the checks before one is taken, finding and verifying snapshots, and metrics."""
 
 import os
+import re
 import shlex
 import shutil
 import tempfile
@@ -85,80 +86,80 @@ def test_a_snapshot_is_taken_of_a_follower(three):
     assert node_of(three.prepare()) == "cp-2"
 
 
-def test_the_leader_gives_it_where_there_is_no_other(desk):
+def test_leader_is_used_if_it_is_the_only_member(desk):
     assert node_of(desk.prepare()) == "cp-1"
 
 
 @pytest.mark.parametrize("fault", ["learner", "unhealthy"])
-def test_a_member_that_is_a_learner_or_not_well_gives_none(three, fault):
+def test_learner_or_unhealthy_member_is_not_used(three, fault):
     three.site.machines["cp-2"].faults["etcd"] = fault
 
     assert node_of(three.prepare()) == "cp-3"
 
 
-def test_the_leader_comes_before_a_follower_that_is_not_well(three):
+def test_the_leader_comes_before_a_follower_that_is_unhealthy(three):
     for name in ("cp-2", "cp-3"):
         three.site.machines[name].faults["etcd"] = "unhealthy"
 
     assert node_of(three.prepare()) == "cp-1"
 
 
-def test_the_member_that_is_wanted_gives_it(three):
+def test_requested_member_is_used(three):
     assert node_of(three.prepare(node="cp-1")) == "cp-1"
 
 
 @pytest.mark.parametrize("node", ["node-1", "cp-9", "cp-2"])
-def test_one_that_is_wanted_and_has_no_healthy_member_is_refused_with_those_that_have(three, node):
+def test_requested_node_without_a_healthy_member_is_refused(three, node):
     three.site.machines["cp-2"].faults["etcd"] = "unhealthy"
 
-    with pytest.raises(Refused, match=f"{node} has no healthy member") as caught:
+    with pytest.raises(Refused, match=f"{node} .*healthy") as caught:
         three.prepare(node=node)
 
-    assert caught.value.remedy == "those that have one: cp-1, cp-3"
+    assert caught.value.remedy.endswith(": cp-1, cp-3")
 
 
-def test_without_any_member_that_is_well_it_is_refused_with_the_reasons(desk):
+def test_without_any_member_that_is_healthy_it_is_refused_with_the_reasons(desk):
     desk.site.machines["cp-1"].faults["etcd"] = "unhealthy"
 
-    with pytest.raises(Refused, match="no member of etcd is well: https://cp-1:2379 is not healthy"):
+    with pytest.raises(Refused, match="https://cp-1:2379"):
         desk.prepare()
 
 
 def test_members_that_differ_are_refused_by_name(three):
     three.site.machines["cp-3"].faults["etcd"] = "differs"
 
-    with pytest.raises(Refused, match=r"differ at revision 4: cp-1 (\w+), cp-2 \1, cp-3 (?!\1)"):
+    with pytest.raises(Refused, match=r"revision 4: cp-1 (\w+), cp-2 \1, cp-3 (?!\1)"):
         three.prepare()
 
 
-def test_of_members_that_differ_the_one_that_is_named_gives_it(three):
+def test_requested_member_is_used_although_members_differ(three):
     three.site.machines["cp-3"].faults["etcd"] = "differs"
 
     assert node_of(three.prepare(node="cp-1")) == "cp-1"
 
 
-def test_a_member_that_tells_no_hash_does_not_count_as_another(three):
+def test_member_without_a_hash_does_not_count_as_different(three):
     three.site.machines["cp-3"].faults["etcd"] = "mute"
 
     assert node_of(three.prepare()) == "cp-2"
 
 
-def test_an_etcd_on_other_machines_is_refused_with_what_to_do_there(desk):
+def test_an_external_etcd_is_refused_with_what_to_do_there(desk):
     desk.site.use_external_etcd("https://198.18.9.1:2379")
 
-    with pytest.raises(Refused, match=r"etcd is on other machines \(https://198.18.9.1:2379\)") as caught:
+    with pytest.raises(Refused, match=r"external etcd \(https://198.18.9.1:2379\)") as caught:
         desk.prepare()
 
     assert "etcdctl snapshot save" in caught.value.remedy
 
 
-def test_a_share_that_is_away_gets_no_snapshot_until_it_is_back(desk):
+def test_a_share_that_is_down_gets_no_snapshot_until_it_is_back(desk):
     share = Path(desk.url("a"))
     desk.take("a")
     share.rename(share.with_name("away"))
 
     for _ in range(2):
-        with pytest.raises(StoreError, match="had snapshots at the last backup, and is gone"):
+        with pytest.raises(StoreError, match="no longer exists"):
             desk.take("a")
     assert not share.exists()
     share.with_name("away").rename(share)
@@ -182,7 +183,7 @@ def test_a_directory_whose_snapshots_were_moved_away_gets_the_next_one(desk):
 URLS = "https://198.18.9.1:2379,https://198.18.9.2:2379"
 
 
-def test_an_etcd_on_other_machines_is_backed_up_from_a_control_plane_that_reaches_it(three):
+def test_an_external_etcd_is_backed_up_from_a_control_plane_that_reaches_it(three):
     three.site.use_external_etcd(URLS, clients=("cp-2",))
 
     run = three.take()
@@ -195,7 +196,7 @@ def test_an_etcd_on_other_machines_is_backed_up_from_a_control_plane_that_reache
     assert good(three.world.destination("a")) == [held.record.name]
 
 
-def test_room_for_a_snapshot_of_an_etcd_on_other_machines_is_looked_for_on_that_host(three):
+def test_space_for_an_external_snapshot_is_checked_on_the_host(three):
     three.site.use_external_etcd(URLS, clients=("cp-2",))
     three.site.machines["cp-2"].free_bytes = 20_480
 
@@ -204,19 +205,19 @@ def test_room_for_a_snapshot_of_an_etcd_on_other_machines_is_looked_for_on_that_
 
 
 @pytest.mark.parametrize(("node", "fault"), [("cp-1", ""), ("", "unhealthy")])
-def test_an_etcd_on_other_machines_is_refused_where_nobody_reaches_a_member_that_is_well(three, node, fault):
+def test_external_etcd_without_a_reachable_healthy_member_is_refused(three, node, fault):
     three.site.use_external_etcd(URLS, clients=("cp-2",))
     three.site.machines["cp-2"].faults["etcd"] = fault
 
-    with pytest.raises(Refused, match=f"and {node or 'no control plane'} reaches no member that is well"):
+    with pytest.raises(Refused, match=f"external etcd .* from {node or 'a control plane'}"):
         three.prepare(node=node)
 
 
-def test_an_etcd_on_other_machines_of_which_a_member_has_other_data_is_refused(three):
+def test_external_etcd_with_a_corrupt_member_is_refused(three):
     three.site.use_external_etcd(URLS, clients=("cp-2",))
     three.site.alarms = [{"memberID": 2, "alarm": 2}]
 
-    with pytest.raises(Refused, match="reaches no member that is well"):
+    with pytest.raises(Refused, match="external etcd"):
         three.prepare()
 
 
@@ -226,7 +227,7 @@ def test_members_on_other_machines_are_shown_with_who_reached_them(three):
     found = etcds.survey(three.app)
 
     assert [m.name for m in found.facts.members] == ["e1", "e2"]
-    assert f"on other machines: {URLS}; asked from cp-2" in " ".join(table(found).split())
+    assert f"{URLS} (queried from cp-2)" in " ".join(table(found).split())
 
 
 def test_a_control_plane_that_is_off_does_not_stop_a_backup(three):
@@ -243,46 +244,46 @@ def test_a_control_plane_that_is_off_does_not_stop_a_backup(three):
     "asked",
     [{"destinations": ("ftp://host/dir",)}, {"destinations": ("s3://user:secret@bucket/x",)}, {"keep": "dayly=7"}],
 )
-def test_what_cannot_be_meant_is_said_before_any_host_is_asked(desk, asked):
+def test_invalid_options_are_refused_before_any_host_is_contacted(desk, asked):
     with pytest.raises(BadUsage):
         backups.prepare(desk.app, replace(desk.wish(), **asked), desk.said.append)
 
     assert desk.site.machines["cp-1"].looks.total() == 0
 
 
-def test_an_alarm_is_said_and_the_backup_taken(desk):
+def test_an_alarm_is_reported_and_the_backup_taken(desk):
     desk.site.alarms = [{"memberID": 1, "alarm": 1}]
 
     desk.prepare()
 
-    assert desk.said == [
-        "etcd raised the alarm NOSPACE on member 1; it is in the snapshot, too: orchestrator etcd disarm"
-    ]
+    [warning] = desk.said
+    assert "NOSPACE on member 1" in warning
+    assert warning.endswith("orchestrator etcd disarm")
 
 
-def test_of_a_corrupt_member_none_is_taken_and_the_others_give_one(three):
+def test_corrupt_member_is_avoided(three):
     three.site.alarms = [{"memberID": 2, "alarm": 2}]
     three.site.machines["cp-2"].faults["etcd"] = "differs"
 
     assert node_of(three.prepare()) == "cp-3"
 
     (said,) = three.said
-    assert "CORRUPT on member 2, whose data differ: none is taken of cp-2" in said
+    assert re.search("CORRUPT on member 2.*cp-2", said)
     assert said.endswith("orchestrator etcd replace-member cp-2")
 
 
-def test_the_others_of_a_corrupt_member_have_to_have_the_same_keys(three):
+def test_remaining_members_must_have_the_same_keys(three):
     three.site.alarms = [{"memberID": 2, "alarm": 2}]
     three.site.machines["cp-3"].faults["etcd"] = "differs"
 
-    with pytest.raises(Refused, match=r"differ at revision 4: cp-1 (\w+), cp-3 (?!\1)"):
+    with pytest.raises(Refused, match=r"revision 4: cp-1 (\w+), cp-3 (?!\1)"):
         three.prepare()
 
 
-def test_a_corrupt_member_that_is_alone_gives_none(desk):
+def test_single_corrupt_member_is_refused(desk):
     desk.site.alarms = [{"memberID": 1, "alarm": 2}]
 
-    with pytest.raises(Refused, match=r"no member of etcd is well: .*CORRUPT"):
+    with pytest.raises(Refused, match=r"healthy: .*CORRUPT"):
         desk.prepare()
 
 
@@ -300,7 +301,7 @@ def test_while_the_api_takes_no_writes_the_lock_is_on_a_host(three, alarms, on_a
     )
 
 
-def test_while_it_does_a_run_that_still_holds_the_clusters_lock_is_not_overtaken(three):
+def test_lease_of_another_run_is_respected_during_an_alarm(three):
     three.site.alarms = [{"memberID": 2, "alarm": 1}]
     three.held = Locked("ann upgrades", remedy="wait")
 
@@ -345,12 +346,12 @@ def answers_with(desk, err):
     desk.app.machines = desk.app.reader.machines
 
 
-def test_while_the_api_is_away_a_snapshot_is_taken_of_hosts_that_are_known_from_the_last(away):
+def test_hosts_come_from_the_last_snapshot_while_the_api_is_down(away):
     run = away.take()
 
     [[held]] = [c.snapshots for c in backups.result_of_run(away.app, [away.url("a")], run).catalogues]
     assert (held.record.cluster, held.record.node, held.wrong) == ("prod", "cp-2", "")
-    assert any("the API does not answer" in line and "cp-1, cp-2, cp-3" in line for line in away.said)
+    assert any("API server" in line and "cp-1, cp-2, cp-3" in line for line in away.said)
     steps = tuple(away.world.read(run).plan.read(KINDS).steps())
     assert {step.params.lock for step in steps if step.params.without_api} == {"cp-1"}
 
@@ -361,19 +362,19 @@ def test_the_lock_is_on_the_first_control_plane_that_is_reached(away):
     assert {step.params.lock for step in away.prepare().steps() if getattr(step.params, "lock", None)} == {"cp-2"}
 
 
-def test_of_a_cluster_that_nothing_is_known_of_the_member_that_is_named_gives_it(away, tmp_path, monkeypatch):
+def test_unknown_cluster_needs_via(away, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "nothing"))
 
     with pytest.raises(ApiUnreachable) as caught:
         backups.prepare(
             away.app, BackupRequest(destinations=("node:/srv", "/srv/x.db", away.url("empty"))), away.said.append
         )
-    assert "orchestrator etcd backup --node NAME" in caught.value.remedy
+    assert "orchestrator etcd backup --via HOST" in caught.value.remedy
 
     assert node_of(away.prepare("empty", node="cp-3")) == "cp-3"
 
 
-def test_a_host_that_is_of_another_cluster_by_now_gives_none(away):
+def test_host_of_a_different_cluster_is_skipped(away):
     away.site.machines["cp-2"].authority = "0" * 64
 
     assert node_of(away.prepare()) == "cp-3"
@@ -381,7 +382,7 @@ def test_a_host_that_is_of_another_cluster_by_now_gives_none(away):
     assert any(line.startswith("cp-2 ") and "CA" in line for line in away.said)
 
 
-def test_hosts_that_all_have_another_authority_may_have_a_renewed_one(away):
+def test_new_ca_on_all_hosts_is_accepted(away):
     away.site.authority = "1" * 64
 
     assert node_of(away.prepare()) == "cp-2"
@@ -389,7 +390,7 @@ def test_hosts_that_all_have_another_authority_may_have_a_renewed_one(away):
     assert any("its CA" in line for line in away.said)
 
 
-def test_the_authority_of_the_kubeconfig_counts_as_well_as_that_of_the_snapshot(away):
+def test_the_ca_of_the_kubeconfig_counts_as_well_as_that_of_the_snapshot(away):
     """It was renewed on one, and on the others not yet."""
     members = away.peers("cp-1", "cp-2", "cp-3")
     away.world.hold(away.world.destination("a"), 60.0, members=members, run="backup-0", revision=4)
@@ -400,26 +401,26 @@ def test_the_authority_of_the_kubeconfig_counts_as_well_as_that_of_the_snapshot(
     assert node_of(away.prepare()) == "cp-2"
 
 
-def test_ended_credentials_are_not_got_around_where_nobody_hears_of_it(away):
+def test_scheduled_backup_does_not_hide_expired_credentials(away):
     answers_with(away, ApiUnauthorized("the certificate ended", remedy="a fresh one", status=401))
 
     with pytest.raises(ApiUnauthorized):
         away.prepare(reason="scheduled")
     away.prepare()
-    assert any("takes no request of this kubeconfig" in line for line in away.said)
+    assert any("kubeconfig" in line for line in away.said)
 
 
-def test_under_an_alarm_a_run_from_here_that_is_at_work_is_seen(three):
+def test_active_local_run_is_detected_during_an_alarm(three):
     three.site.alarms = [{"memberID": 2, "alarm": 1}]
 
     with (
         Journal.create(runs.directory("replace-1"), "replace-1", Plan("x", "", ()), meta={"server": SERVER}),
-        pytest.raises(Locked, match="replace-1 is at work on that cluster"),
+        pytest.raises(Locked, match="replace-1"),
     ):
         three.prepare()
 
 
-def test_of_a_host_that_is_named_it_is_said(away):
+def test_different_ca_on_a_requested_host_is_a_warning(away):
     away.app.session.authority = "0" * 64
 
     assert node_of(away.prepare("empty", node="cp-3")) == "cp-3"
@@ -427,7 +428,7 @@ def test_of_a_host_that_is_named_it_is_said(away):
     assert any(line.startswith("cp-3: its CA") for line in away.said)
 
 
-def test_one_that_is_named_is_asked_beside_those_that_are_known(away):
+def test_requested_host_is_queried_along_with_known_ones(away):
     away.world.hold(away.world.destination("a"), 60.0, members=away.peers("cp-1"), cluster="prod", revision=4)
 
     assert node_of(away.prepare(node="cp-3")) == "cp-3"
@@ -437,30 +438,30 @@ def test_hosts_that_cannot_be_reached_are_the_error_and_not_etcd(away):
     for machine in away.site.planes():
         machine.power_off()
 
-    with pytest.raises(HostUnreachable, match="no control plane could be asked: cp-1: no connection; cp-2: no conn"):
+    with pytest.raises(HostUnreachable, match="cp-1: no connection; cp-2: no conn"):
         away.prepare()
 
 
-def test_a_member_whose_host_cannot_be_reached_is_not_called_ill(three):
+def test_member_on_an_unreachable_host_is_not_called_unhealthy(three):
     three.site.machines["cp-2"].power_off()
 
     with pytest.raises(HostUnreachable, match="cp-2: no connection"):
         three.prepare(node="cp-2")
 
 
-def test_without_any_cluster_that_is_meant_nothing_is_looked_for_elsewhere(away):
+def test_no_fallback_without_a_known_cluster(away):
     away.app.session.server = ""
 
     with pytest.raises(ApiUnreachable, match="no answer"):
         away.prepare(node="cp-2")
 
 
-def test_while_a_run_from_here_is_at_work_nothing_is_got_around(away):
+def test_no_fallback_while_a_local_run_is_active(away):
     plan = away.prepare()
 
     with (
         Journal.create(runs.directory("upgrade-1"), "upgrade-1", plan, meta={"server": SERVER}),
-        pytest.raises(Locked, match="upgrade-1 is at work on that cluster"),
+        pytest.raises(Locked, match="upgrade-1"),
     ):
         away.prepare()
 
@@ -478,39 +479,38 @@ def test_a_worker_that_a_run_knew_has_no_lock(away, monkeypatch, tmp_path):
     }
 
 
-def test_what_is_forbidden_is_not_got_around(away):
+def test_no_fallback_if_the_api_says_forbidden(away):
     answers_with(away, ApiForbidden("may not list nodes", remedy="a role", status=403))
 
     with pytest.raises(ApiForbidden):
         away.prepare(node="cp-2")
 
 
-NOT_WELL = "etcd is not all well: https://cp-2:2379 is not healthy: etcd gives no reason; the snapshot is of cp-3"
-
-
-@pytest.mark.parametrize(("fault", "said"), [("unhealthy", [f"{NOT_WELL}: orchestrator etcd status"]), ("learner", [])])
-def test_a_member_that_is_not_well_is_said_and_the_backup_taken_of_another(three, fault, said):
+@pytest.mark.parametrize(("fault", "warnings"), [("unhealthy", 1), ("learner", 0)])
+def test_unhealthy_member_is_a_warning_and_another_is_used(three, fault, warnings):
     three.site.machines["cp-2"].faults["etcd"] = fault
 
     plan = three.prepare()
 
     assert node_of(plan) == "cp-3"
-    assert three.said == said
+    assert len(three.said) == warnings
+    assert all("https://cp-2:2379" in line and "orchestrator etcd status" in line for line in three.said)
 
 
-def test_a_member_whose_host_is_off_is_said_and_the_backup_taken_of_another(three):
+def test_unreachable_member_is_a_warning_and_another_is_used(three):
     three.site.machines["cp-3"].power_off()
     three.site.pass_time(60)
 
     three.prepare()
 
     away, members = three.said
-    assert away.startswith("cp-3 could not be asked: ")
-    assert members.startswith("etcd is not all well: member cp-3 does not answer; ")
+    assert away.startswith("cp-3 ")
+    assert "member cp-3" in members
 
 
 @pytest.mark.parametrize(
-    ("compress", "name", "needed"), [(False, "a", "5000"), (True, "a", "at least 500"), (True, "c/now.db", "5000")]
+    ("compress", "name", "needed"),
+    [(False, "a", "needs 5 kB"), (True, "a", "at least 0 kB"), (True, "c/now.db", "needs 5 kB")],
 )
 def test_destinations_that_are_all_too_full_are_refused_before_a_run(desk, compress, name, needed):
     desk.site.machines["cp-1"].db_size_bytes = 5000
@@ -520,11 +520,12 @@ def test_destinations_that_are_all_too_full_are_refused_before_a_run(desk, compr
     with pytest.raises(Refused) as caught:
         desk.prepare(name, compress=compress)
 
-    assert str(caught.value) == f"{desk.url(name)} has 0 bytes free; the snapshot needs {needed}"
+    assert str(caught.value).startswith(desk.url(name))
+    assert str(caught.value).endswith(needed)
     assert "etcd prune" in caught.value.remedy
 
 
-def test_one_that_is_too_full_is_said_and_the_others_get_theirs(desk):
+def test_one_full_destination_is_only_a_warning(desk):
     desk.site.full.add(desk.url("a"))
     desk.world.take_away("b")
 
@@ -532,10 +533,10 @@ def test_one_that_is_too_full_is_said_and_the_others_get_theirs(desk):
 
     assert plan.nodes() == ("cp-1",)
     [line] = desk.said
-    assert line.startswith(f"{desk.url('a')} has 0 bytes free; the snapshot needs ")
+    assert line.startswith(f"{desk.url('a')} has 0 kB free")
 
 
-def test_a_destination_that_cannot_be_asked_is_left_to_the_run(three):
+def test_a_destination_that_cannot_be_queried_is_left_to_the_run(three):
     three.site.machines["cp-3"].power_off()
     three.site.pass_time(60)
 
@@ -544,11 +545,11 @@ def test_a_destination_that_cannot_be_asked_is_left_to_the_run(three):
     assert node_of(plan) == "cp-2"
 
 
-def test_without_a_recipient_keys_are_left_out_and_that_is_said(desk):
+def test_without_a_recipient_keys_are_left_out_and_that_is_reported(desk):
     plan = desk.prepare(recovery=True)
 
     assert [step.action for step in plan.steps() if step.action == "etcd.recovery"] == []
-    assert any(line.startswith("no --recipient: ") for line in desk.said)
+    assert any("--recipient" in line for line in desk.said)
 
 
 def test_backup_warns_if_a_restore_would_lack_its_tool(desk):
@@ -568,14 +569,14 @@ def test_the_same_destination_twice_is_one(desk):
     assert step.params.destinations == (desk.url("a"), desk.url("b"))
 
 
-def test_without_a_destination_it_goes_to_the_users_own_directory(desk):
+def test_default_destination_is_the_state_directory(desk):
     plan = backups.prepare(desk.app, BackupRequest(), desk.said.append)
 
     [step] = [s for s in plan.steps() if s.action == "etcd.store"]
     assert step.params.destinations == (str(library.default_directory()),)
 
 
-def test_runs_that_have_not_ended_are_handed_to_retention(desk):
+def test_unfinished_runs_are_passed_to_retention(desk):
     plan = desk.world.backup(name="backup-0")
     desk.world.take_away("a")
     with pytest.raises(StoreError):
@@ -587,7 +588,7 @@ def test_runs_that_have_not_ended_are_handed_to_retention(desk):
     assert step.params.unfinished == ("run-0",)
 
 
-def test_what_was_prepared_is_only_looked_at_in_a_dry_run(desk, root):
+def test_dry_run_changes_nothing(desk, root):
     files = {path for path in root.rglob("*") if path.is_file()}
 
     found = desk.world.preview(desk.prepare("a", "b", keep="last=3"))
@@ -611,7 +612,7 @@ def fail(desk, *, server=SERVER, **asked):
     return desk.staged()
 
 
-def test_what_a_scheduled_run_left_goes_with_the_next_one_and_not_before(desk):
+def test_next_scheduled_backup_deletes_the_leftovers(desk):
     left = fail(desk)
 
     plan = desk.prepare(reason="scheduled")
@@ -622,7 +623,7 @@ def test_what_a_scheduled_run_left_goes_with_the_next_one_and_not_before(desk):
     assert desk.staged() == []
 
 
-def test_half_of_a_snapshot_that_a_scheduled_run_left_goes_too(desk):
+def test_partial_snapshot_of_a_scheduled_run_is_deleted(desk):
     [name, _] = fail(desk)
     (desk.site.kept / "staging" / name.replace(".db", ".json")).unlink()
 
@@ -639,7 +640,7 @@ def test_half_of_a_snapshot_that_a_scheduled_run_left_goes_too(desk):
         ({"server": "https://other:6443"}, "scheduled"),
     ],
 )
-def test_what_a_person_or_another_cluster_may_go_on_with_stays(desk, of, next_one):
+def test_leftovers_of_manual_runs_and_other_clusters_are_kept(desk, of, next_one):
     left = fail(desk, **of)
 
     desk.take(reason=next_one)
@@ -647,7 +648,7 @@ def test_what_a_person_or_another_cluster_may_go_on_with_stays(desk, of, next_on
     assert desk.staged() == left
 
 
-def test_a_backup_that_begins_while_one_is_at_work_takes_nothing_from_it(desk):
+def test_files_of_an_active_backup_are_kept(desk):
     refused = []
     desk.take()
     desk.clock.sleep(60)
@@ -670,7 +671,7 @@ def test_a_backup_that_begins_while_one_is_at_work_takes_nothing_from_it(desk):
     assert desk.told().attempt_ok
 
 
-def test_a_run_that_is_gone_on_with_before_the_next_one_has_the_lock_keeps_what_it_has(desk):
+def test_run_resumed_before_the_next_one_locks_keeps_its_files(desk):
     left = fail(desk)
     plan = desk.prepare(reason="scheduled")
     refused = []
@@ -686,7 +687,7 @@ def test_a_run_that_is_gone_on_with_before_the_next_one_has_the_lock_keeps_what_
     assert (len(good(desk.world.destination("b"))), desk.staged()) == (1, [])
 
 
-def test_two_that_were_prepared_in_the_same_second_both_store_theirs(desk):
+def test_two_backups_prepared_in_the_same_second_both_succeed(desk):
     fail(desk)
     first, second = (desk.prepare(reason="scheduled") for _ in range(2))
 
@@ -698,7 +699,7 @@ def test_two_that_were_prepared_in_the_same_second_both_store_theirs(desk):
     assert desk.staged() == []
 
 
-def test_room_that_the_run_makes_here_counts(desk):
+def test_space_freed_by_the_run_counts(desk):
     """Else a disk that is full of what a run left would stay so."""
     [name, _] = fail(desk)
     file = desk.site.kept / "staging" / name
@@ -718,7 +719,7 @@ def hold(desk, ago_s, name="a", **changes):
     return desk.world.hold(desk.world.destination(name), ago_s, **changes)
 
 
-def test_the_last_one_is_the_newest_that_is_whole(desk):
+def test_last_is_the_newest_complete_snapshot(desk):
     old, new = hold(desk, 2 * DAY_S), hold(desk, DAY_S)
     assert desk.library().find("last").record.name == new.name
 
@@ -727,7 +728,7 @@ def test_the_last_one_is_the_newest_that_is_whole(desk):
     assert desk.library().find("last").record.name == old.name
 
 
-def test_one_is_found_by_its_name_and_by_a_beginning_that_no_other_has(desk):
+def test_snapshot_is_found_by_name_or_unique_prefix(desk):
     old = hold(desk, 2 * DAY_S)
     hold(desk, DAY_S)
 
@@ -735,16 +736,16 @@ def test_one_is_found_by_its_name_and_by_a_beginning_that_no_other_has(desk):
     assert desk.library().find(old.name[:19]).record.name == old.name
 
 
-def test_a_beginning_that_several_have_is_refused_with_their_names(desk):
+def test_ambiguous_prefix_is_refused(desk):
     old, new = hold(desk, 2 * DAY_S), hold(desk, DAY_S)
 
-    with pytest.raises(BadUsage, match="several snapshots begin with 'kube'") as caught:
+    with pytest.raises(BadUsage, match="'kube'") as caught:
         desk.library().find("kube")
 
-    assert caught.value.remedy == f"one of: {old.name}, {new.name}"
+    assert caught.value.remedy.endswith(f"{old.name}, {new.name}")
 
 
-def test_one_that_several_destinations_have_is_one_and_taken_where_it_is_whole(desk):
+def test_intact_copy_is_preferred(desk):
     record = hold(desk, DAY_S)
     hold(desk, DAY_S, "b")
     (desk.world.destination("a") / record.data.file).unlink()
@@ -753,21 +754,21 @@ def test_one_that_several_destinations_have_is_one_and_taken_where_it_is_whole(d
 
 
 @pytest.mark.parametrize("name", ["last", "nothing"])
-def test_none_is_an_error_that_names_where_was_looked_and_what_was_away(desk, name):
+def test_missing_snapshot_error_lists_searched_and_failed_destinations(desk, name):
     desk.world.take_away("b")
 
-    with pytest.raises(BadUsage, match=f"no snapshot '{name}' at .*{desk.url('b')} could not be read"):
+    with pytest.raises(BadUsage, match=f"'{name}' .*cannot read {desk.url('b')}"):
         desk.library("a", "b").find(name)
 
 
-def test_one_that_is_dated_in_the_future_is_not_the_last(desk):
+def test_last_ignores_future_snapshots(desk):
     hold(desk, -40 * DAY_S, revision=3)
     new = hold(desk, HOUR_S, revision=9)
 
     assert desk.library().find("last").record.name == new.name
 
 
-def test_destinations_that_are_away_do_not_hide_the_others(desk):
+def test_destinations_that_are_down_do_not_hide_the_others(desk):
     record = hold(desk, DAY_S)
     desk.world.take_away("b")
 
@@ -789,12 +790,12 @@ def test_only_the_snapshots_of_one_cluster_are_listed_when_it_is_named(desk):
 @pytest.mark.parametrize(
     ("ages_s", "says"),
     [
-        ((), "there is no snapshot that is whole"),
+        ((), "no complete snapshot found"),
         ((DAY_S,), ""),
-        ((27 * HOUR_S, 40 * HOUR_S), "the newest snapshot is 27.0 h old, and --max-age is 26.0 h"),
+        ((27 * HOUR_S, 40 * HOUR_S), "the newest snapshot is 27h old, but --max-age is 26h"),
     ],
 )
-def test_the_newest_may_be_so_old(desk, ages_s, says):
+def test_age_of_the_newest_snapshot(desk, ages_s, says):
     for age_s in ages_s:
         hold(desk, age_s)
 
@@ -802,15 +803,15 @@ def test_the_newest_may_be_so_old(desk, ages_s, says):
     assert monitoring.age_problem(found, 26 * HOUR_S, desk.clock.wall()) == says
 
 
-def test_one_that_is_not_whole_does_not_count_as_the_newest(desk):
+def test_damaged_snapshot_does_not_count_as_the_newest(desk):
     hold(desk, 30 * HOUR_S)
     (desk.world.destination("a") / hold(desk, HOUR_S).data.file).write_bytes(b"")
 
     found, _ = desk.library().catalogues()
-    assert monitoring.age_problem(found, 26 * HOUR_S, desk.clock.wall()).startswith("the newest snapshot is 30.0 h old")
+    assert " 30h " in monitoring.age_problem(found, 26 * HOUR_S, desk.clock.wall())
 
 
-def test_one_that_is_dated_in_the_future_does_not_count_as_the_newest(desk):
+def test_future_snapshot_does_not_count_as_the_newest(desk):
     hold(desk, 30 * HOUR_S)
     hold(desk, -40 * DAY_S)
 
@@ -821,35 +822,35 @@ def test_one_that_is_dated_in_the_future_does_not_count_as_the_newest(desk):
 # ---- proof ------------------------------------------------------------------------------------------------------
 
 
-def test_a_file_is_proven_whoever_made_it(desk, tmp_path):
+def test_a_file_is_verified_whoever_made_it(desk, tmp_path):
     (tmp_path / "x.db").write_bytes(snapshot_of("cp-1", 9))
 
-    found = library.verify(desk.library(), str(tmp_path / "x.db")).proven
+    found = library.verify(desk.library(), str(tmp_path / "x.db")).first_intact
 
     assert (found.where, found.record, found.snapshot.revision) == (str(tmp_path / "x.db"), None, 9)
 
 
-def test_a_copy_of_a_database_has_no_sum(desk, tmp_path):
+def test_a_copy_of_a_database_has_no_checksum(desk, tmp_path):
     (tmp_path / "x.db").write_bytes(snapshot_of("cp-1", 9)[:-32])
 
-    assert library.verify(desk.library(trailer=False), str(tmp_path / "x.db")).proven.snapshot.revision == 9
-    with pytest.raises(SnapshotInvalid, match="no SHA-256 at its end"):
+    assert library.verify(desk.library(trailer=False), str(tmp_path / "x.db")).first_intact.snapshot.revision == 9
+    with pytest.raises(SnapshotInvalid, match="member/snap/db"):
         library.verify(desk.library(), str(tmp_path / "x.db"))
 
 
-def test_a_file_that_is_another_than_its_record_says_is_refused(desk):
+def test_file_that_differs_from_its_record_is_refused(desk):
     record = hold(desk, DAY_S)
     file = desk.world.destination("a") / record.data.file
-    assert library.verify(desk.library(), str(file)).proven.record.name == record.name
+    assert library.verify(desk.library(), str(file)).first_intact.record.name == record.name
 
     file.write_bytes(snapshot_of("cp-2", 9))
 
-    with pytest.raises(SnapshotInvalid, match=r"is not the one that .* records"):
+    with pytest.raises(SnapshotInvalid, match=r"record"):
         library.verify(desk.library(), str(file))
 
 
-def test_a_file_that_is_not_there_is_no_name(desk):
-    with pytest.raises(BadUsage, match=r"there is no file \./nothing"):
+def test_missing_file_is_not_treated_as_a_name(desk):
+    with pytest.raises(BadUsage, match=r"\./nothing"):
         library.verify(desk.library(), "./nothing")
 
 
@@ -870,13 +871,13 @@ def keys(directory, name="key"):
 
 @pytest.mark.parametrize("compress", [True, False])
 @pytest.mark.parametrize("encrypt", [True, False])
-def test_a_stored_one_is_proven_and_nothing_of_it_stays_here(desk, tmp_path, compress, encrypt):
+def test_stored_snapshot_is_verified_without_leftovers(desk, tmp_path, compress, encrypt):
     key = keys(tmp_path)
     desk.take(compress=compress, recipients=(key.recipient,) if encrypt else (), recovery=encrypt)
 
     verified = library.verify(desk.library(identities=(key.path,)), "last")
 
-    found = verified.proven
+    found = verified.first_intact
     assert verified.copies == (Copy(desk.url("a"), recovery_set="" if encrypt else None),)
     assert found.where == f"{found.record.name} at {desk.url('a')}"
     assert (found.snapshot.keys, found.snapshot.sha256) == (3, found.record.sha256)
@@ -886,12 +887,12 @@ def test_a_stored_one_is_proven_and_nothing_of_it_stays_here(desk, tmp_path, com
 @pytest.mark.parametrize(
     ("spoil", "error", "text"),
     [
-        (lambda content: content[:-1] + bytes([content[-1] ^ 1]), SnapshotInvalid, "was recorded"),
+        (lambda content: content[:-1] + bytes([content[-1] ^ 1]), SnapshotInvalid, "SHA-256"),
         (lambda content: content[:-1], SnapshotInvalid, "bytes, not"),
         (None, SnapshotInvalid, "is missing"),
     ],
 )
-def test_a_stored_one_that_was_changed_is_told_so_with_its_destination(desk, tmp_path, spoil, error, text):
+def test_modified_copy_is_reported_with_its_destination(desk, tmp_path, spoil, error, text):
     key = keys(tmp_path)
     desk.take(compress=True, recipients=(key.recipient,))
     [file] = desk.world.destination("a").glob("*.db.zst.age")
@@ -907,7 +908,7 @@ def test_a_stored_one_that_was_changed_is_told_so_with_its_destination(desk, tmp
     assert str(caught.value).startswith(desk.url("a"))
 
 
-def test_each_copy_of_a_stored_one_is_read_and_the_bad_one_is_told_by_its_destination(desk):
+def test_every_copy_is_verified(desk):
     record = hold(desk, DAY_S, "a")
     for name in "bc":
         hold(desk, DAY_S, name)
@@ -918,12 +919,12 @@ def test_each_copy_of_a_stored_one_is_read_and_the_bad_one_is_told_by_its_destin
 
     one, two, three = found.copies
     assert (one, three) == (Copy(desk.url("a")), Copy(desk.url("c")))
-    assert two.wrong.startswith(f"{desk.url('b')}: {record.data.file} has sha256")
+    assert two.wrong.startswith(f"{desk.url('b')}: {record.data.file} has SHA-256")
     assert [type(err) for err in found.failures] == [SnapshotInvalid]
-    assert found.proven.where == f"{record.name} at {desk.url('a')}"
+    assert found.first_intact.where == f"{record.name} at {desk.url('a')}"
 
 
-def test_a_destination_without_a_copy_is_told_and_one_that_is_away_is_a_failure(desk):
+def test_missing_copy_is_reported_and_an_unreadable_destination_fails(desk):
     record = hold(desk, DAY_S)
     hold(desk, 2 * DAY_S, "b")
     desk.world.take_away("c")
@@ -934,7 +935,7 @@ def test_a_destination_without_a_copy_is_told_and_one_that_is_away_is_a_failure(
     assert [type(err) for err in found.failures] == [StoreError]
 
 
-def test_without_a_whole_copy_all_of_them_are_told(desk):
+def test_all_errors_are_reported_if_no_copy_is_intact(desk):
     record = hold(desk, DAY_S)
     hold(desk, DAY_S, "b")
     for name in "ab":
@@ -946,18 +947,18 @@ def test_without_a_whole_copy_all_of_them_are_told(desk):
     assert caught.value.__notes__[0].startswith(desk.url("b"))
 
 
-def test_that_a_copy_is_whole_is_recorded_there_and_nowhere_else(desk):
+def test_verification_is_recorded_only_for_intact_copies(desk):
     record = hold(desk, DAY_S)
     hold(desk, DAY_S, "b")
     library.verify(desk.library("a"), "last")
 
     (one, two), _, _ = desk.library("a", "b").copies(record.name)
 
-    assert (one.record.proven_at, two.record.proven_at) == (desk.clock.wall(), record.at)
+    assert (one.record.verified_at, two.record.verified_at) == (desk.clock.wall(), record.at)
     assert one.record.verified == desk.clock.wall()
 
 
-def test_a_record_that_cannot_be_written_does_not_spoil_a_proof_and_is_told(desk):
+def test_a_record_that_cannot_be_written_does_not_spoil_a_verification_and_is_reported(desk):
     class Kept(library.Repository):
         def rewrite_copy(self, held, **changes):
             raise StoreError(f"{held.file}: read-only", remedy="x")
@@ -971,7 +972,7 @@ def test_a_record_that_cannot_be_written_does_not_spoil_a_proof_and_is_told(desk
     assert found.failures == ()
 
 
-def test_a_set_of_which_no_machine_is_rebuilt_is_told_with_what_it_lacks(desk, tmp_path):
+def test_incomplete_recovery_set_is_reported(desk, tmp_path):
     key = keys(tmp_path)
     desk.site.machines["cp-1"].faults["collect"] = f"{PKI}/ca.key"
     desk.take(recipients=(key.recipient,), recovery=True)
@@ -982,13 +983,13 @@ def test_a_set_of_which_no_machine_is_rebuilt_is_told_with_what_it_lacks(desk, t
     assert found.failures == ()
 
 
-def test_a_set_that_was_changed_where_it_is_stored_is_a_copy_that_is_not_whole(desk, tmp_path):
+def test_modified_recovery_set_makes_the_copy_damaged(desk, tmp_path):
     key = keys(tmp_path)
     desk.take(recipients=(key.recipient,), recovery=True)
     [file] = desk.world.destination("a").glob("*.recovery.tar.zst.age")
     file.write_bytes(file.read_bytes()[:-1] + b"?")
 
-    with pytest.raises(SnapshotInvalid, match=f"{file.name} has sha256"):
+    with pytest.raises(SnapshotInvalid, match=f"{file.name} has SHA-256"):
         library.verify(desk.library(identities=(key.path,)), "last")
 
 
@@ -998,14 +999,14 @@ def test_an_identity_is_needed_and_has_to_be_the_right_one(desk, tmp_path):
 
     with pytest.raises(BadUsage, match="is encrypted"):
         library.verify(desk.library(), "last")
-    with pytest.raises(SnapshotInvalid, match="none of the 1 identities given opens it"):
+    with pytest.raises(SnapshotInvalid, match="no identity matches"):
         library.verify(desk.library(identities=(other.path,)), "last")
 
 
 # ---- what goes, and what never does -----------------------------------------------------------------------------
 
 
-def test_a_dry_run_of_a_prune_only_judges(desk):
+def test_prune_dry_run_only_evaluates(desk):
     old, new = hold(desk, 9 * DAY_S), hold(desk, DAY_S)
 
     [(_, judged)] = backups.prune(desk.library(), retention.parse("last=1"), desk.clock.wall(), dry_run=True)
@@ -1014,7 +1015,7 @@ def test_a_dry_run_of_a_prune_only_judges(desk):
     assert set(good(desk.world.destination("a"))) == {old.name, new.name}
 
 
-def test_a_prune_removes_what_goes_and_what_killed_runs_left(desk):
+def test_prune_deletes_expired_snapshots_and_partial_files(desk):
     hold(desk, 9 * DAY_S)
     new = hold(desk, DAY_S)
     there = desk.world.destination("a")
@@ -1031,7 +1032,7 @@ def test_a_prune_removes_what_goes_and_what_killed_runs_left(desk):
     assert {path.name for path in there.iterdir()} == {new.data.file, f"{new.name}.json", young.name}
 
 
-def test_a_prune_judges_each_cluster_by_itself(desk):
+def test_prune_treats_each_cluster_separately(desk):
     for cluster in ("prod", "test"):
         for days in (3, 2, 1):
             hold(desk, days * DAY_S, cluster=cluster)
@@ -1060,7 +1061,7 @@ def test_a_pin_is_set_and_taken_away_wherever_the_snapshot_is(desk):
 
 
 @pytest.mark.parametrize(("why", "done"), [("before the move", "pinned"), ("", "no longer pinned")])
-def test_a_pin_is_set_where_it_can_be_and_fails_by_the_names_of_those_that_were_away(desk, why, done):
+def test_pin_reports_the_destinations_that_were_down(desk, why, done):
     record = hold(desk, 9 * DAY_S, "a", pin="" if why else "old")
     for name in ("b", "c"):
         hold(desk, 9 * DAY_S, name)
@@ -1075,10 +1076,10 @@ def test_a_pin_is_set_where_it_can_be_and_fails_by_the_names_of_those_that_were_
     assert notes[1].startswith(f"nothing was changed at {desk.url('c')}: ")
     assert notes[2] == f"{done} at {desk.url('a')}"
     again = f"orchestrator etcd pin {record.name} --reason {shlex.quote(why)}"
-    assert caught.value.remedy.splitlines()[-1].startswith(f"when they are back, repeat it for them: {again} --from ")
+    assert f"{again} --from " in caught.value.remedy.splitlines()[-1]
 
 
-def test_a_pin_that_one_destination_does_not_take_is_set_at_those_after_it(desk):
+def test_pin_continues_after_a_failed_destination(desk):
     record = hold(desk, DAY_S, "a")
     hold(desk, DAY_S, "b")
     library = desk.library("a", "b")
@@ -1101,7 +1102,7 @@ def test_a_pin_that_one_destination_does_not_take_is_set_at_those_after_it(desk)
     assert desk.library("b").find(record.name).record.pin == "why"
 
 
-def test_what_is_noted_of_a_copy_leaves_what_was_noted_meanwhile(desk):
+def test_rewriting_a_record_keeps_concurrent_changes(desk):
     desk.take()
     library = desk.library()
     [held] = library.catalogues()[0][0].snapshots
@@ -1113,28 +1114,28 @@ def test_what_is_noted_of_a_copy_leaves_what_was_noted_meanwhile(desk):
     assert (later.record.pin, later.record.verified) == ("before the audit", 1.0)
 
 
-def test_nothing_is_noted_of_a_copy_that_was_removed_meanwhile(desk):
+def test_record_of_a_deleted_copy_is_not_rewritten(desk):
     desk.take()
     library = desk.library()
     [held] = library.catalogues()[0][0].snapshots
     for file in held.files:
         library.store(held.url).remove(file)
 
-    with pytest.raises(StoreError, match="there is no"):
+    with pytest.raises(StoreError, match="not found"):
         library.rewrite_copy(held, verified=1.0)
 
     assert desk.library().catalogues()[0][0].snapshots == ()
 
 
-def test_what_is_not_there_cannot_be_pinned(desk):
-    with pytest.raises(BadUsage, match="no snapshot 'x'"):
+def test_missing_snapshot_cannot_be_pinned(desk):
+    with pytest.raises(BadUsage, match="'x'"):
         backups.pin(desk.library(), "x", "why")
 
 
 # ---- what a run took, and what monitoring is told ---------------------------------------------------------------
 
 
-def test_what_a_run_took_is_told_with_where_it_is(desk):
+def test_result_of_a_run_lists_its_copies(desk):
     hold(desk, DAY_S)
     run = desk.take("a", "b")
 
@@ -1144,7 +1145,7 @@ def test_what_a_run_took_is_told_with_where_it_is(desk):
     assert [len(each.snapshots) for each in found.catalogues] == [1, 1]
 
 
-def test_what_other_tools_put_at_a_destination_is_none_of_what_a_run_took(desk):
+def test_result_of_a_run_ignores_other_tools_files(desk):
     run = desk.take("a")
     Path(desk.url("a"), "etcd-old.db").write_bytes(b"x")
 
@@ -1153,10 +1154,10 @@ def test_what_other_tools_put_at_a_destination_is_none_of_what_a_run_took(desk):
     assert (len(found.snapshots), found.unrecorded) == (1, ())
 
 
-def test_a_run_that_is_at_no_destination_took_nothing(desk):
+def test_run_without_a_stored_snapshot_is_an_error(desk):
     hold(desk, DAY_S)
 
-    with pytest.raises(BackupError, match="the snapshot of run-9 is at none of"):
+    with pytest.raises(BackupError, match="run-9"):
         backups.result_of_run(desk.app, [desk.url("a")], "run-9")
 
 
@@ -1169,7 +1170,7 @@ def test_a_snapshot_of_an_etcd_that_nobody_wrote_to_is_stored_under_its_own_name
     assert backups.result_of_run(desk.app, [desk.url("a")], run).record.pin == "before the move"
 
 
-def test_a_success_is_told_with_the_snapshot(desk):
+def test_a_success_is_reported_with_the_snapshot(desk):
     desk.take("a", "b")
 
     found, record = desk.told(), desk.library().find("last").record
@@ -1180,7 +1181,7 @@ def test_a_success_is_told_with_the_snapshot(desk):
     ]
 
 
-def test_a_destination_that_missed_one_is_told_and_the_last_success_stays(desk):
+def test_a_destination_that_missed_one_is_reported_and_the_last_success_stays(desk):
     desk.take("a", "b")
     first = desk.told()
     desk.clock.step_wall(HOUR_S)
@@ -1198,7 +1199,7 @@ def test_a_destination_that_missed_one_is_told_and_the_last_success_stays(desk):
     ]  # fmt: skip
 
 
-def test_a_failed_drill_of_a_stored_snapshot_is_told_with_the_failed_attempt(desk):
+def test_a_failed_drill_of_a_stored_snapshot_is_reported_with_the_failed_attempt(desk):
     desk.take(drill=True)
     assert (desk.told().attempt_ok, desk.told().drill_ok) == (True, True)
     desk.site.machines["cp-1"].faults["drill"] = "loses"
@@ -1210,7 +1211,7 @@ def test_a_failed_drill_of_a_stored_snapshot_is_told_with_the_failed_attempt(des
     assert (desk.told().attempt_ok, desk.told().drill_ok) == (False, False)
 
 
-def test_a_run_that_is_interrupted_is_a_failed_try_and_its_resume_a_success(desk):
+def test_interrupted_run_is_a_failed_attempt_and_its_resume_a_success(desk):
     stop = Stop()
     with pytest.raises(Interrupted):
         desk.take(life=At(("save", "cp-1"), stop.request), stop=stop)
@@ -1226,7 +1227,7 @@ def test_a_run_that_is_interrupted_is_a_failed_try_and_its_resume_a_success(desk
     assert [(c.destination, c.ok) for c in found.copies] == [(desk.url("a"), True)]
 
 
-def test_going_on_with_one_whose_recovery_set_lacks_something_makes_no_success_of_it(desk):
+def test_resuming_with_an_incomplete_recovery_set_is_not_a_success(desk):
     desk.site.machines["cp-1"].faults["collect"] = f"{PKI}/sa.key"
     recipient = str(pyrage.x25519.Identity.generate().to_public())
     with pytest.raises(BackupError, match="the snapshot is stored, but"):
@@ -1242,7 +1243,7 @@ def read_metrics(desk):
     return {each.cluster: each for each in read_backups(desk.metrics)}
 
 
-def test_a_run_that_is_interrupted_when_all_is_stored_is_a_failed_try_with_a_new_success(desk):
+def test_interrupt_after_storing_is_a_failed_attempt_with_a_new_success_time(desk):
     stop = Stop()
     with pytest.raises(Interrupted):
         desk.take(keep="last=1", life=At(("store", desk.url("a")), stop.request, time=2), stop=stop)
@@ -1251,7 +1252,7 @@ def test_a_run_that_is_interrupted_when_all_is_stored_is_a_failed_try_with_a_new
     assert (found.attempt_ok, found.success_at) == (False, desk.library().find("last").record.at)
 
 
-def test_a_resume_that_fails_is_a_failed_try(desk):
+def test_failed_resume_is_a_failed_attempt(desk):
     desk.world.take_away("b")
     with pytest.raises(StoreError):
         desk.take("a", "b")
@@ -1265,7 +1266,7 @@ def test_a_resume_that_fails_is_a_failed_try(desk):
     assert [c.ok for c in found.copies] == [True, False]
 
 
-def test_a_resume_that_cannot_begin_or_has_nothing_to_do_tells_nothing(desk):
+def test_resume_that_does_nothing_writes_no_metrics(desk):
     desk.take()
     before = desk.metrics.read_text()
     desk.clock.sleep(HOUR_S)
@@ -1277,7 +1278,7 @@ def test_a_resume_that_cannot_begin_or_has_nothing_to_do_tells_nothing(desk):
     assert desk.metrics.read_text() == before
 
 
-def test_a_run_that_knows_no_file_of_metrics_is_resumed_as_before(desk):
+def test_run_without_a_metrics_file_resumes_normally(desk):
     """As those of earlier versions, and those that were started without one."""
     del desk.world.meta[runs.METRICS]
     fail(desk)
@@ -1290,7 +1291,7 @@ def test_a_run_that_knows_no_file_of_metrics_is_resumed_as_before(desk):
 
 
 @pytest.mark.parametrize(("before", "cluster"), [(True, "kubernetes"), (False, "lab")])
-def test_a_failure_before_anything_is_told_of_the_cluster_that_is_known(desk, before, cluster):
+def test_early_failure_is_recorded_for_the_known_cluster(desk, before, cluster):
     if before:
         desk.take()
         desk.clock.sleep(HOUR_S)

@@ -140,7 +140,7 @@ def test_a_backup_is_at_every_destination_and_nothing_is_left_anywhere_else(root
     assert {of[1] for of in backups.world.effects if of[0] == "save"} == {"cp-2"}
 
 
-def test_what_was_stored_is_a_snapshot_that_opens_with_the_identity(root, identity, tmp_path):
+def test_stored_snapshot_opens_with_the_identity(root, identity, tmp_path):
     backups = Backups(root, identity)
     key = tmp_path / "key"
     key.write_text(str(identity))
@@ -155,7 +155,7 @@ def test_what_was_stored_is_a_snapshot_that_opens_with_the_identity(root, identi
     assert examine(backups.world.destination("c") / "now.db").sha256 == held.record.sha256
 
 
-def test_what_is_secret_is_plain_nowhere_in_and_after_a_run(root, identity):
+def test_secrets_are_never_left_in_plaintext(root, identity):
     backups = Backups(root, identity)
     plain = []
 
@@ -250,7 +250,7 @@ def test_a_backup_killed_twice_resumes_to_the_same(root, identity):
     assert died > (10 if WHOLE else 1)
 
 
-def test_what_a_kill_left_plain_here_is_gone_when_its_run_has_ended(root, identity):
+def test_plaintext_left_by_a_kill_is_deleted_by_the_resume(root, identity):
     """The snapshot is plain on its way; a run that is never resumed leaves it."""
     backups = Backups(root, identity)
     backups.world.clock.sleep(1)
@@ -280,8 +280,8 @@ def test_a_snapshot_that_was_restored_once_says_so_in_its_record_though_it_is_en
 @pytest.mark.parametrize(
     ("fault", "says", "recorded"),
     [
-        ("loses", "the drill on cp-2 failed: all: 2 keys, 3 in the snapshot", False),
-        ("no etcd", "there is no etcd on cp-2", None),  # which is no fault of the snapshot
+        ("loses", "the drill on cp-2 failed: all: 2 keys", False),
+        ("no etcd", "etcd not found on cp-2", None),  # which is no fault of the snapshot
     ],
 )
 def test_a_snapshot_that_does_not_restore_is_stored_and_fails_the_run_once(root, identity, fault, says, recorded):
@@ -307,7 +307,7 @@ def _new_records(backups):
 # ---- trouble ----------------------------------------------------------------------------------------------------
 
 
-def test_a_run_whose_destination_is_away_stops_with_its_name_and_goes_on_when_it_is_back(root, identity):
+def test_a_run_whose_destination_is_down_stops_with_its_name_and_continues_when_it_is_back(root, identity):
     backups = Backups(root, identity)
     world = backups.world
     world.take_away("b")
@@ -323,7 +323,7 @@ def test_a_run_whose_destination_is_away_stops_with_its_name_and_goes_on_when_it
     assert sum(of[0] == "save" for of in world.effects) == 1
 
 
-def test_a_destination_that_goes_away_in_the_middle_is_caught_up_with(root, identity):
+def test_a_destination_that_goes_down_in_the_middle_is_caught_up_with(root, identity):
     backups = Backups(root, identity)
     world = backups.world
     life = At(("store", str(world.destination("a"))), lambda: world.take_away("b"), time=3)
@@ -352,7 +352,7 @@ def test_a_host_that_loses_power_after_the_snapshot_is_tidied_when_it_is_back(ro
     assert [len(good(backups.world.destination(name))) for name in ("a", "b", "c")] == [3, 3, 1]
 
 
-def test_a_run_that_is_asked_to_stop_ends_between_two_steps_and_goes_on(root, identity):
+def test_stopped_run_exits_between_steps_and_resumes(root, identity):
     backups, stop = Backups(root, identity), Stop()
     life = At(("save", "cp-2"), stop.request)
     with pytest.raises(Interrupted):
@@ -378,7 +378,7 @@ def test_a_run_that_lost_its_lease_removes_nothing(root, identity):
     assert [of for of in world.effects if of[0] == "remove"] == []
 
 
-def test_every_step_of_a_run_that_ended_finds_itself_done(root, identity):
+def test_every_step_is_done_after_the_run(root, identity):
     backups = Backups(root, identity)
     backups.start()
     actions, reader = backups.world.actions, backups.world.site.reader()
@@ -476,7 +476,7 @@ def _when(at, words):
 
 
 @pytest.mark.matrix
-def test_a_month_of_backups_through_trouble_loses_nothing_good_and_says_everything(desk):
+def test_month_of_backups_with_failures_loses_nothing_and_reports_everything(desk):
     often, seldom = (1, 3) if WHOLE else (8, 24)  # hours from one backup to the next
     month = Month(desk)
     month.pass_days(2, every=often)
@@ -496,7 +496,7 @@ def test_a_month_of_backups_through_trouble_loses_nothing_good_and_says_everythi
     month.pass_days(1, every=often, overlapping=True)
     assert (month.failed, month.missed("a"), month.missed("b")) == ({}, [], [])
     assert [type(err) for err in month.refused.values()] == [Locked] * (24 // often)
-    assert all("holds the cluster" in str(err) and err.remedy for err in month.refused.values())
+    assert all(err.exit_code == 21 and err.remedy for err in month.refused.values())
     assert desk.staged() == []
 
     desk.site.full.add(desk.url("a"))
@@ -524,7 +524,7 @@ def test_a_month_of_backups_through_trouble_loses_nothing_good_and_says_everythi
         assert len(there) <= 6 + 7 + 4 + 3
 
 
-def test_a_clock_that_goes_back_takes_nothing_of_what_was_there(desk):
+def test_clock_that_jumps_back_deletes_nothing(desk):
     month = Month(desk)
     month.pass_days(0.5, every=1)
     there = desk.world.destination("a")

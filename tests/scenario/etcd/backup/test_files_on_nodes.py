@@ -79,7 +79,7 @@ def test_file_needs_no_record(file):
         assert verified.record is None
 
 
-def test_record_of_a_replaced_file_is_named(file):
+def test_record_of_a_replaced_file_is_reported(file):
     record = file.with_suffix(".json")
     record.write_text(record.read_text().replace(examine(file).sha256, "0" * 64))
     repository = Repository(App(ApiUnreachable, file.parent), ())

@@ -1,4 +1,4 @@
-"""What is sent to an object store, and to which server: two that answer on loopback, and keep what they are asked."""
+"""The requests that are sent to an object store, recorded by two servers on loopback."""
 
 import http.server
 import os
@@ -97,7 +97,7 @@ def test_the_variable_for_s3_wins_over_the_one_for_all_services(servers, environ
     assert [len(each.asked) for each in servers] == [0, 1]
 
 
-def test_what_is_uploaded_has_a_checksum_as_buckets_with_object_lock_want_it(servers, environment):
+def test_uploads_have_a_checksum_for_object_lock(servers, environment):
     store = open_store(f"s3://b/prod?endpoint={servers[0].url}", host=None)
 
     with pytest.raises(StoreError):  # this server has not kept it

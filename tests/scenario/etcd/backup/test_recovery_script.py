@@ -1,4 +1,4 @@
-"""What a recovery set takes from a control plane, on a host that is a directory."""
+"""The files that a recovery set collects, on a host that is a directory."""
 
 import io
 import tarfile

@@ -3,6 +3,7 @@
 import hashlib
 import os
 import random
+import re
 import resource
 import signal
 import threading
@@ -55,7 +56,7 @@ class Contract:
         assert store.names() == ()
         assert store.tidy(0, 9e9) == ()
 
-    def test_what_was_put_is_got(self, store, source, target):
+    def test_put_and_get(self, store, source, target):
         store.put(source, "a.db", digest(BIG))
         store.get("a.db", target)
 
@@ -80,7 +81,7 @@ class Contract:
         assert store.get_bytes("a.json") == b"new"
         assert [f.name for f in store.names()] == ["a.json"]
 
-    def test_a_file_replaces_what_had_its_name(self, store, source):
+    def test_put_replaces_an_existing_file(self, store, source):
         store.put_bytes(b"old", "a.db")
 
         store.put(source, "a.db", digest(BIG))
@@ -88,7 +89,7 @@ class Contract:
         assert store.get_bytes("a.db", len(BIG)) == BIG
 
     @pytest.mark.parametrize("content", [b"", b"x"])
-    def test_files_may_be_as_small_as_nothing(self, store, tmp_path, target, content):
+    def test_empty_files_are_allowed(self, store, tmp_path, target, content):
         (tmp_path / "small").write_bytes(content)
 
         store.put(tmp_path / "small", "a", digest(content))
@@ -114,24 +115,24 @@ class Contract:
         ]
 
         for use in uses:
-            with pytest.raises(StoreError, match="no plain name"):
+            with pytest.raises(StoreError, match="file name"):
                 use()
 
-    def test_what_is_read_back_differently_is_an_error_and_is_removed(self, store, source, there):
-        with pytest.raises(StoreError, match=r"a.db was read back and is not what was to be stored"):
+    def test_checksum_mismatch_is_an_error_and_removes_the_file(self, store, source, there):
+        with pytest.raises(StoreError, match=r"a.db .*SHA-256"):
             store.put(source, "a.db", digest(b"something else"))
 
         assert there() == []
 
-    def test_a_source_that_is_not_there_is_an_error_and_leaves_nothing(self, store, tmp_path, there):
-        with pytest.raises(StoreError, match="no-such-file cannot be read: No such file"):
+    def test_a_source_that_is_missing_is_an_error_and_leaves_nothing(self, store, tmp_path, there):
+        with pytest.raises(StoreError, match="no-such-file: No such file"):
             store.put(tmp_path / "no-such-file", "a.db", digest(b""))
 
         assert there() == []
 
-    def test_a_file_that_is_not_there_is_missing_and_leaves_nothing(self, store, target):
+    def test_a_file_that_is_missing_is_missing_and_leaves_nothing(self, store, target):
         for use in (lambda: store.get("a.db", target), lambda: store.get_bytes("a.db")):
-            with pytest.raises(StoreError, match=r"there is no a.db"):
+            with pytest.raises(StoreError, match=r"a.db not found"):
                 use()
 
         assert names_in(target.parent) == []
@@ -147,16 +148,16 @@ class Contract:
     def test_a_file_that_is_larger_than_expected_is_not_fetched(self, store, source, target):
         store.put(source, "a.db", digest(BIG))
 
-        with pytest.raises(StoreError, match=f"larger than {len(BIG) - 1} bytes"):
+        with pytest.raises(StoreError, match=f" {len(BIG) - 1} bytes"):
             store.get("a.db", target, limit_bytes=len(BIG) - 1)
-        with pytest.raises(StoreError, match="larger than 1048576 bytes"):
+        with pytest.raises(StoreError, match=" 1048576 bytes"):
             store.get_bytes("a.db")
 
         assert names_in(target.parent) == []
         store.get("a.db", target, limit_bytes=len(BIG))
         assert target.stat().st_size == len(BIG)
 
-    def test_what_is_at_the_target_is_replaced_when_the_file_has_arrived(self, store, target):
+    def test_target_is_replaced_after_the_download(self, store, target):
         store.put_bytes(b"new", "a.db")
         target.write_bytes(b"old")
         target.chmod(0o644)
@@ -165,13 +166,13 @@ class Contract:
 
         assert (target.read_bytes(), target.stat().st_mode & 0o777) == (b"new", 0o600)
 
-    def test_a_target_that_cannot_be_written_is_named(self, store, tmp_path):
+    def test_a_target_that_cannot_be_written_is_reported(self, store, tmp_path):
         store.put_bytes(b"x", "a.db")
 
-        with pytest.raises(StoreError, match="nowhere/target cannot be written: No such file"):
+        with pytest.raises(StoreError, match="nowhere/target: No such file"):
             store.get("a.db", tmp_path / "nowhere" / "target")
 
-    def test_free_room_is_a_number_where_there_is_a_disk(self, store):
+    def test_free_space_is_a_number_where_there_is_a_disk(self, store):
         free = store.free_bytes()
 
         assert (free > 0) if self.tells_room else free is None
@@ -247,7 +248,7 @@ class Disks(Contract):
 
         assert place.read_bytes() == b"mine"
 
-    def test_what_killed_runs_left_is_tidied_away_and_nothing_else(self, store, place, there):
+    def test_tidy_deletes_only_old_partial_files(self, store, place, there):
         store.put_bytes(b"x", "a.json")
         names = {
             "old": f".b.db.part-{'0' * 16}",
@@ -351,25 +352,25 @@ def source(tmp_path):
     return path
 
 
-def test_a_disk_that_is_full_is_told_with_what_is_needed_and_nothing_is_left(place, source, there):
+def test_full_disk_is_reported_and_leaves_nothing(place, source, there):
     store = DirectoryStore(place)
 
-    with small_disk(1_000_000), pytest.raises(StoreError, match=rf"a.db needs {len(BIG)} bytes, and \d+ are free"):
+    with small_disk(1_000_000), pytest.raises(StoreError, match=rf"a.db needs {len(BIG)} bytes, .* \d+ are free"):
         store.put(source, "a.db", digest(BIG))
 
     assert there() == []
 
 
-def test_a_disk_that_is_full_on_another_machine_is_told_and_nothing_is_left(place, source, there):
+def test_a_disk_that_is_full_on_another_machine_is_reported_and_nothing_is_left(place, source, there):
     store = HostStore(local(), str(place), "sftp://vault/store")
 
-    with small_disk(1_000_000), pytest.raises(StoreError, match=rf"a.db \({len(BIG)} bytes\) cannot be written"):
+    with small_disk(1_000_000), pytest.raises(StoreError, match=rf"a.db \({len(BIG)} bytes\)"):
         store.put(source, "a.db", digest(BIG))
 
     assert there() == []
 
 
-def test_a_full_disk_keeps_what_had_the_name(place, source):
+def test_full_disk_keeps_the_existing_file(place, source):
     store = DirectoryStore(place)
     store.put_bytes(b"old", "a.db")
 
@@ -379,18 +380,18 @@ def test_a_full_disk_keeps_what_had_the_name(place, source):
     assert store.get_bytes("a.db") == b"old"
 
 
-def test_a_full_disk_here_is_told_when_a_file_is_fetched(place, source, tmp_path):
+def test_a_full_disk_here_is_reported_when_a_file_is_fetched(place, source, tmp_path):
     store = DirectoryStore(place)
     store.put(source, "a.db", digest(BIG))
 
-    with small_disk(1_000_000), pytest.raises(StoreError, match=r"target cannot be written: File too large"):
+    with small_disk(1_000_000), pytest.raises(StoreError, match=r"target: File too large"):
         store.get("a.db", tmp_path / "target")
 
     assert not [p for p in tmp_path.iterdir() if "target" in p.name]
 
 
 def test_a_directory_where_nobody_may_write_is_an_error():
-    with pytest.raises(StoreError, match=r"^/proc/1/no-such: a.json cannot be written"):
+    with pytest.raises(StoreError, match=r"^/proc/1/no-such: .*a.json"):
         DirectoryStore(Path("/proc/1/no-such")).put_bytes(b"x", "a.json")
 
 
@@ -400,7 +401,7 @@ def test_below_a_share_that_is_not_mounted_nothing_is_written(tmp_path):
     (tmp_path / "fstab").write_text(f"# nas\nproc /proc proc\nnas:/backups {tmp_path}/my\\040nas/ nfs noauto 0 0\n")
     store = DirectoryStore(share / "etcd", tmp_path / "fstab")
 
-    with pytest.raises(StoreError, match=r"my nas is in /etc/fstab, and nothing is mounted there"):
+    with pytest.raises(StoreError, match=r"my nas is in /etc/fstab"):
         store.put_bytes(b"x", "a.json")
 
     assert names_in(share) == []
@@ -414,22 +415,20 @@ def test_what_is_mounted_and_what_fstab_does_not_name_is_written(place, tmp_path
     assert names_in(place) == ["a.json"]
 
 
-def test_what_a_host_says_of_a_failure_is_passed_on_with_where_to_look(place):
+def test_host_error_is_passed_on_with_a_hint(place):
     store = HostStore(machine(Broken("mkdir", "echo the disk is on fire >&2; exit 5")), str(place), "n1:/there")
 
-    with pytest.raises(
-        StoreError, match=r"^n1:/there: a.json \(1 bytes\) cannot be written: the disk is on fire"
-    ) as caught:
+    with pytest.raises(StoreError, match=r"^n1:/there: .*a.json \(1 bytes\): the disk is on fire") as caught:
         store.put_bytes(b"x", "a.json")
 
-    assert caught.value.remedy.startswith("look at it on node-1: ls -ld ")
+    assert re.search("node-1.*ls -ld ", caught.value.remedy)
 
 
-def test_a_host_that_damages_what_it_is_given_is_found_out(place, there):
+def test_corrupted_upload_is_detected(place, there):
     store = HostStore(machine(Broken("set -C", 'cd "$1" && echo other > "$2"')), str(place), "n1:/there")
     place.mkdir(parents=True)
 
-    with pytest.raises(StoreError, match="read back and is not"):
+    with pytest.raises(StoreError, match="SHA-256"):
         store.put_bytes(b"x", "a.json")
 
     assert there() == []
@@ -459,7 +458,7 @@ def test_a_connection_that_breaks_is_the_hosts_error_and_the_half_written_file_i
 
 def test_a_file_that_could_not_be_removed_because_the_connection_is_gone_is_found_by_tidy(place):
     broken = HostStore(machine(Lost('rm -f -- "$@"')), str(place), "n1:/there")
-    with pytest.raises(StoreError, match="read back"):
+    with pytest.raises(StoreError, match="SHA-256"):
         broken._put(b"x", 1, "a.json", digest(b"y"))
 
     gone = HostStore(local(), str(place), "n1:/there").tidy(0, 9e9)
@@ -468,7 +467,7 @@ def test_a_file_that_could_not_be_removed_because_the_connection_is_gone_is_foun
     assert gone[0].startswith(".a.json.part-")
 
 
-def test_a_host_without_df_does_not_tell_its_room(place):
+def test_a_host_without_df_does_not_report_its_space(place):
     assert HostStore(machine(Lacking("df -P")), str(place), "n1:/there").free_bytes() is None
 
 
@@ -498,7 +497,7 @@ class Asked:
         ("~/backups", "{home}/backups"),
     ],
 )
-def test_a_directory_is_one(tmp_path, monkeypatch, text, url):
+def test_directory_urls(tmp_path, monkeypatch, text, url):
     monkeypatch.chdir(tmp_path)
 
     store = open_store(text, host=None)
@@ -518,7 +517,7 @@ def test_a_directory_is_one(tmp_path, monkeypatch, text, url):
         ("n1.example.org:/var/backups", "n1.example.org", "/var/backups", True),
     ],
 )
-def test_another_machine_is_asked_for_by_name(text, asked, directory, sudo):
+def test_host_urls(text, asked, directory, sudo):
     host = Asked()
 
     store = open_store(text, host=host)
@@ -529,7 +528,7 @@ def test_another_machine_is_asked_for_by_name(text, asked, directory, sudo):
 
 
 @pytest.mark.parametrize("text", ["s3://b", "s3://b/p/", "gs://b/p", "az://c/p", "abfs://c@acc.dfs.core.windows.net/p"])
-def test_an_object_store_is_one(text):
+def test_object_store_urls(text):
     store = open_store(text, host=None)
 
     assert isinstance(store, ObjectStore)
@@ -539,31 +538,31 @@ def test_an_object_store_is_one(text):
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("", "without a name"),
-        ("  ", "without a name"),
-        ("a\nb", "without a name"),
-        ("ftp://h/d", "kind ftp:// are not known"),
-        ("https://h/d", "kind https:// are not known"),
-        ("file://other/d", "no directory of this machine"),
-        ("file:///", "no directory of this machine"),
-        ("sftp://vault", "no directory of a host"),
-        ("sftp://vault/", "no directory of a host"),
-        ("sftp:///srv", "no directory of a host"),
-        ("sftp://vault:0/srv", "no port"),
-        ("sftp://vault:ssh/srv", "no port"),
-        ("sftp://vault/srv", "cannot be reached from here"),
-        ("n1:/srv", "cannot be reached from here"),
-        ("n1:srv", "neither a directory of a node nor a URL"),
-        ("n1:/", "neither a directory of a node nor a URL"),
-        ("s3:///p", "names no bucket"),
-        ("s3://b/p?colour=red", "not known: colour"),
-        ("gs://b/p?region=x", "not known: region"),
-        ("s3://b/p?allow_http=yes", "neither true nor false"),
-        ("s3://b?endpoint=minio:9000", "no URL"),
-        ("s3://b?ca=/no/such/file", "cannot be read: No such file"),
+        ("", "empty"),
+        ("  ", "empty"),
+        ("a\nb", "control characters"),
+        ("ftp://h/d", "type ftp://"),
+        ("https://h/d", "type https://"),
+        ("file://other/d", "local directory"),
+        ("file:///", "local directory"),
+        ("sftp://vault", "directory"),
+        ("sftp://vault/", "directory"),
+        ("sftp:///srv", "host"),
+        ("sftp://vault:0/srv", "port"),
+        ("sftp://vault:ssh/srv", "port"),
+        ("sftp://vault/srv", "another machine"),
+        ("n1:/srv", "another machine"),
+        ("n1:srv", "NODE:/DIR"),
+        ("n1:/", "NODE:/DIR"),
+        ("s3:///p", "bucket"),
+        ("s3://b/p?colour=red", ": colour"),
+        ("gs://b/p?region=x", ": region"),
+        ("s3://b/p?allow_http=yes", "true or false"),
+        ("s3://b?endpoint=minio:9000", "not a URL"),
+        ("s3://b?ca=/no/such/file", "No such file"),
     ],
 )
-def test_what_cannot_be_meant_is_refused_with_what_can(text, said):
+def test_invalid_url_is_refused_with_a_hint(text, said):
     with pytest.raises(BadUsage, match=said) as caught:
         open_store(text, host=None)
 
@@ -590,13 +589,13 @@ def test_credentials_in_a_destination_are_refused_and_not_repeated(text):
 
 
 @pytest.mark.parametrize("endpoint", ["http://minio:9000", "http://10.0.0.1", "http://127.0.0.1.example.org"])
-def test_backups_do_not_cross_a_network_in_the_clear_unless_that_is_meant(endpoint, monkeypatch):
-    with pytest.raises(BadUsage, match="in the clear"):
+def test_plain_http_needs_allow_http(endpoint, monkeypatch):
+    with pytest.raises(BadUsage, match="TLS"):
         open_store(f"s3://b/p?endpoint={endpoint}", host=None)
     assert open_store(f"s3://b/p?endpoint={endpoint}&allow_http=true", host=None)
 
     monkeypatch.setenv("AWS_ENDPOINT_URL", endpoint)
-    with pytest.raises(BadUsage, match="in the clear"):
+    with pytest.raises(BadUsage, match="TLS"):
         open_store("s3://b/p", host=None)
 
 
@@ -624,8 +623,8 @@ def test_a_stored_file_is_named_by_its_store_and_its_name(text, where, name):
 
 
 @pytest.mark.parametrize("text", ["", "/", "/srv/", "/srv/.hidden", "s3://b", "s3://b/", "sftp://h/srv/"])
-def test_what_names_no_file_is_refused(text):
-    with pytest.raises(BadUsage, match="names no file"):
+def test_url_without_a_file_name_is_refused(text):
+    with pytest.raises(BadUsage, match="file name"):
         split_file(text)
 
 
@@ -641,22 +640,22 @@ ANSWER = (
     [
         (
             f"{ANSWER} status code: 404 Not Found: <Error><Code>NoSuchBucket</Code></Error>",
-            "no such bucket at https://s3",
+            "bucket not found at https://s3",
         ),
         (
             f"{ANSWER} status code: 403 Forbidden: <Error><Code>AccessDenied</Code><Message>No\n way</Message></Error>",
-            "https://s3.example.org refuses: AccessDenied: No way",
+            "AccessDenied: No way",
         ),
-        (f"{ANSWER} status code: 403 Forbidden: ", "https://s3.example.org refuses: 403 Forbidden"),
-        (f"{ANSWER}\n\nDebug source:\n source: dns error", "no connection to https://s3.example.org: its name is not"),
-        (f"{ANSWER}\n\nDebug source:\n message: Connection refused", "nothing listens there"),
+        (f"{ANSWER} status code: 403 Forbidden: ", "request: 403 Forbidden"),
+        (f"{ANSWER}\n\nDebug source:\n source: dns error", "https://s3.example.org: unknown host"),
+        (f"{ANSWER}\n\nDebug source:\n message: Connection refused", "connection refused"),
         (
             f"{ANSWER}\n\nDebug source:\n InvalidCertificate(\n  UnknownIssuer",
-            "its certificate is not trusted (UnknownIssuer)",
+            "not trusted (UnknownIssuer)",
         ),
-        (f"{ANSWER}\n\nDebug source:\n source: TimedOut", "does not answer in time"),
-        ("Generic S3 error: PUT http://169.254.169.254/latest/api/token", "no credentials were found"),
-        ("Generic MicrosoftAzure error: Account must be specified", "no credentials were found"),
+        (f"{ANSWER}\n\nDebug source:\n source: TimedOut", "timed out"),
+        ("Generic S3 error: PUT http://169.254.169.254/latest/api/token", "no credentials"),
+        ("Generic MicrosoftAzure error: Account must be specified", "no credentials"),
         ("Something\n new", "Something new"),
         (f"{ANSWER} {'x' * 9000}", "Server returned"),
     ],

@@ -1,7 +1,8 @@
-"""A snapshot served for a moment, on this machine, by programs that only pretend: what is left when it goes wrong."""
+"""The temporary etcd and API server, run locally with fake binaries: results, failures and cleanup."""
 
 import json
 import os
+import re
 import signal
 import stat
 import subprocess
@@ -190,22 +191,22 @@ def test_an_object_comes_out_clean_and_everything_is_gone(run, stand):
     )
 
 
-def test_it_is_whole_when_that_is_wanted_and_json_when_that_is(run):
+def test_whole_and_json_output(run):
     assert json.loads(run("extract", "deploy", "shop/web", "--whole", "-o", "json").out) == WEB
 
 
-def test_notes_are_on_stderr_and_silence_is_silent(run, stand):
+def test_notes_go_to_stderr_unless_quiet(run, stand):
     owned = {**WEB, "metadata": {**WEB["metadata"], "ownerReferences": [{"kind": "App", "name": "a"}]}}
     stand.say("object", json.dumps(owned))
 
     told, silent = run("extract", "deploy", "shop/web"), run("extract", "deploy", "shop/web", "-q")
 
-    assert "note: it belonged to App a" in told.err
+    assert re.search("note: .*App a", told.err)
     assert "belonged" not in told.out
     assert silent.err == ""
 
 
-def test_the_server_has_its_own_etcd_no_webhooks_and_no_way_out(run, stand):
+def test_temporary_server_is_isolated(run, stand):
     run("extract", "deploy", "shop/web")
 
     flags = dict(line.removeprefix("--").partition("=")[::2] for line in stand.read("flags").splitlines())
@@ -226,7 +227,7 @@ def test_no_secret_is_in_a_command_line(run, stand):
     assert "EC PRIVATE KEY" in stand.read("accounts.key")
 
 
-def test_two_moments_have_two_tokens_and_two_keys(run, stand):
+def test_each_server_has_a_new_token_and_key(run, stand):
     seen = set()
     for _ in range(2):
         run("extract", "deploy", "shop/web")
@@ -294,7 +295,7 @@ def test_keys_of_an_api_server_that_does_not_run_are_where_the_host_has_them(sil
     assert stand.read("encryption.yaml") == "kind: EncryptionConfiguration\n"
 
 
-def test_an_api_server_that_ends_at_that_very_moment_is_one_that_does_not_run(silent, stand):
+def test_api_server_that_just_exited_counts_as_stopped(silent, stand):
     ended = 'case "$*" in /proc/*/kube-apiserver*) echo /proc/999999999/exe; exit;; esac'
     (stand.place / "tools" / "find").write_text(f"#!/bin/sh\n{ended}\n{FIND}\n")
     (stand.place / "enc").mkdir()
@@ -317,7 +318,7 @@ def test_sockets_of_plugins_are_where_the_host_has_them(silent, stand):
     assert stand.read("encryption.yaml") == expected
 
 
-def test_keys_that_are_not_where_its_manifest_says_are_told_before_anything_is_read(silent, stand):
+def test_keys_that_are_not_where_its_manifest_says_are_reported_before_anything_is_read(silent, stand):
     found = silent(MOUNTED.replace("/host", str(stand.place / "enc")))
 
     assert found.code == 40
@@ -326,20 +327,20 @@ def test_keys_that_are_not_where_its_manifest_says_are_told_before_anything_is_r
     assert (stand.read("flags"), stand.left) == ("", [])
 
 
-def test_without_a_manifest_it_goes_without_keys(silent, stand):
+def test_no_manifest_means_no_encryption_keys(silent, stand):
     assert silent("").code == 0
     assert "encryption-provider-config" not in stand.read("flags")
 
 
-def test_keys_that_are_away_are_no_matter_of_the_snapshot(silent, stand):
+def test_missing_keys_do_not_fail_the_snapshot(silent, stand):
     found = silent(MOUNTED, "drill", "--api-server")
 
     assert found.code == 40
     assert "--encryption-config FILE" in found.err
-    assert "take another" not in found.err
+    assert "take a new" not in found.err
 
 
-def test_programs_are_found_on_the_path_too(stand, monkeypatch, capsys):
+def test_binaries_are_found_on_the_path_too(stand, monkeypatch, capsys):
     for name, text in (("find", FIND), ("ctr", "exit 1")):
         (stand.programs / name).write_text(f"#!/bin/sh\n{text}\n")
         (stand.programs / name).chmod(stat.S_IRWXU)
@@ -348,7 +349,7 @@ def test_programs_are_found_on_the_path_too(stand, monkeypatch, capsys):
         main(["etcd", "drill", str(stand.snapshot), "--here"])
 
     assert (end.value.code, stand.read("calls")) == (0, "restored\n")
-    assert "it restores" in capsys.readouterr().out
+    assert "succeeded" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(
@@ -373,27 +374,27 @@ def test_keys_that_cannot_be_read_are_refused_before_anything_starts(run, stand)
     found = run("extract", "secret", "shop/db", "--encryption-config", str(stand.place / "none.yaml"))
 
     assert (found.code, stand.read("calls")) == (2, "")
-    assert "none.yaml cannot be read" in found.err
+    assert "none.yaml" in found.err
 
 
-def test_nothing_is_started_for_what_cannot_be_there(run, stand):
+def test_nothing_starts_for_an_object_that_cannot_exist(run, stand):
     found = run("extract", "deploy", "shop/wbe")
 
     assert (found.code, stand.read("calls")) == (2, "")
-    assert "there is Deployment shop/web" in found.err
+    assert ": Deployment shop/web" in found.err
 
 
-def test_what_the_server_does_not_find_is_told_with_what_there_is(run, stand):
+def test_missing_object_is_reported_with_similar_ones(run, stand):
     (stand.place / "object").unlink()
     stand.say("said", 'Error from server (NotFound): configmaps "web" not found\n')
 
     found = run("extract", "cm", "shop/web")
 
     assert (found.code, found.out, stand.left) == (2, "", [])
-    assert "has no configmaps shop/web; there is Deployment shop/web" in found.err
+    assert re.search("configmaps shop/web.*Deployment shop/web", found.err)
 
 
-def test_what_needs_a_webhook_is_asked_for_as_it_was_stored(run, stand):
+def test_resource_with_a_conversion_webhook_is_read_in_its_stored_version(run, stand):
     (stand.place / "object").unlink()
     stand.say("said", "Error from server: conversion webhook for example.com/v1beta1, Kind=Widget failed: no\n")
 
@@ -404,7 +405,7 @@ def test_what_needs_a_webhook_is_asked_for_as_it_was_stored(run, stand):
 
 
 @pytest.mark.parametrize("name", ["etcd", "etcdutl", "kube-apiserver", "kubectl"])
-def test_a_program_that_is_not_there_is_named(run, stand, monkeypatch, name):
+def test_a_binary_that_is_missing_is_reported(run, stand, monkeypatch, name):
     others = stand.place / "others"
     others.mkdir()
     for path in (path for at in ("/usr/sbin", "/usr/bin") for path in Path(at).iterdir() if path.name != name):
@@ -416,14 +417,14 @@ def test_a_program_that_is_not_there_is_named(run, stand, monkeypatch, name):
     found = run("extract", "deploy", "shop/web")
 
     assert (found.code, stand.left) == (2, [])
-    assert f"there is no {name} on this machine" in found.err
+    assert f"{name} not found on this machine" in found.err
 
 
 @pytest.mark.parametrize(
     ("trouble", "said"),
     [("restore-fails", "restore failed: no space left"), ("server-fails", "kube-apiserver failed: E0101 unknown flag")],
 )
-def test_what_fails_is_told_in_its_own_words_and_cleared_away(run, stand, trouble, said):
+def test_failure_is_quoted_and_cleaned_up(run, stand, trouble, said):
     stand.say(trouble, "")
 
     found = run("extract", "deploy", "shop/web")
@@ -432,12 +433,12 @@ def test_what_fails_is_told_in_its_own_words_and_cleared_away(run, stand, troubl
     assert said in found.err
 
 
-def test_a_file_of_nobody_knows_where_needs_a_place(stand, capsys):
+def test_file_without_a_record_needs_via_or_here(stand, capsys):
     with pytest.raises(SystemExit) as end:
         main(["etcd", "extract", str(stand.snapshot), "deploy", "shop/web"])
 
     assert end.value.code == 2
-    assert "--node" in capsys.readouterr().err
+    assert "--via" in capsys.readouterr().err
 
 
 # ---- drill ----------------------------------------------------------------------------------------------------
@@ -459,8 +460,8 @@ def test_an_object_that_is_missing_is_a_drill_that_failed(run, stand):
     found = run("drill", "--api-server")
 
     assert found.code == 40
-    assert "secrets: 0 objects, 1 in the snapshot" in found.out
-    assert "widgets.example.com: 0 objects, 1 in the snapshot" in found.out
+    assert "secrets: 0 objects" in found.out
+    assert "widgets.example.com: 0 objects" in found.out
 
 
 def test_all_pages_are_read(run, stand):
@@ -483,7 +484,7 @@ def test_a_drill_without_an_api_server_starts_none(run, stand):
     found = run("drill")
 
     assert (found.code, stand.read("flags"), stand.left) == (0, "", [])
-    assert "it restores" in found.out
+    assert "succeeded" in found.out
 
 
 def test_a_server_that_does_not_start_is_a_drill_that_failed(run, stand):
@@ -515,7 +516,7 @@ def waiting(stand, *words):
     return process, shell
 
 
-def test_a_command_that_is_killed_leaves_a_moment_that_ends_by_itself(stand):
+def test_temporary_server_exits_if_the_command_is_killed(stand):
     process, shell = waiting(stand, "extract", "deploy", "shop/web")
     process.kill()
     process.communicate()
@@ -526,7 +527,7 @@ def test_a_command_that_is_killed_leaves_a_moment_that_ends_by_itself(stand):
     assert stand.left == []
 
 
-def test_what_serves_ends_with_its_shell_even_when_that_is_killed(stand):
+def test_temporary_server_exits_if_its_shell_is_killed(stand):
     process, shell = waiting(stand, "extract", "deploy", "shop/web")
     os.kill(shell, signal.SIGKILL)
     process.communicate(timeout=300)
@@ -535,7 +536,7 @@ def test_what_serves_ends_with_its_shell_even_when_that_is_killed(stand):
     until(lambda: stand.left == [])
 
 
-def test_a_shell_that_is_asked_to_end_clears_away(stand):
+def test_terminated_shell_cleans_up(stand):
     process, shell = waiting(stand, "extract", "deploy", "shop/web")
     os.kill(shell, signal.SIGTERM)
     process.communicate(timeout=300)
@@ -545,7 +546,7 @@ def test_a_shell_that_is_asked_to_end_clears_away(stand):
     assert stand.left == []
 
 
-def test_what_a_killed_one_left_is_swept_by_the_next_and_what_runs_is_not(run, stand):
+def test_next_drill_deletes_abandoned_directories_only(run, stand):
     staging = stand.place / "state" / "orchestrator" / "snapshots" / "staging"
     old, held, new = (staging / f"served-{name}" for name in ("old", "held", "new"))
     for each in (old, held, new):

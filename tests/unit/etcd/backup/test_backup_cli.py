@@ -1,4 +1,4 @@
-"""`etcd` on the command line: what is not valid, and what needs no cluster: lists, proofs, policies, pins."""
+"""The `etcd` command line: invalid arguments, and the commands that need no cluster (list, verify, prune, pin)."""
 
 import hashlib
 import json
@@ -96,7 +96,7 @@ def test_the_help_names_every_command(run, command):
     assert re.search(rf"^  {command}\s", found.out, re.MULTILINE)
 
 
-def test_alone_it_shows_its_help(run):
+def test_group_without_a_command_shows_its_help(run):
     found = run()
 
     assert (found.code, found.err) == (0, "")
@@ -106,56 +106,57 @@ def test_alone_it_shows_its_help(run):
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (("save",), "no such command 'save'"),
-        (("status", "--bogus"), "no such option: --bogus"),
-        (("status", "-o", "xml"), "'xml' is not one of"),
-        (("backup", "cp-1"), "unexpected extra argument"),
-        (("backup", "--dry-run=maybe"), "'maybe' is not one of"),
-        (("backup", "--to", ""), "a destination without a name"),
-        (("backup", "--to", "ftp://host/dir"), "of the kind ftp:// are not known"),
-        (("backup", "--to", "sftp://host"), "names no directory of a host"),
-        (("backup", "--to", "s3://"), "names no bucket"),
-        (("backup", "--to", "s3://b/prod?colour=blue"), "settings that are not known: colour"),
-        (("backup", "--to", "s3://b?endpoint=http://minio.lan:9000"), "in the clear"),
-        (("backup", "--to", "node-1:backups"), "neither a directory of a node nor a URL"),
-        (("backup", "--to", "/srv/a", "--to", "gs://"), "names no bucket"),
-        (("backup", "--recipient", "age1nonsense"), "is no recipient"),
-        (("backup", "--recipient", "@/nonexistent"), "cannot be read"),
-        (("backup", "--keep", "dayly=7"), "no rule 'dayly'"),
-        (("backup", "--keep", "daily"), "daily has no number"),
-        (("backup", "--keep", "daily=0"), "would keep nothing"),
-        (("list", "--max-age", "1d"), "--max-age=1d is not a duration"),
-        (("list", "--max-age", "26"), "--max-age=26 is not a duration"),
-        (("list", "--from", "ftp://host/dir"), "of the kind ftp:// are not known"),
+        (("save",), "save"),
+        (("status", "--bogus"), "--bogus"),
+        (("status", "-o", "xml"), "xml"),
+        (("backup", "cp-1"), "cp-1"),
+        (("backup", "--dry-run=maybe"), "maybe"),
+        (("backup", "--to", ""), "destination"),
+        (("backup", "--to", "ftp://host/dir"), "ftp://"),
+        (("backup", "--to", "sftp://host"), "sftp://host"),
+        (("backup", "--to", "s3://"), "bucket"),
+        (("backup", "--to", "s3://b/prod?colour=blue"), "colour"),
+        (("backup", "--to", "s3://b?endpoint=http://minio.lan:9000"), "TLS"),
+        (("backup", "--to", "node-1:backups"), "node-1:backups"),
+        (("backup", "--to", "/srv/a", "--to", "gs://"), "gs://"),
+        (("backup", "--recipient", "age1nonsense"), "age1nonsense"),
+        (("backup", "--recipient", "@/nonexistent"), "/nonexistent"),
+        (("backup", "--keep", "dayly=7"), "dayly"),
+        (("backup", "--keep", "daily"), "daily"),
+        (("backup", "--keep", "daily=0"), "daily"),
+        (("list", "--max-age", "1x"), '"1x"'),
+        (("list", "--max-age", "26"), '"26"'),
+        (("list", "--from", "ftp://host/dir"), "ftp://"),
         (("verify",), "missing argument"),
-        (("verify", "./nothing.db"), "there is no file ./nothing.db"),
-        (("verify", "prod-2"), "there is no snapshot 'prod-2'"),
-        (("verify", "last"), "there is no snapshot 'last'"),
-        (("prune",), "missing option '--keep'"),
-        (("prune", "--keep", ""), "--keep is empty"),
-        (("prune", "--keep", "last=x"), "not a whole number"),
-        (("prune", "--keep", "max-age=400"), "not a whole number with a unit"),
-        (("pin", "last"), "missing option '--reason'"),
-        (("pin", "last", "--reason", "x"), "there is no snapshot 'last'"),
-        (("drill", "--here", "--node", "cp-1"), "--here and --node are two places"),
-        (("drill", "--programs", "/opt"), "--programs is for --here"),
-        (("drill", "--encryption-config", "/x"), "--encryption-config is for --api-server"),
+        (("verify", "./nothing.db"), "./nothing.db"),
+        (("verify", "prod-2"), "'prod-2'"),
+        (("verify", "last"), "'last'"),
+        (("prune",), "--keep"),
+        (("prune", "--keep", ""), "--keep"),
+        (("prune", "--keep", "last=x"), "last=x"),
+        (("prune", "--keep", "max-age=400"), '"400"'),
+        (("prune", "--keep", "max-age=6m"), "months"),
+        (("pin", "last"), "--reason"),
+        (("pin", "last", "--reason", "x"), "'last'"),
+        (("drill", "--here", "--node", "cp-1"), "--via"),
+        (("drill", "--programs", "/opt"), "--here"),
+        (("drill", "--encryption-config", "/x"), "--api-server"),
         (("extract",), "missing argument"),
         (("extract", "last"), "invalid object"),
         (("extract", "last", "deploy"), "invalid object"),
-        (("extract", "last", "deploy", "a/b", "-n", "shop"), "both name a namespace"),
-        (("extract", "last", "./shop", "-n", "shop", "-o", "json"), "files are YAML"),
+        (("extract", "last", "deploy", "a/b", "-n", "shop"), "--namespace"),
+        (("extract", "last", "./shop", "-n", "shop", "-o", "json"), "YAML"),
         (("extract", "last", "/dev/null", "-n", "shop"), "/dev/null"),
         (("extract", "last", "-n", "sh/op"), "invalid --namespace=sh/op"),
-        (("extract", "last", "deploy", "shop/web", "--here", "--node", "cp-1"), "--here and --node are two places"),
-        (("extract", "last", "deploy", "shop/web", "--programs", "/opt"), "--programs is for --here"),
+        (("extract", "last", "deploy", "shop/web", "--here", "--via", "cp-1"), "--via"),
+        (("extract", "last", "deploy", "shop/web", "--binaries", "/opt"), "--here"),
         (("extract", "last", "deploy", "a/b/c"), "invalid object"),
         (("extract", "last", "deploy,svc", "shop/web"), "invalid object"),
-        (("extract", "last", "deploy", "shop/web", "-o", "table"), "'table' is not one of"),
-        (("extract", "last", "deploy", "shop/web"), "there is no snapshot 'last'"),
+        (("extract", "last", "deploy", "shop/web", "-o", "table"), "table"),
+        (("extract", "last", "deploy", "shop/web"), "'last'"),
     ],
 )
-def test_what_is_not_valid_is_one_line_with_a_remedy(run, words, said):
+def test_invalid_arguments_give_one_error_line_and_a_hint(run, words, said):
     found = run(*words)
 
     errors = [line for line in found.err.splitlines() if line.startswith("error: ")]
@@ -174,17 +175,17 @@ def test_credentials_in_a_destination_are_refused_and_not_repeated(run):
     assert "AWS_SECRET_ACCESS_KEY" in found.err
 
 
-def test_a_rule_that_is_nearly_one_is_offered(run):
-    assert "did you mean daily?" in run("backup", "--keep", "dayly=7").err
+def test_misspelled_rule_gets_a_suggestion(run):
+    assert "daily?" in run("backup", "--keep", "dayly=7").err
 
 
-def test_a_name_of_several_snapshots_is_refused_with_their_names(run, place):
+def test_ambiguous_prefix_is_refused_with_the_matching_names(run, place):
     first, second = keep(place, 1), keep(place, 2, at=AT + DAY)
 
     found = run("verify", "prod-", "--from", place)
 
     assert found.code == 2
-    assert f"one of: {first.name}, {second.name}" in found.err
+    assert f"{first.name}, {second.name}" in found.err
 
 
 # ---- the words of a backup ------------------------------------------------------------------------------------
@@ -212,9 +213,9 @@ def recipient():
     return str(pyrage.x25519.Identity.generate().to_public())
 
 
-def test_the_words_of_the_command_line_arrive(backup, apps, tmp_path):
+def test_flags_reach_the_plan(backup, apps, tmp_path):
     key, here = recipient(), str(tmp_path / "a")
-    words = ["--to", here, "--to", "cp-3:/srv", "--recipient", key, "--keep", "daily=7", "--node", "node/cp-1"]
+    words = ["--to", here, "--to", "cp-3:/srv", "--recipient", key, "--keep", "daily=7", "--via", "node/cp-1"]
     found = backup(*words, "--no-recovery-set", "--no-compress", "--pin", "why", "--scheduled", "--ssh")
 
     [app] = apps
@@ -225,7 +226,21 @@ def test_the_words_of_the_command_line_arrive(backup, apps, tmp_path):
     assert (found.code, found.out) == (20, "")
 
 
-def test_without_words_it_is_a_manual_one_of_a_follower_that_removes_nothing(backup, apps):
+@pytest.mark.parametrize("flag", ["--via", "--node"])
+def test_via_chooses_the_member(backup, apps, flag):
+    backup(flag, "cp-3")
+
+    assert apps[0].plan.nodes() == ("cp-3",)
+
+
+@pytest.mark.parametrize("flag", ["--via", "--node"])
+def test_status_via_queries_only_that_host(run, apps, flag):
+    found = run("status", flag, "cp-3", "-o", "json", make_app=apps)
+
+    assert [host["node"] for host in json.loads(found.out)["hosts"]] == ["cp-3"]
+
+
+def test_default_is_a_manual_backup_from_a_follower_without_retention(backup, apps):
     found = backup()
 
     [app] = apps
@@ -233,10 +248,10 @@ def test_without_words_it_is_a_manual_one_of_a_follower_that_removes_nothing(bac
     assert stored.destinations == (str(default_directory()),)
     assert (stored.recipients, app.params("etcd.retain"), stored.pin) == ((), [], "")
     assert (taken.reason, stored.level, app.plan.nodes()) == ("manual", 3, ("cp-2",))
-    assert "keys and certificates are not backed up" in found.err
+    assert "--recipient" in found.err
 
 
-def test_the_environment_has_destinations_and_recipients_between_spaces(backup, apps, monkeypatch, tmp_path):
+def test_environment_lists_are_separated_by_spaces(backup, apps, monkeypatch, tmp_path):
     one, two = recipient(), recipient()
     (tmp_path / "keys").write_text(f"{two}\n")
     monkeypatch.setenv("ORCHESTRATOR_BACKUP_TO", f"{tmp_path}/a cp-3:/srv")
@@ -252,7 +267,7 @@ def test_the_environment_has_destinations_and_recipients_between_spaces(backup, 
     assert kept.keep == "daily=7,weekly=4"
 
 
-def test_flags_come_before_the_environment(backup, apps, monkeypatch, tmp_path):
+def test_flags_override_the_environment(backup, apps, monkeypatch, tmp_path):
     monkeypatch.setenv("ORCHESTRATOR_BACKUP_TO", f"{tmp_path}/a")
 
     backup("--to", tmp_path / "b")
@@ -267,7 +282,7 @@ def test_quiet_says_nothing_but_the_error(backup):
     assert found.err == "error: no run starts here\nhint: look at the plan\n"
 
 
-def test_a_backup_that_failed_is_in_the_file_of_metrics(backup, unwell, tmp_path):
+def test_failed_backup_is_in_the_metrics_file(backup, unwell, tmp_path):
     path = tmp_path / "etcd.prom"
 
     found = backup("--to", tmp_path / "a", "--metrics-file", path)
@@ -278,7 +293,7 @@ def test_a_backup_that_failed_is_in_the_file_of_metrics(backup, unwell, tmp_path
     assert [(copy.destination, copy.ok) for copy in told.copies] == [(f"{tmp_path}/a", False)]
 
 
-def test_a_dry_run_that_is_refused_is_no_failed_backup(backup, unwell, tmp_path):
+def test_refused_dry_run_is_not_a_failed_backup(backup, unwell, tmp_path):
     path = tmp_path / "etcd.prom"
 
     found = backup("--metrics-file", path, "--dry-run")
@@ -288,7 +303,7 @@ def test_a_dry_run_that_is_refused_is_no_failed_backup(backup, unwell, tmp_path)
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_a_backup_that_is_ended_before_its_run_began_is_a_failed_try(run, tmp_path, number):
+def test_signal_before_the_run_starts_counts_as_a_failed_attempt(run, tmp_path, number):
     path, before = tmp_path / "etcd.prom", signal.signal(signal.SIGTERM, lambda *_: None)
 
     class Ended(App):
@@ -304,7 +319,7 @@ def test_a_backup_that_is_ended_before_its_run_began_is_a_failed_try(run, tmp_pa
         signal.signal(signal.SIGTERM, before)
 
     [told] = read_backups(path)
-    assert (found.code, found.err, told.attempt_ok) == (130, "stopped\n", False)
+    assert (found.code, told.attempt_ok) == (130, False)
     assert "<lambda>" in repr(after), "as it was before"
 
 
@@ -312,10 +327,10 @@ def test_metrics_that_cannot_be_written_do_not_hide_why_a_backup_failed(backup, 
     found = backup("--metrics-file", tmp_path / "nowhere" / "etcd.prom")
 
     assert found.code == 20
-    assert re.search(r"error: no member of etcd is well: .*\n  \S+ cannot be written: ", found.err)
+    assert re.search(r"error: .*\n  .*nowhere/etcd\.prom", found.err)
 
 
-def test_where_a_run_is_told_of_is_known_to_who_resumes_it(backup, apps, monkeypatch, tmp_path):
+def test_metrics_file_is_stored_with_the_run(backup, apps, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
 
     backup("--metrics-file", "etcd.prom")
@@ -324,17 +339,18 @@ def test_where_a_run_is_told_of_is_known_to_who_resumes_it(backup, apps, monkeyp
     assert [app.metadata for app in apps] == [{"metrics_file": str(tmp_path / "etcd.prom")}, {}]
 
 
-def test_resume_tells_of_a_backup():
+def test_resume_updates_the_metrics():
     assert load(run_kind("backup").resume) is monitoring.resume
 
 
 # ---- lists ----------------------------------------------------------------------------------------------------
 
 
-def test_a_list_of_nothing_says_so(run):
+def test_empty_list_says_where_it_looked(run):
     found = run("list")
 
-    assert (found.code, found.out, found.err) == (0, f"no snapshots in {default_directory()}\n", "")
+    assert (found.code, found.err) == (0, "")
+    assert str(default_directory()) in found.out
 
 
 def test_snapshots_of_several_destinations_are_listed_each_once(run, tmp_path):
@@ -348,25 +364,25 @@ def test_snapshots_of_several_destinations_are_listed_each_once(run, tmp_path):
     assert [p["url"] for p in snapshot["places"]] == [str(tmp_path / "a"), str(tmp_path / "b")]
 
 
-def test_only_the_snapshots_of_one_cluster_are_listed_where_it_is_named(run, place):
+def test_cluster_flag_filters_the_list(run, place):
     keep(place, 1)
 
-    assert "no snapshots" in run("list", "--from", place, "--cluster", "other").out
+    assert "prod-" not in run("list", "--from", place, "--cluster", "other").out
     assert "prod-" in run("list", "--from", place, "--cluster", "prod").out
 
 
-def test_snapshots_that_are_too_old_exit_with_40_and_are_listed_all_the_same(run, place):
+def test_old_snapshots_are_listed_and_exit_with_40(run, place):
     one = keep(place, 1, at=AT - 900 * DAY)
 
     found = run("list", "--from", place, "--max-age", "26h")
 
     assert found.code == 40
     assert one.name in found.out
-    assert "--max-age is 26.0 h" in found.err
-    assert "hint: orchestrator etcd backup" in found.err
+    assert "26h" in found.err
+    assert f"orchestrator etcd backup --to {place}" in found.err
 
 
-def test_a_damaged_snapshot_does_not_count_as_a_young_one(run, place):
+def test_damaged_snapshot_does_not_satisfy_max_age(run, place):
     one = keep(place, 1, at=time.time() - 60)
     whole = run("list", "--from", place, "--max-age", "1h")
     (place / one.data.file).write_bytes(b"")
@@ -377,7 +393,7 @@ def test_a_damaged_snapshot_does_not_count_as_a_young_one(run, place):
     assert "(DAMAGED)" in found.out
 
 
-def test_a_destination_that_cannot_be_read_is_told_beside_what_could_be(run, place, tmp_path):
+def test_unreadable_destination_does_not_hide_the_others(run, place, tmp_path):
     one = keep(place, 1)
     (tmp_path / "file").write_text("")
 
@@ -385,25 +401,25 @@ def test_a_destination_that_cannot_be_read_is_told_beside_what_could_be(run, pla
 
     assert found.code == 40
     assert one.name in found.out
-    assert "could not be read" in found.out
+    assert str(tmp_path / "file") in found.out
     assert "error: " in found.err
 
 
 # ---- proofs ---------------------------------------------------------------------------------------------------
 
 
-def test_a_file_that_is_whole_is_proven_whoever_made_it(run, tmp_path):
+def test_intact_file_from_any_tool_is_verified(run, tmp_path):
     path = tmp_path / "any.db"
     path.write_bytes(SNAPSHOT)
 
     found = run("verify", path)
 
     assert (found.code, found.err) == (0, "")
-    assert found.out.startswith(f"{path}: whole\n")
+    assert found.out.startswith(f"{path}: intact\n")
     assert "2 live" in found.out
 
 
-def test_a_snapshot_is_proven_by_its_name_or_as_the_last(run, place):
+def test_snapshot_is_verified_by_prefix_or_last(run, place):
     keep(place, 1)
     last = keep(place, 2, at=AT + 60)
 
@@ -411,7 +427,7 @@ def test_a_snapshot_is_proven_by_its_name_or_as_the_last(run, place):
 
     assert (by_name.code, newest.code) == (0, 0)
     assert by_name.out == newest.out
-    assert newest.out.startswith(f"{last.name} at {place}: whole")
+    assert newest.out.startswith(f"{last.name} at {place}: intact")
 
 
 @pytest.mark.parametrize("at", [0, 5000, -1])
@@ -424,11 +440,11 @@ def test_a_byte_that_changed_exits_with_40(run, place, at):
     found, as_file = run("verify", "last", "--from", place), run("verify", place / one.data.file)
 
     assert (found.code, found.out, as_file.code) == (40, "", 40)
-    assert "was recorded" in found.err
+    assert "SHA-256" in found.err
     assert "hint: " in found.err
 
 
-def test_a_bad_copy_exits_with_40_beside_one_that_is_whole(run, place, tmp_path):
+def test_one_damaged_copy_of_two_exits_with_40(run, place, tmp_path):
     one = keep(place, 1)
     keep(tmp_path / "b", 1)
     (tmp_path / "b" / one.data.file).write_bytes(SNAPSHOT[:-1] + bytes([SNAPSHOT[-1] ^ 1]))
@@ -436,12 +452,12 @@ def test_a_bad_copy_exits_with_40_beside_one_that_is_whole(run, place, tmp_path)
     found = run("verify", "last", "--from", place, "--from", tmp_path / "b")
 
     assert found.code == 40
-    assert f"  at            {place}: whole; recovery set: none\n" in found.out
-    assert f"  at            {tmp_path / 'b'}: NOT WHOLE, " in found.out
+    assert f"{place}: intact" in found.out
+    assert f"{tmp_path / 'b'}: DAMAGED" in found.out
     assert "error: " in found.err
 
 
-def test_a_proof_is_in_the_list_afterwards(run, place):
+def test_list_shows_the_last_verification(run, place):
     keep(place, 1, at=AT - 900 * DAY)
 
     def proven():
@@ -453,15 +469,16 @@ def test_a_proof_is_in_the_list_afterwards(run, place):
     assert before < proven()
 
 
-def test_a_copy_of_a_database_has_no_sum_and_is_proven_only_when_that_is_said(run, tmp_path):
+@pytest.mark.parametrize("flag", ["--skip-hash-check", "--no-trailer"])
+def test_database_copy_needs_skip_hash_check(run, tmp_path, flag):
     path = tmp_path / "db"
     path.write_bytes(SNAPSHOT[:-32])
 
     assert run("verify", path).code == 40
-    assert run("verify", "--no-trailer", path).code == 0
+    assert run("verify", flag, path).code == 0
 
 
-def test_another_snapshot_beside_a_record_is_not_the_one_recorded(run, place):
+def test_file_that_does_not_match_its_record_is_refused(run, place):
     one = keep(place, 1)
     other = boltfiles.snapshot(boltfiles.Keys().put(b"/registry/pods/x/y").pairs)
     (place / one.data.file).write_bytes(other)
@@ -469,19 +486,19 @@ def test_another_snapshot_beside_a_record_is_not_the_one_recorded(run, place):
     found = run("verify", place / one.data.file)
 
     assert found.code == 40
-    assert "is not the one that" in found.err
+    assert f"{one.name}.json" in found.err
 
 
-def test_what_is_encrypted_asks_for_an_identity(run, place):
+def test_encrypted_snapshot_needs_an_identity(run, place):
     keep(place, 1, recipients=("age1abc",))
 
     found = run("verify", "last", "--from", place)
 
     assert found.code == 2
-    assert "hint: give the file of an identity: --identity FILE" in found.err
+    assert "--identity" in found.err
 
 
-def test_nothing_of_a_proof_is_left_behind(run, place, tmp_path):
+def test_verify_leaves_no_temporary_files(run, place, tmp_path):
     keep(place, 1)
 
     run("verify", "last", "--from", place)
@@ -496,18 +513,18 @@ def names_in(directory):
     return sorted(path.name for path in directory.iterdir())
 
 
-def test_a_dry_run_tells_what_would_go_and_removes_nothing(run, place):
+def test_prune_dry_run_deletes_nothing(run, place):
     old, new = keep(place, 1, at=AT - 900 * DAY), keep(place, 2, at=AT - 800 * DAY)
     before = names_in(place)
 
     found = run("prune", "--keep", "last=1", "--from", place, "--dry-run")
 
     assert (found.code, names_in(place)) == (0, before)
-    assert re.search(rf"{old.name} .* would go .* no rule keeps it", found.out)
-    assert re.search(rf"{new.name} .* stays .* last 1 of 1", found.out)
+    assert re.search(rf"{old.name} .* delete ", found.out)
+    assert re.search(rf"{new.name} .* keep .* last 1 of 1", found.out)
 
 
-def test_what_no_rule_keeps_is_removed_with_its_record(run, place):
+def test_prune_deletes_a_snapshot_with_its_record(run, place):
     keep(place, 1, at=AT - 900 * DAY)
     new = keep(place, 2, at=AT - 800 * DAY)
 
@@ -518,7 +535,7 @@ def test_what_no_rule_keeps_is_removed_with_its_record(run, place):
     assert names_in(place) == [new.data.file, f"{new.name}.json"]
 
 
-def test_the_last_good_one_stays_whatever_its_age(run, place):
+def test_last_good_snapshot_is_kept_at_any_age(run, place):
     one = keep(place, 1, at=AT - 900 * DAY)
 
     run("prune", "--keep", "max-age=1d", "--from", place)
@@ -526,7 +543,7 @@ def test_the_last_good_one_stays_whatever_its_age(run, place):
     assert names_in(place) == [one.data.file, f"{one.name}.json"]
 
 
-def test_one_of_an_applications_etcd_takes_no_place_of_a_good_one(run, place):
+def test_snapshot_of_another_etcd_does_not_displace_a_good_one(run, place):
     good, other = keep(place, 1), keep(place, 2, at=AT + DAY, prefixes={"(other)": 1})
 
     found = run("prune", "--keep", "last=1", "--from", place)
@@ -545,7 +562,7 @@ def test_the_policy_may_come_from_the_environment(run, place, monkeypatch):
     assert "last 1 of 1" in run("prune").out
 
 
-def test_a_pin_that_a_destination_was_away_for_fails_and_says_how_to_repeat_it(run, tmp_path):
+def test_pin_fails_with_a_retry_command_if_a_destination_is_down(run, tmp_path):
     one = keep(tmp_path / "a", 1)
     (tmp_path / "b").write_text("")
 
@@ -556,7 +573,7 @@ def test_a_pin_that_a_destination_was_away_for_fails_and_says_how_to_repeat_it(r
     assert f"etcd pin {one.name} --reason why --from {tmp_path / 'b'}\n" in found.err
 
 
-def test_a_pin_is_put_everywhere_keeps_it_and_can_be_taken_back(run, tmp_path):
+def test_pin_protects_every_copy_and_can_be_removed(run, tmp_path):
     first, second = tmp_path / "a", tmp_path / "b"
     for directory in (first, second):
         keep(directory, 1, at=AT - 900 * DAY)

@@ -1,4 +1,4 @@
-"""What monitoring is told of backups, and what a failure leaves of it."""
+"""The backup metrics file, and what a failed backup changes in it."""
 
 import os
 import stat
@@ -57,7 +57,7 @@ def values(text):
 # ---- text -----------------------------------------------------------------------------------------------------
 
 
-def test_all_that_is_known_is_told():
+def test_all_known_metrics_are_written():
     text = metrics.render(SUCCESS)
 
     assert values(text) == {
@@ -79,27 +79,27 @@ def test_all_that_is_known_is_told():
     }
 
 
-def test_a_metric_stands_with_its_help_and_its_type_as_prometheus_wants_it():
+def test_metric_has_help_and_type_lines():
     text = metrics.render(Metrics(cluster="prod", revision=4711))
 
     assert text == (
-        "# HELP orchestrator_etcd_backup_revision Revision of etcd in the last good snapshot.\n"
+        "# HELP orchestrator_etcd_backup_revision etcd revision of the last good snapshot.\n"
         "# TYPE orchestrator_etcd_backup_revision gauge\n"
         'orchestrator_etcd_backup_revision{cluster="prod"} 4711\n'
     )
 
 
-def test_what_is_not_known_is_not_told_and_not_zero():
+def test_unknown_values_are_omitted_rather_than_zero():
     assert metrics.render(Metrics(cluster="prod")) == ""
     assert values(metrics.render(Metrics(cluster="prod", keys=0))) == {"keys": 0}
 
 
 @pytest.mark.parametrize("nonsense", [float("nan"), float("inf"), -1.0])
-def test_a_number_that_cannot_be_is_not_told(nonsense):
+def test_impossible_numbers_are_omitted(nonsense):
     assert metrics.render(Metrics(cluster="prod", duration_s=nonsense)) == ""
 
 
-def test_large_revisions_are_told_to_the_last_digit():
+def test_large_revisions_are_exact():
     text = metrics.render(Metrics(cluster="prod", revision=2**63 - 1))
 
     assert text.endswith(" 9223372036854775807\n")
@@ -111,7 +111,7 @@ def test_names_are_escaped():
     assert text.split("\n")[2] == r'orchestrator_etcd_backup_keys{cluster="a\"b\\c\nd"} 1'
 
 
-def test_a_path_that_is_no_text_is_told_nevertheless():
+def test_non_utf8_path_is_still_written():
     copy = CopyMetrics(destination=os.fsdecode(b"/backups/\xff"), ok=True)
 
     text = metrics.render(Metrics(cluster="prod", copies=(copy,)))
@@ -149,7 +149,7 @@ def test_a_path_that_is_no_text_is_told_nevertheless():
         ("sftp:me:secret@nas:/etcd", "nas:/etcd"),
     ],
 )
-def test_a_destination_is_shown_without_what_may_be_secret(destination, shown):
+def test_destination_label_has_no_secrets(destination, shown):
     assert metrics.label(destination) == shown
     assert metrics.label(shown) == shown
 
@@ -167,7 +167,7 @@ def test_no_password_is_shown_whatever_is_in_it(before, after, scheme):
     assert f'destination="{scheme}://backups/prod"' in text
 
 
-def test_destinations_that_look_alike_are_told_once_by_the_worst_of_them():
+def test_destinations_with_the_same_label_get_the_worst_result():
     copies = (
         CopyMetrics(destination="s3://a:1@backups", ok=True, success_at=AT),
         CopyMetrics(destination="s3://b:2@backups", ok=False, success_at=AT - 60),
@@ -199,7 +199,7 @@ def test_a_failure_leaves_the_last_success_with_its_snapshot():
     }
 
 
-def test_a_success_renews_its_snapshot_as_a_whole():
+def test_success_replaces_all_snapshot_metrics():
     new = Metrics(cluster="prod", attempt_at=AT + 60, attempt_ok=True, success_at=AT + 60, size_bytes=7)
 
     after = values(metrics.merge(metrics.render(SUCCESS), new))
@@ -210,7 +210,7 @@ def test_a_success_renews_its_snapshot_as_a_whole():
     assert after["drill_success"] == 0
 
 
-def test_a_success_by_a_clock_that_went_back_is_the_last_one():
+def test_success_is_recorded_after_the_clock_jumped_back():
     new = msgspec.structs.replace(SUCCESS, attempt_at=AT - 999, success_at=AT - 999)
 
     after = values(metrics.merge(metrics.render(SUCCESS), new))
@@ -248,7 +248,7 @@ def test_other_clusters_of_the_file_stay():
 
 
 @pytest.mark.parametrize("previous", ["", "\n", "rubbish", "\x00\xff\n" * 3, "# HELP\n", "{}\n"])
-def test_a_file_that_cannot_be_read_is_as_none(previous):
+def test_unparsable_file_counts_as_empty(previous):
     assert metrics.merge(previous, SUCCESS) == metrics.render(SUCCESS)
 
 
@@ -299,7 +299,7 @@ KNOWN = st.builds(
 
 
 @given(KNOWN)
-def test_every_text_is_as_prometheus_wants_it_and_reads_as_it_was_written(known):
+def test_output_is_valid_for_prometheus_and_round_trips(known):
     text = metrics.render(known)
 
     samples(text)
@@ -308,7 +308,7 @@ def test_every_text_is_as_prometheus_wants_it_and_reads_as_it_was_written(known)
 
 
 @given(KNOWN, KNOWN)
-def test_no_news_but_a_success_makes_a_metric_go_away(before, new):
+def test_only_a_success_removes_metrics(before, new):
     new = msgspec.structs.replace(new, attempt_ok=False)
 
     merged = samples(metrics.merge(metrics.render(before), new))
@@ -318,7 +318,7 @@ def test_no_news_but_a_success_makes_a_metric_go_away(before, new):
 
 
 @given(st.text(), KNOWN)
-def test_whatever_the_file_held_the_news_are_told(previous, new):
+def test_new_values_are_written_whatever_the_file_contained(previous, new):
     merged = samples(metrics.merge(previous, new))
 
     assert merged.items() >= samples(metrics.render(new)).items()
@@ -327,7 +327,7 @@ def test_whatever_the_file_held_the_news_are_told(previous, new):
 # ---- the file -------------------------------------------------------------------------------------------------
 
 
-def test_the_file_is_for_all_to_read_and_nothing_else_is_left(tmp_path):
+def test_file_is_world_readable_and_leaves_no_temporary_file(tmp_path):
     path = tmp_path / "etcd.prom"
     path.write_text("before\n")
     path.chmod(0o600)
@@ -343,7 +343,7 @@ def test_the_file_is_for_all_to_read_and_nothing_else_is_left(tmp_path):
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_a_reader_that_has_the_file_open_sees_the_old_text_whole(tmp_path):
+def test_file_is_replaced_atomically(tmp_path):
     path = tmp_path / "etcd.prom"
     metrics.write(path, "before\n")
 
@@ -354,10 +354,10 @@ def test_a_reader_that_has_the_file_open_sees_the_old_text_whole(tmp_path):
     assert seen == "before\n"
 
 
-def test_a_file_that_cannot_be_written_is_told_with_its_place_and_leaves_nothing(tmp_path):
+def test_write_error_has_the_path_and_leaves_nothing(tmp_path):
     (tmp_path / "taken.prom").mkdir()
 
-    with pytest.raises(StoreError, match=r"/taken\.prom cannot be written: Is a directory"):
+    with pytest.raises(StoreError, match=r"/taken\.prom: Is a directory"):
         metrics.write(tmp_path / "taken.prom", "x\n")
     with pytest.raises(StoreError, match="No such file or directory") as missing:
         metrics.write(tmp_path / "no such" / "etcd.prom", "x\n")
@@ -366,7 +366,7 @@ def test_a_file_that_cannot_be_written_is_told_with_its_place_and_leaves_nothing
     assert list(tmp_path.iterdir()) == [tmp_path / "taken.prom"]
 
 
-def test_news_are_merged_into_the_file(tmp_path):
+def test_update_merges_into_the_file(tmp_path):
     path = tmp_path / "etcd.prom"
 
     metrics.update(path, SUCCESS)
@@ -375,7 +375,7 @@ def test_news_are_merged_into_the_file(tmp_path):
     assert path.read_text() == metrics.merge(metrics.render(SUCCESS), FAILURE)
 
 
-def test_a_file_that_is_no_text_is_replaced(tmp_path):
+def test_binary_file_is_replaced(tmp_path):
     path = tmp_path / "etcd.prom"
     path.write_bytes(b"\xff\xfe\x00" * 100)
 
@@ -384,7 +384,7 @@ def test_a_file_that_is_no_text_is_replaced(tmp_path):
     assert path.read_text() == metrics.render(SUCCESS)
 
 
-def test_names_with_other_ends_of_lines_survive_the_file(tmp_path):
+def test_names_with_unusual_line_breaks_round_trip(tmp_path):
     path = tmp_path / "etcd.prom"
     odd = msgspec.structs.replace(SUCCESS, cluster="a\rb\u2028c\x0bd")
 

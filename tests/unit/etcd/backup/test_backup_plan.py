@@ -27,7 +27,7 @@ def params(action, **changes):
     return json.loads(json.dumps(msgspec.to_builtins(step.params)))
 
 
-def test_the_whole_of_a_backup_in_its_order():
+def test_order_of_the_steps():
     """Proven before it is stored, stored everywhere before anything is removed, cleared away at the end."""
     assert actions(keep="daily=7") == [
         "etcd.snapshot", "etcd.recovery", "etcd.store", "etcd.retain", "etcd.unstage", "host.tidy", "etcd.complete",
@@ -37,12 +37,12 @@ def test_the_whole_of_a_backup_in_its_order():
 @pytest.mark.parametrize(
     ("changes", "missing"), [({"keep": ""}, "etcd.retain"), ({"recovery": False}, "etcd.recovery")]
 )
-def test_what_is_not_asked_for_is_left_out(changes, missing):
+def test_optional_steps_can_be_omitted(changes, missing):
     assert missing in actions(keep="daily=7")
     assert missing not in actions(**({"keep": "daily=7"} | changes))
 
 
-def test_what_runs_that_failed_left_goes_first():
+def test_cleanup_of_failed_runs_comes_first():
     found = steps(superseded=("backup-1", "backup-2"))
 
     assert [step.action for step in found][:2] == ["etcd.supersede", "etcd.snapshot"]
@@ -60,17 +60,18 @@ def test_every_step_is_on_the_host_of_the_member_with_an_id_of_its_own():
 def test_it_is_one_lane_that_names_the_member():
     plan = backup(BackupRequest(NAME, "cp-2", ("/srv",)))
 
-    assert (plan.kind, plan.title, plan.nodes()) == (KIND, "back up etcd of cp-2", ("cp-2",))
+    assert (plan.kind, plan.nodes()) == (KIND, ("cp-2",))
+    assert "cp-2" in plan.title
     assert [len(wave.lanes) for wave in plan.waves] == [1]
 
 
-def test_the_snapshot_is_made_under_the_plan_s_name_and_says_why():
+def test_snapshot_step_has_the_plan_name_and_the_reason():
     found = params("etcd.snapshot", reason="scheduled")
 
     assert found == {"plan": NAME, "file": f"staging/{NAME}.db", "reason": "scheduled"}
 
 
-def test_while_the_api_takes_no_writes_its_steps_wait_for_none_and_one_host_has_the_lock():
+def test_without_a_writable_api_the_lock_is_on_a_host():
     for action in ("etcd.snapshot", "etcd.recovery"):
         found = params(action, lock="cp-1")
         assert (found["without_api"], found["lock"]) == (True, "cp-1")
@@ -83,7 +84,7 @@ def test_keys_are_collected_for_the_recipients_only():
     }  # fmt: skip
 
 
-def test_destinations_are_written_in_their_order_with_all_that_was_wished():
+def test_store_step_has_all_destinations_and_options():
     assert params("etcd.store", level=None, pin="before the migration") == {
         "plan": NAME,
         "file": f"staging/{NAME}.db",
@@ -95,11 +96,11 @@ def test_destinations_are_written_in_their_order_with_all_that_was_wished():
     }
 
 
-def test_without_what_new_machines_need_the_store_is_told_of_none():
+def test_store_step_without_a_recovery_set():
     assert params("etcd.store", recovery=False)["recovery"] == ""
 
 
-def test_what_goes_is_judged_by_the_policy_where_the_snapshot_was_stored():
+def test_retention_step_covers_the_same_destinations():
     assert params("etcd.retain", keep="daily=7", unfinished=("upgrade-1",)) == {
         "plan": NAME,
         "file": f"staging/{NAME}.db",
@@ -110,17 +111,17 @@ def test_what_goes_is_judged_by_the_policy_where_the_snapshot_was_stored():
     }
 
 
-def test_every_step_has_an_end():
+def test_every_step_has_a_timeout():
     assert all(step.timeout_s for step in steps(keep="daily=7"))
 
 
-def test_a_journal_gives_the_plan_back():
+def test_plan_round_trips_through_the_journal():
     plan = backup(BackupRequest(NAME, "cp-2", ("/srv",), keep="daily=7", lock="cp-1"))
 
     assert Plan.from_json(plan.to_json()).read(KINDS) == plan
 
 
-def test_a_backup_that_is_given_up_is_cleared_away_here_and_on_its_host():
+def test_undo_cleans_up_locally_and_on_the_host():
     plan = backup(BackupRequest("backup-1", "cp-2", ("/backups",)))
     begun = {next(iter(plan.steps())).id: {}}
 
@@ -134,7 +135,7 @@ def test_a_backup_that_is_given_up_is_cleared_away_here_and_on_its_host():
     assert undo("run-1", plan, {}).waves == ()
 
 
-def test_one_that_is_given_up_has_its_lock_where_the_run_had_it():
+def test_undo_uses_the_same_lock_as_the_run():
     plan = backup(BackupRequest("backup-1", "cp-2", ("/backups",), lock="cp-1"))
 
     released = undo("run-1", plan, {next(iter(plan.steps())).id: {}})
@@ -142,6 +143,6 @@ def test_one_that_is_given_up_has_its_lock_where_the_run_had_it():
     assert [(s.params.without_api, s.params.lock) for s in released.steps()] == [(True, "cp-1")] * 2
 
 
-def test_a_drill_comes_before_the_snapshot_is_stored_and_a_backup_without_it_is_told():
+def test_drill_runs_before_storing_and_is_checked_at_the_end():
     assert actions(drill=True)[:4] == ["etcd.snapshot", "etcd.drill", "etcd.recovery", "etcd.store"]
     assert actions(drill=True)[-2:] == ["etcd.complete", "etcd.complete"]

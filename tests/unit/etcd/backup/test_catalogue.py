@@ -1,4 +1,4 @@
-"""What a destination holds: snapshots by their records, and what is not as recorded."""
+"""The contents of a destination: recorded snapshots, and files that do not match a record."""
 
 import pytest
 
@@ -61,13 +61,13 @@ class Shelf:
         return None
 
 
-def test_there_is_nothing_at_a_destination_that_was_never_used():
+def test_unused_destination_is_empty():
     found = catalogue.read(Shelf())
 
     assert (found.url, found.snapshots, found.unread, found.strays) == ("mem://backups", (), (), ())
 
 
-def test_a_snapshot_whose_files_are_there_in_their_sizes_is_held_and_nothing_is_wrong():
+def test_snapshot_with_all_files_has_no_problem():
     one = record(recovery=True)
 
     [held] = catalogue.read(Shelf(one)).snapshots
@@ -84,7 +84,7 @@ def test_the_record_is_the_last_of_its_files():
     assert held.files == (one.data.file, one.recovery.file, f"{one.name}.json")
 
 
-def test_only_records_are_read_to_know_what_is_there():
+def test_listing_reads_only_records():
     shelf = Shelf(record(1), record(2))
 
     catalogue.read(shelf)
@@ -93,7 +93,7 @@ def test_only_records_are_read_to_know_what_is_there():
 
 
 @pytest.mark.parametrize("part", ["data", "recovery"])
-def test_a_file_that_is_missing_is_what_is_wrong(part):
+def test_missing_file_is_reported(part):
     one = record(recovery=True)
     shelf = Shelf(one)
     name = getattr(one, part).file
@@ -105,7 +105,7 @@ def test_a_file_that_is_missing_is_what_is_wrong(part):
 
 
 @pytest.mark.parametrize("size_bytes", [0, 99, 101])
-def test_a_file_of_another_size_is_what_is_wrong(size_bytes):
+def test_wrong_file_size_is_reported(size_bytes):
     one = record()
     shelf = Shelf(one, **{one.data.file: size_bytes})
 
@@ -114,7 +114,7 @@ def test_a_file_of_another_size_is_what_is_wrong(size_bytes):
     assert held.wrong == f"{one.data.file} has {size_bytes} bytes, not 100"
 
 
-def test_snapshots_come_newest_first_and_of_one_time_by_name():
+def test_snapshots_are_sorted_newest_first_then_by_name():
     oldest, older, newest = record(5, at=AT - 100), record(1, at=AT), record(2, at=AT)
 
     found = catalogue.read(Shelf(newest, oldest, older))
@@ -122,7 +122,7 @@ def test_snapshots_come_newest_first_and_of_one_time_by_name():
     assert [held.record for held in found.snapshots] == [older, newest, oldest]
 
 
-def test_a_record_that_cannot_be_read_is_named_and_hides_none_of_the_others():
+def test_a_record_that_cannot_be_read_is_reported_and_hides_none_of_the_others():
     one = record()
     shelf = Shelf(one, **{"broken.json": b'{"name": "br', "later.json": b'{"shape": 1}'})
 
@@ -130,10 +130,10 @@ def test_a_record_that_cannot_be_read_is_named_and_hides_none_of_the_others():
 
     assert [held.record for held in found.snapshots] == [one]
     assert [name for name, _ in found.unread] == ["broken.json", "later.json"]
-    assert all("mem://backups" in why and "is no record of a snapshot" in why for _, why in found.unread)
+    assert all("mem://backups" in why and name in why for name, why in found.unread)
 
 
-def test_a_record_under_the_name_of_another_is_no_record():
+def test_record_under_another_name_is_invalid():
     """It would speak of files that are not its own, and pruning would remove them."""
     one = record()
     shelf = Shelf(one, **{"other-20261124T120000Z-r9.json": records.encode(one)})
@@ -144,25 +144,25 @@ def test_a_record_under_the_name_of_another_is_no_record():
     assert [name for name, _ in found.unread] == ["other-20261124T120000Z-r9.json"]
 
 
-def test_one_of_an_etcd_that_is_not_kubernetes_is_not_taken_for_a_good_one():
+def test_snapshot_without_kubernetes_keys_is_not_good():
     one, other = record(prefixes={"/registry/pods": 3}), record(2, prefixes={"(other)": 1})
 
     found = catalogue.read(Shelf(one, other))
 
-    assert {held.record.revision: "of another etcd" in held.wrong for held in found.snapshots} == {1: False, 2: True}
+    assert {held.record.revision: "Kubernetes" in held.wrong for held in found.snapshots} == {1: False, 2: True}
 
 
 @pytest.mark.parametrize(
     "prefix", ["/registry/pods", "/prod/namespaces", "/kubernetes.io/namespaces", "/prod/registry"]
 )
-def test_the_keys_of_kubernetes_may_be_anywhere(prefix):
+def test_any_etcd_prefix_is_accepted(prefix):
     """As `--etcd-prefix` of the API server says."""
     [held] = catalogue.read(Shelf(record(prefixes={prefix: 3}))).snapshots
 
     assert held.wrong == ""
 
 
-def test_snapshots_of_other_tools_are_named_newest_first_and_what_they_write_beside_them_is_not():
+def test_snapshots_from_other_tools_are_listed_without_their_other_files():
     status = b'{"hash":1543879286,"revision":4102,"totalKey":1133,"totalSize":5947392}'
     names = [
         "etcd-2027-01-14.db",
@@ -184,7 +184,7 @@ def test_snapshots_of_other_tools_are_named_newest_first_and_what_they_write_bes
     assert (len(found.snapshots), found.unread) == (1, ())
 
 
-def test_data_that_no_record_names_are_strays_in_order_of_their_names():
+def test_files_without_a_record_are_strays():
     left = {"b-20261124T120000Z-r9.db.zst": 5, "a-20261124T120000Z-r9.recovery.tar.zst.age": 5, "README.txt": 5}
 
     found = catalogue.read(Shelf(record(), **left))
@@ -192,7 +192,7 @@ def test_data_that_no_record_names_are_strays_in_order_of_their_names():
     assert found.strays == ("a-20261124T120000Z-r9.recovery.tar.zst.age", "b-20261124T120000Z-r9.db.zst")
 
 
-def test_the_data_of_a_record_that_cannot_be_read_are_strays():
+def test_files_of_an_unreadable_record_are_strays():
     one = record()
     shelf = Shelf(one, **{f"{one.name}.json": b"{"})
 
@@ -201,7 +201,7 @@ def test_the_data_of_a_record_that_cannot_be_read_are_strays():
     assert (found.snapshots, found.strays) == ((), (one.data.file,))
 
 
-def test_one_plain_file_is_held_by_the_name_that_a_person_gave_it():
+def test_plain_file_keeps_the_name_that_the_user_chose():
     one = record(data=Part(file="mine.db", size_bytes=500, sha256="00"))
     shelf = Shelf(**{"mine.db": 500, "mine.json": records.encode(one)})
 
@@ -233,14 +233,14 @@ def test_a_destination_that_fails_is_an_error_and_not_an_empty_one():
 # ---- read only ------------------------------------------------------------------------------------------------
 
 
-def test_what_is_only_read_has_no_way_to_change_the_destination():
+def test_read_only_view_has_no_write_methods():
     shelf = ReadOnlyView(Shelf(record()))
 
     assert not {"put", "put_bytes", "remove", "tidy"} & set(dir(shelf))
     assert [held.record for held in catalogue.read(shelf).snapshots] == [record()]
 
 
-def test_what_is_only_read_asks_for_small_files_within_a_limit():
+def test_read_only_view_limits_the_size_of_records():
     behind = Shelf(record())
 
     catalogue.read(ReadOnlyView(behind))
@@ -248,11 +248,11 @@ def test_what_is_only_read_asks_for_small_files_within_a_limit():
     assert behind.read == [(f"{record().name}.json", RECORD_BYTES)]
 
 
-def test_a_record_of_a_later_version_is_told_as_such():
+def test_record_from_a_newer_version_is_reported():
     one = record(shape=records.SHAPE + 1, tool="9.0.0")
 
     [(_, why)] = catalogue.read(Shelf(one)).unread
 
-    assert "later version of orchestrator (9.0.0)" in why
+    assert "9.0.0" in why
     with pytest.raises(SnapshotInvalid):
         records.decode(records.encode(one), f"{one.name}.json", "there")

@@ -1,4 +1,4 @@
-"""What kubeadm keeps in the cluster, read out of a snapshot."""
+"""Read kubeadm's configuration from a snapshot."""
 
 import pytest
 
@@ -32,5 +32,5 @@ def test_kubeadms_configuration_is_read_out_of_its_object(tmp_path):
     ],
     ids=["another", "without it", "encrypted", "cut short", "empty", "no text"],
 )
-def test_where_there_is_none_that_can_be_read_it_is_empty(tmp_path, key, value):
+def test_missing_or_unreadable_configuration_is_empty(tmp_path, key, value):
     assert kubeadm_configuration(stored(tmp_path, key, value)) == ""

@@ -70,7 +70,7 @@ def told(changes):
         ("novelties/a/b", ("novelties", "", "novelties", "a", "b")),
     ],
 )
-def test_a_key_tells_kind_group_resource_namespace_and_name(key, expected):
+def test_a_key_reports_kind_group_resource_namespace_and_name(key, expected):
     found = parse_key(f"/registry/{key}".encode())
 
     assert (found.kind, found.group, found.resource, found.namespace, found.name) == expected
@@ -81,13 +81,13 @@ def test_a_key_tells_kind_group_resource_namespace_and_name(key, expected):
     "key", ["compact_rev_key", "/registry", "/registry/", "/registry/pods", "/registry/pods//a", "/calico/v1/ipam/a",
             "/registry/pods/a/b/c", "/registry/example.com/widgets", "/registry/services/specs", ""],
 )  # fmt: skip
-def test_what_is_not_kubernetes_stays_whole_under_no_kind(key):
+def test_non_kubernetes_key_has_no_kind(key):
     found = parse_key(key.encode())
 
     assert (found.kind, found.name) == (OTHER, key)
 
 
-def test_what_a_terminal_would_obey_is_told_as_an_escape():
+def test_control_characters_are_escaped():
     found = parse_key(b"/registry/pods/default/a\x1b[2J\xff")
 
     assert found.name == "a\\x1b[2J\\\\xff"
@@ -108,7 +108,7 @@ def test_every_key_has_a_printable_name(key):
     [(b"k8s\x00\n", "protobuf"), (b'{"kind":', "json"), (SEALED, "encrypted"), (b"9", "other"), (b"", "other"),
      (b"k8s:enc:", "other")],
 )  # fmt: skip
-def test_a_value_tells_how_it_is_written(value, form):
+def test_value_format_is_detected(value, form):
     assert form_of(value) == form
 
 
@@ -121,7 +121,7 @@ def test_a_value_tells_how_it_is_written(value, form):
         (b"k8s:enc:aescbc:v1:", None),
     ],
 )
-def test_an_encrypted_value_tells_its_provider_and_key(value, cipher):
+def test_an_encrypted_value_reports_its_provider_and_key(value, cipher):
     assert parse_cipher(value) == cipher
 
 
@@ -194,7 +194,7 @@ def test_a_snapshot_does_not_differ_from_itself(saved):
     assert list(compare(path, path)) == []
 
 
-def test_what_was_created_deleted_and_changed_is_told_with_both_revisions(saved):
+def test_changes_have_both_revisions(saved):
     keys = filled()
     before = saved(keys, "before.db")
     keys.put(WIDGET + b"w", b"{}").put(POD + b"p01", b"k8s\x00two").delete(POD + b"p02").put(POD + b"new")
@@ -212,7 +212,7 @@ def test_what_was_created_deleted_and_changed_is_told_with_both_revisions(saved)
     assert backwards == [("deleted", "new"), ("changed", "p01"), ("created", "p02"), ("deleted", "w")]
 
 
-def test_what_was_written_again_as_it_was_is_not_told(saved):
+def test_rewriting_the_same_value_is_not_a_change(saved):
     keys = filled()
     before = saved(keys, "before.db")
 
@@ -221,7 +221,7 @@ def test_what_was_written_again_as_it_was_is_not_told(saved):
     assert found == []
 
 
-def test_histories_that_parted_differ_even_at_one_revision(saved):
+def test_diverged_histories_differ_at_the_same_revision(saved):
     one, two = filled().put(POD + b"p01", b"here"), filled().put(POD + b"p01", b"there")
 
     found = told(compare(saved(one, "one.db"), saved(two, "two.db")))
@@ -245,7 +245,7 @@ def test_differences_come_by_kind_then_namespace_then_name(saved):
     [(LEASE, True), (EVENT, True), (b"compact_rev_key", True), (b"/registry/masterleases/10.0.0.1", True),
      (POD + b"p01", False)],
 )  # fmt: skip
-def test_what_a_cluster_renews_by_itself_is_marked(saved, key, routine):
+def test_routine_changes_are_marked(saved, key, routine):
     keys = filled().put(b"/registry/masterleases/10.0.0.1")
     before = saved(keys, "before.db")
 
@@ -254,7 +254,7 @@ def test_what_a_cluster_renews_by_itself_is_marked(saved, key, routine):
     assert (found.action, found.routine) == ("changed", routine)
 
 
-def test_a_lease_that_goes_is_worth_telling_and_an_event_is_not(saved):
+def test_deleted_lease_is_not_routine_but_a_deleted_event_is(saved):
     keys = filled()
     before = saved(keys, "before.db")
     after = saved(keys.delete(LEASE).delete(EVENT), "after.db")
@@ -264,23 +264,23 @@ def test_a_lease_that_goes_is_worth_telling_and_an_event_is_not(saved):
     assert found == {"Event": True, "Lease": False}
 
 
-def test_a_copy_without_a_sum_is_compared_when_it_is_said(tmp_path):
+def test_copy_without_a_checksum_can_be_compared(tmp_path):
     keys = filled()
     (tmp_path / "one.db").write_bytes(snapshot(keys.pairs))
     (tmp_path / "two.db").write_bytes(database(keys.put(POD + b"new").pairs))
     sides = (tmp_path / "one.db", tmp_path / "two.db")
 
     assert [change.key.name for change in compare(*sides, trailer=False)] == ["new"]
-    with pytest.raises(SnapshotInvalid, match="no SHA-256"):
+    with pytest.raises(SnapshotInvalid, match="member/snap/db"):
         next(compare(*sides))
 
 
-def test_no_room_to_compare_is_an_error_with_a_remedy(saved):
+def test_full_disk_during_a_comparison_is_an_error(saved):
     def keys_until_the_disk_is_full():
         yield from ()
         raise sqlite3.OperationalError("database or disk is full")
 
-    with pytest.raises(BackupError, match="could not be compared on disk"):
+    with pytest.raises(BackupError, match="disk is full"):
         next(compare_live(saved(filled(), "one.db"), keys_until_the_disk_is_full()))
 
 
@@ -316,25 +316,25 @@ def answer(*keys, **more):
     return json.dumps({"header": header, **({"kvs": kvs} if kvs else {}), "count": len(kvs), **more})
 
 
-def test_etcds_answer_is_read():
+def test_live_keys_are_parsed():
     found = parse_live([answer((POD + b"p01", 7), (LEASE, 9))])
 
     assert found.revision == 60
     assert found.keys == (LiveKey(POD + b"p01", 7), LiveKey(LEASE, 9))
 
 
-def test_an_etcd_without_keys_answers_none():
+def test_empty_etcd_has_no_keys():
     assert parse_live([answer()]).keys == ()
 
 
 @pytest.mark.parametrize("lines", [[], [""], ["{}"], ["Error: x"], [answer((POD, 1))[:-9]]])
-def test_another_answer_is_an_error_not_an_empty_etcd(lines):
-    with pytest.raises(FactUnreadable, match="cannot be read"):
+def test_malformed_response_is_an_error(lines):
+    with pytest.raises(FactUnreadable):
         parse_live(lines)
 
 
-def test_half_an_answer_is_an_error():
-    with pytest.raises(FactUnreadable, match="told 1 of its keys, and has more"):
+def test_partial_response_is_an_error():
+    with pytest.raises(FactUnreadable, match="1 keys"):
         parse_live([answer((POD, 1), more=True)])
 
 

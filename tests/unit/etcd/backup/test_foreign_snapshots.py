@@ -1,4 +1,4 @@
-"""Snapshots that other tools made, on the command line: listed, proven by name, named for what they are."""
+"""Snapshots from other tools: listing and verifying them on the command line."""
 
 import bz2
 import fcntl
@@ -28,7 +28,7 @@ def place(tmp_path):
     return directory
 
 
-def test_they_are_listed_as_not_recorded_with_age_size_and_place(run, place):  # noqa: F811
+def test_foreign_snapshots_are_listed_as_not_recorded(run, place):  # noqa: F811
     recorded = keep(place, 7)
 
     table, document = run("list", "--from", place), json.loads(run("list", "--from", place, "-o", "json").out)
@@ -40,16 +40,16 @@ def test_they_are_listed_as_not_recorded_with_age_size_and_place(run, place):  #
     assert found | {"file": "etcd-2027-01-14.db", "where": str(place), "sizeBytes": len(SNAPSHOT)} == found
 
 
-def test_one_is_proven_by_its_name_whatever_json_another_tool_put_beside_it(run, place):  # noqa: F811
+def test_foreign_snapshot_is_verified_despite_a_foreign_json_file(run, place):  # noqa: F811
     by_name = run("verify", "etcd-2027-01-14.db", "--from", place)
     by_path = run("verify", place / "etcd-2027-01-14.db")
 
     assert (by_name.code, by_path.code) == (0, 0)
-    assert f"etcd-2027-01-14.db at {place}: whole" in by_name.out
+    assert f"etcd-2027-01-14.db at {place}: intact" in by_name.out
 
 
 @pytest.mark.parametrize(("ending", "pack"), [("gz", gzip.compress), ("bz2", bz2.compress), ("xz", lzma.compress)])
-def test_compressed_ones_are_opened(run, place, ending, pack):  # noqa: F811
+def test_compressed_snapshots_are_opened(run, place, ending, pack):  # noqa: F811
     (place / f"snapshot.db.{ending}").write_bytes(pack(SNAPSHOT))
 
     by_name = run("verify", f"snapshot.db.{ending}", "--from", place)
@@ -57,7 +57,7 @@ def test_compressed_ones_are_opened(run, place, ending, pack):  # noqa: F811
     assert (by_name.code, run("verify", place / f"snapshot.db.{ending}", "--deep").code) == (0, 0)
 
 
-def test_one_that_zstd_or_age_packed_is_opened(run, place, tmp_path):  # noqa: F811
+def test_zstd_and_age_files_are_opened(run, place, tmp_path):  # noqa: F811
     key = x25519.Identity.generate()
     (tmp_path / "key").write_text(f"{key}\n")
     (tmp_path / "key").chmod(0o600)
@@ -66,18 +66,18 @@ def test_one_that_zstd_or_age_packed_is_opened(run, place, tmp_path):  # noqa: F
 
     assert run("verify", place / "a.db.zst").code == 0
     assert run("verify", place / "a.db.gz.age", "-i", tmp_path / "key").code == 0
-    assert "is encrypted" in run("verify", place / "a.db.gz.age").err
+    assert "--identity" in run("verify", place / "a.db.gz.age").err
 
 
-def test_one_that_was_cut_short_is_named(run, place):  # noqa: F811
+def test_truncated_gzip_file_is_reported(run, place):  # noqa: F811
     (place / "snapshot.db.gz").write_bytes(gzip.compress(SNAPSHOT)[:-100])
 
     found = run("verify", "snapshot.db.gz", "--from", place)
 
-    assert (found.code, "cannot be decompressed" in found.err) == (40, True)
+    assert (found.code, "decompress" in found.err) == (40, True)
 
 
-def test_an_archive_is_named_with_the_command_that_opens_it(run, place):  # noqa: F811
+def test_an_archive_is_reported_with_the_command_that_opens_it(run, place):  # noqa: F811
     with zipfile.ZipFile(place / "snapshot.db.zip", "w") as archive:
         archive.writestr("snapshot.db", SNAPSHOT)
 
@@ -86,22 +86,22 @@ def test_an_archive_is_named_with_the_command_that_opens_it(run, place):  # noqa
     assert (found.code, f"unzip {place}/snapshot.db.zip" in found.err) == (2, True)
 
 
-def test_one_without_a_sum_is_told_with_the_flag_that_reads_it(run, place):  # noqa: F811
+def test_missing_checksum_suggests_skip_hash_check(run, place):  # noqa: F811
     (place / "copy.db").write_bytes(SNAPSHOT[:-32])
 
     found = run("verify", place / "copy.db")
 
-    assert (found.code, "--no-trailer" in found.err) == (40, True)
+    assert (found.code, "--skip-hash-check" in found.err) == (40, True)
     assert run("verify", "copy.db", "--from", place, "--no-trailer").code == 0
 
 
-def test_a_name_that_is_not_there_is_answered_with_one_that_is(run, place):  # noqa: F811
+def test_unknown_name_suggests_an_existing_one(run, place):  # noqa: F811
     found = run("verify", "etcd-2027-01-15.db", "--from", place)
 
     assert (found.code, "etcd-2027-01-14.db" in found.err) == (2, True)
 
 
-def test_a_policy_lets_them_be(run, place):  # noqa: F811
+def test_retention_ignores_foreign_snapshots(run, place):  # noqa: F811
     keep(place, 7)
     keep(place, 8)
 
@@ -110,7 +110,7 @@ def test_a_policy_lets_them_be(run, place):  # noqa: F811
     assert (place / "etcd-2027-01-14.db").exists()
 
 
-def test_plain_copies_of_a_command_that_was_killed_are_removed_and_those_in_use_are_not(run, place, tmp_path):  # noqa: F811
+def test_only_abandoned_temporary_copies_are_deleted(run, place, tmp_path):  # noqa: F811
     staging = tmp_path / "state" / "orchestrator" / "snapshots" / "staging"
     left, used = staging / "open-left", staging / "open-used"
     for each in (left, used):

@@ -1,9 +1,9 @@
-"""Which share of /etc/fstab a directory is in while nothing is mounted there."""
+"""Detect a directory on a share from /etc/fstab that is not mounted."""
 
 from orchestrator.etcd.backup.destinations.mounts import missing_mount
 
 
-def test_a_mounted_share_is_left_alone_since_its_server_may_never_answer(tmp_path):
+def test_mounted_share_is_not_accessed_because_it_may_hang(tmp_path):
     away = tmp_path / "away"
     away.symlink_to(away)  # whoever looks at this path does not come back with an answer either
     fstab, mounted = tmp_path / "fstab", tmp_path / "mountinfo"

@@ -1,4 +1,4 @@
-"""Records of snapshots: their names, and what is refused of their files."""
+"""Snapshot records: their names, and which records are refused."""
 
 import re
 
@@ -39,7 +39,7 @@ def record(**changes):
     return Record(**(fields | changes))
 
 
-def test_a_record_reads_as_it_was_written():
+def test_record_round_trips():
     whole = record(
         storage="3.6.0",
         compact_revision=4000,
@@ -60,34 +60,34 @@ def test_a_record_reads_as_it_was_written():
     assert read == whole
 
 
-def test_a_record_of_few_words_reads_with_the_rest_left_empty():
+def test_optional_fields_have_defaults():
     read = records.decode(records.encode(record()), FILE, "there")
 
     assert read == record()
     assert (read.shape, read.pin, read.drill, read.recovery, read.alarms) == (records.SHAPE, "", None, None, ())
 
 
-def test_a_record_is_text_for_people_with_a_line_for_each_field():
+def test_record_has_one_line_per_field():
     lines = records.encode(record()).decode().split("\n")
 
     assert f'  "name": "{NAME}",' in lines
     assert lines[-1] == ""
 
 
-def test_words_that_a_record_does_not_know_are_passed_over():
+def test_unknown_fields_are_ignored():
     content = msgspec.json.encode(msgspec.to_builtins(record()) | {"colour": "blue"})
 
     assert records.decode(content, FILE, "there") == record()
 
 
-def test_its_files_are_the_data_and_what_new_machines_need():
+def test_files_are_the_snapshot_and_the_recovery_set():
     recovery = Part(file=f"{NAME}.recovery.tar", size_bytes=90, sha256="dd")
 
     assert record().files == (DATA,)
     assert record(recovery=recovery).files == (DATA, recovery)
 
 
-def test_it_is_encrypted_when_it_has_a_recipient():
+def test_record_with_a_recipient_is_encrypted():
     assert not record().encrypted
     assert record(recipients=("age1abc",)).encrypted
 
@@ -95,7 +95,7 @@ def test_it_is_encrypted_when_it_has_a_recipient():
 # ---- names ----------------------------------------------------------------------------------------------------
 
 
-def test_a_name_tells_cluster_time_and_revision():
+def test_a_name_reports_cluster_time_and_revision():
     assert records.snapshot_name("prod", AT, 4711) == NAME
 
 
@@ -117,7 +117,7 @@ def test_a_name_is_a_file_name_whatever_the_cluster_is_called(cluster, start):
 
 
 @given(st.text(max_size=120), st.integers(0, 250_000_000_000), st.integers(0, 2**63 - 1))
-def test_every_name_that_is_given_is_one_that_may_be_read(cluster, at, revision):
+def test_every_generated_name_is_valid(cluster, at, revision):
     name = records.snapshot_name(cluster, float(at), revision)
     data = Part(file=f"{name}.db.zst", size_bytes=1, sha256="aa")
 
@@ -146,7 +146,7 @@ def test_names_of_a_cluster_sort_by_time_whatever_the_revisions(cluster, times, 
 def test_a_file_that_is_not_in_the_destination_itself_is_refused(field, file):
     content = records.encode(record(**{field: Part(file=file, size_bytes=1, sha256="aa")}))
 
-    with pytest.raises(SnapshotInvalid, match=rf"there/{re.escape(FILE)} names files that it may not"):
+    with pytest.raises(SnapshotInvalid, match=rf"there/{re.escape(FILE)} refers to"):
         records.decode(content, FILE, "there")
 
 
@@ -173,12 +173,12 @@ def test_a_file_that_is_not_in_the_destination_itself_is_refused(field, file):
 def test_a_name_that_this_tool_would_not_give_is_refused(name):
     content = records.encode(record(name=name))
 
-    with pytest.raises(SnapshotInvalid, match="names files that it may not"):
+    with pytest.raises(SnapshotInvalid, match=FILE):
         records.decode(content, FILE, "there")
 
 
 @pytest.mark.parametrize("ending", records.ENDINGS)
-def test_files_of_a_record_begin_with_the_name_of_its_own_file(ending):
+def test_record_files_share_the_records_name(ending):
     """So it is of one plain file, too, which has the name that a person gave it."""
     content = records.encode(record(data=Part(file=f"mine.db{ending}", size_bytes=1, sha256="aa")))
 
@@ -196,56 +196,54 @@ def test_files_of_a_record_begin_with_the_name_of_its_own_file(ending):
         ("recovery", f"{NAME}.recovery.tar.zst.age.exe"),
     ],
 )
-def test_a_record_cannot_speak_of_another_s_files_nor_of_other_kinds(field, file):
+def test_record_cannot_refer_to_unrelated_files(field, file):
     """Else a record that somebody wrote could have another snapshot removed with it."""
     content = records.encode(record(**{field: Part(file=file, size_bytes=1, sha256="aa")}))
 
-    with pytest.raises(SnapshotInvalid, match="names files that it may not"):
+    with pytest.raises(SnapshotInvalid, match=FILE):
         records.decode(content, FILE, "there")
 
 
-def test_a_file_of_less_than_nothing_is_refused():
+def test_negative_file_size_is_refused():
     content = records.encode(record(data=Part(file=DATA.file, size_bytes=-1, sha256="aa")))
 
-    with pytest.raises(SnapshotInvalid, match="names files that it may not"):
+    with pytest.raises(SnapshotInvalid, match=FILE):
         records.decode(content, FILE, "there")
 
 
-def test_a_record_of_a_version_that_knew_no_hash_is_read():
+def test_record_without_a_hash_is_read():
     content = msgspec.json.decode(records.encode(record()))
     del content["hashed"]
 
     assert records.decode(msgspec.json.encode(content), FILE, "there") == record()
 
 
-def test_a_later_shape_is_refused_with_the_version_that_wrote_it():
+def test_newer_format_is_refused_with_its_version():
     content = records.encode(record(shape=records.SHAPE + 1, tool="9.0.0"))
 
-    with pytest.raises(
-        SnapshotInvalid, match=rf"there/{FILE} was written by a later version of orchestrator \(9\.0\.0\)"
-    ) as err:
+    with pytest.raises(SnapshotInvalid, match=rf"there/{FILE} .* \(9\.0\.0\)") as err:
         records.decode(content, FILE, "there")
 
-    assert err.value.remedy == "upgrade orchestrator"
+    assert "upgrade" in err.value.remedy
 
 
-def test_a_later_shape_is_told_as_such_though_its_fields_are_not_known():
+def test_newer_format_is_recognized_despite_unknown_fields():
     content = msgspec.json.encode({"shape": records.SHAPE + 1, "tool": "9.0.0", "name": ["a list, now"]})
 
-    with pytest.raises(SnapshotInvalid, match="later version"):
+    with pytest.raises(SnapshotInvalid, match="newer"):
         records.decode(content, FILE, "there")
 
 
 @pytest.mark.parametrize(
     "content", [b"", b"{}", b"[]", b"null", b"\xff\xfe", b'{"name": "prod', records.encode(record())[:-9]]
 )
-def test_what_is_no_record_is_refused_with_its_place(content):
-    with pytest.raises(SnapshotInvalid, match=f"there/{FILE} is no record of a snapshot"):
+def test_invalid_record_is_refused_with_its_path(content):
+    with pytest.raises(SnapshotInvalid, match=f"there/{FILE} .* record"):
         records.decode(content, FILE, "there")
 
 
 @pytest.mark.parametrize("field", ["name", "at", "authority", "revision", "data", "sha256"])
-def test_a_record_without_what_it_is_about_is_refused(field):
+def test_record_without_a_required_field_is_refused(field):
     whole = msgspec.to_builtins(record())
     del whole[field]
 

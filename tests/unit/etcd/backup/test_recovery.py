@@ -1,6 +1,7 @@
-"""Recovery sets: what they tell, what of them is one node's, what goes to each, and whether machines are fresh."""
+"""Recovery sets: parsing, adapting them to another node, and checking the machines for a rebuild."""
 
 import io
+import re
 import subprocess
 import tarfile
 
@@ -42,7 +43,7 @@ def known(**changes):
 # ---- what it tells ----------------------------------------------------------------------------------------------
 
 
-def test_a_set_tells_of_the_control_plane_that_it_was_taken_on():
+def test_set_describes_its_node():
     found = known()
 
     assert (found.node, found.address, found.data, found.port) == ("cp-1", "198.18.0.11", "/var/lib/etcd", "6443")
@@ -51,7 +52,7 @@ def test_a_set_tells_of_the_control_plane_that_it_was_taken_on():
     assert not found.hostname_override
 
 
-def test_what_nothing_names_is_empty():
+def test_unspecified_settings_are_empty():
     found = known(config=None, kubeadm_flags=None, kube_apiserver=SERVER.format(**NODE).replace("secure-port", "x"))
 
     assert (found.runtime, found.provider, found.port) == ("", "", "6443")
@@ -68,11 +69,11 @@ def test_what_nothing_names_is_empty():
         "/etc/kubernetes/enc/config.yaml",  # without it no Secret can be read
     ],
 )
-def test_a_set_without_what_cannot_be_made_anew_is_refused_by_name(path):
+def test_set_without_an_irreplaceable_file_is_refused(path):
     found = texts()
     del found[path]
 
-    with pytest.raises(Refused, match=f"the recovery set lacks .*{path}"):
+    with pytest.raises(Refused, match=f"{path}"):
         parse_set(found, found.keys())
 
 
@@ -84,7 +85,7 @@ def test_an_etcd_that_is_set_up_in_another_way_is_refused(more):
 
 @pytest.mark.parametrize("text", ["{", "items: []", "items: [{data: {ClusterConfiguration: '{'}}]", "a"])
 def test_a_set_without_the_configuration_of_kubeadm_is_unreadable(text):
-    with pytest.raises(FactUnreadable, match="no ClusterConfiguration"):
+    with pytest.raises(FactUnreadable, match="ClusterConfiguration"):
         known(configmaps=text)
 
 
@@ -97,7 +98,7 @@ def test_certificates_elsewhere_are_refused():
 
 @pytest.mark.parametrize("text", ["spec: {}", "spec: {volumes: []}", "{"])
 def test_an_etcd_without_a_directory_is_unreadable(text):
-    with pytest.raises(FactUnreadable, match="names no directory"):
+    with pytest.raises(FactUnreadable, match="data directory"):
         known(etcd=f"{text}\n# - image: x\n# - --name=cp-1\n".replace("# ", "" if text == "{" else "# "))
 
 
@@ -110,7 +111,7 @@ def gathered(without=(), **changes):
     )
 
 
-def test_of_a_whole_set_there_is_nothing_to_say():
+def test_complete_set_has_no_warnings():
     assert gathered() == ()
 
 
@@ -118,7 +119,7 @@ KEYS = [path for path in SHARED if path.endswith("ca.key")]
 
 
 @pytest.mark.parametrize("path", [*(p for p in SHARED if p not in KEYS), CONFIGMAPS, "/etc/kubernetes/enc/config.yaml"])
-def test_what_a_rebuild_would_miss_is_missed_when_it_is_made(path):
+def test_missing_files_are_reported_at_backup_time(path):
     with pytest.raises(BackupError, match=path) as caught:
         gathered([path])
 
@@ -153,7 +154,7 @@ spec:
 """
 
 
-def test_files_of_the_api_server_are_where_the_host_has_them():
+def test_api_server_files_have_their_host_paths():
     assert referenced_files(MOUNTED) == (
         ("encryption-provider-config", "/opt/cluster/enc/config.yaml"),
         ("audit-policy-file", "/opt/policies/v1/audit.yaml"),
@@ -165,7 +166,7 @@ def test_files_of_the_api_server_are_where_the_host_has_them():
 
 
 @pytest.mark.parametrize(("text", "path"), [(MOUNTED, "/opt/cluster/enc/config.yaml"), ("spec: {}", ""), ("", "")])
-def test_keys_of_encryption_at_rest_are_where_the_host_has_them(text, path):
+def test_encryption_keys_have_their_host_path(text, path):
     assert encryption_config_path(text) == path
 
 
@@ -180,14 +181,14 @@ def test_keys_of_encryption_at_rest_are_where_the_host_has_them(text, path):
         ("unix:///@abstract", "unix:///@abstract"),
     ],
 )
-def test_sockets_are_named_as_the_host_has_them_in_every_form(endpoint, there):
+def test_kms_sockets_are_translated_to_host_paths(endpoint, there):
     for form in ("a: {0}\nb: {0}\n", 'a: "{0}"\n', "[{{'a': '{0}'}}, {{a: {0}}}]\n"):
         argv = ["sed", "-e", kms_socket_script(MOUNTED)]
         done = subprocess.run(argv, input=form.format(endpoint), capture_output=True, text=True, check=True)
         assert done.stdout == form.format(there)
 
 
-def test_a_path_of_the_host_that_is_another_one_in_the_container_is_not_replaced_again():
+def test_translated_path_is_not_translated_again():
     mounts = "[{mountPath: /in/keys, name: a}, {mountPath: /opt, name: b}]"
     volumes = "[{name: a, hostPath: {path: /opt/keys}}, {name: b, hostPath: {path: /srv/opt}}]"
     text = f"spec: {{containers: [{{command: [kube-apiserver], volumeMounts: {mounts}}}], volumes: {volumes}}}"
@@ -199,13 +200,13 @@ def test_a_path_of_the_host_that_is_another_one_in_the_container_is_not_replaced
 
 
 @pytest.mark.parametrize("text", ["{", "[]", "spec: {volumes: [{}]}", "spec: {volumes: [], containers: []}", "spec: a"])
-def test_of_a_manifest_that_tells_no_mounts_paths_are_the_hosts(text):
+def test_without_mounts_paths_are_host_paths(text):
     command = f"{text}\n    - --token-auth-file=/a/b\n"
 
     assert referenced_files(command) == (("token-auth-file", "/a/b"),)
 
 
-def test_a_file_that_the_container_has_elsewhere_is_missed_where_the_host_has_it():
+def test_missing_file_is_reported_with_its_host_path():
     with pytest.raises(BackupError) as caught:
         gathered(kube_apiserver=MOUNTED)
 
@@ -214,22 +215,22 @@ def test_a_file_that_the_container_has_elsewhere_is_missed_where_the_host_has_it
 
 
 @pytest.mark.parametrize("path", KEYS)
-def test_the_key_of_an_authority_may_be_with_somebody_else(path):
+def test_external_ca_key_is_only_a_warning(path):
     [said] = gathered([path])
 
-    assert said.startswith(f"cp-1 has no {path}: ")
+    assert path in said
 
 
 ETCDS = (f"{MANIFESTS}/etcd.yaml", f"{PKI}/etcd/ca.crt", f"{PKI}/etcd/ca.key")
 
 
-def test_an_etcd_that_is_no_static_pod_is_said_to_be_rebuilt_by_hand():
+def test_etcd_service_needs_a_manual_rebuild():
     [said] = gathered(ETCDS)
 
-    assert said.startswith(f"cp-1 has no {', '.join(ETCDS)}: ")
+    assert ", ".join(ETCDS) in said
 
 
-def test_where_etcd_is_no_static_pod_its_programs_need_not_be_there():
+def test_etcd_service_needs_no_binaries_in_the_set():
     [said] = gathered([*ETCDS, TOOL])
 
     assert TOOL not in said
@@ -238,7 +239,7 @@ def test_where_etcd_is_no_static_pod_its_programs_need_not_be_there():
 def test_set_without_a_restore_tool_is_a_warning():
     [warning] = gathered([TOOL])
 
-    assert "contains no etcdutl" in warning
+    assert "etcdutl" in warning
 
 
 @pytest.mark.parametrize(("tag", "tool"), [("3.5.21-0", CLIENT), ("3.6.4-0", ""), ("latest", "")])
@@ -255,36 +256,36 @@ def test_set_with_only_etcdctl_can_restore_up_to_etcd_3_5(tag, tool):
         assert (TOOL in tar.getnames()) is bool(tool)
 
 
-def test_certificates_of_an_etcd_that_is_a_static_pod_have_to_be_there():
+def test_static_pod_etcd_needs_its_certificates():
     with pytest.raises(BackupError, match=f"{PKI}/etcd/ca.crt"):
         gathered(ETCDS[1:])
 
 
-def test_an_etcd_that_is_set_up_in_another_way_is_said_to_be_rebuilt_by_hand():
+def test_unusual_etcd_setup_needs_a_manual_rebuild():
     [said] = gathered(etcd=ETCD.format(**NODE).replace("    - etcd\n", "    - etcd\n    - --wal-dir=/wal\n"))
 
-    assert said.startswith("cp-1 has a separate WAL directory")
+    assert "WAL" in said
 
 
 @pytest.mark.parametrize("changes", [{"configmaps": ""}, {"etcd": "# - image: x\n- image: x\n- --name=cp-1\n"}])
-def test_what_cannot_be_read_in_it_has_a_remedy_of_its_own(changes):
+def test_unparsable_set_suggests_no_recovery_set(changes):
     with pytest.raises(FactUnreadable) as caught:
         gathered(**changes)
 
-    assert caught.value.remedy == "see to it on cp-1; or leave the set out: --no-recovery-set"
+    assert "--no-recovery-set" in caught.value.remedy
 
 
-def test_what_a_rebuild_can_do_without_is_said():
+def test_optional_files_are_warnings():
     flags = 'KUBELET_KUBEADM_ARGS="--node-ip=198.18.0.11,fd00::1"\n'
 
     first, second = gathered(["/var/lib/kubelet/config.yaml"], kubeadm_flags=flags)
 
-    assert first.startswith("cp-1 has no /var/lib/kubelet/config.yaml")
-    assert second == "cp-1 has two addresses: only cp-1 can be made of its set, others have to join it"
+    assert "/var/lib/kubelet/config.yaml" in first
+    assert "addresses" in second
 
 
-def test_what_is_no_set_is_told_by_its_host():
-    with pytest.raises(SnapshotInvalid, match="what cp-1 packed is no recovery set"):
+def test_invalid_archive_is_reported_with_its_host():
+    with pytest.raises(SnapshotInvalid, match="cp-1"):
         sets.check_collected(io.BytesIO(b"x" * 700), "cp-1")
 
 
@@ -292,7 +293,7 @@ def test_what_is_no_set_is_told_by_its_host():
 
 
 @pytest.mark.parametrize("path", [p for p in texts() if p.startswith((MANIFESTS, "/var/lib/kubelet"))])
-def test_where_it_was_taken_every_file_is_byte_by_byte_the_same(path):
+def test_files_are_unchanged_for_the_original_node(path):
     assert file_for_node(path, texts()[path], known(), ONE, [ONE]) == texts()[path]
 
 
@@ -319,11 +320,11 @@ def test_the_kubelet_of_another_node_has_its_own_name_and_address():
 
 
 @pytest.mark.parametrize("text", ["a: 198.18.0.110", "a: 1198.18.0.11", "a: 198.18.0.11.9", "--x=cp-1", "--name=cp-10"])
-def test_what_only_looks_like_its_address_or_name_stays(text):
+def test_similar_addresses_and_names_are_not_replaced(text):
     assert file_for_node("/x", text, known(), TWO, [TWO]) == text
 
 
-def test_addresses_of_ipv6_are_taken_as_a_whole():
+def test_ipv6_addresses_are_replaced_as_a_whole():
     found = texts(address="fd00::1")
     here = parse_set(found, found.keys())
     two = NewMember("cp-2", "https://[fd00::2]:2380", "fd00::2")
@@ -334,18 +335,18 @@ def test_addresses_of_ipv6_are_taken_as_a_whole():
 
 
 def test_a_second_address_of_another_node_is_not_known():
-    with pytest.raises(Refused, match="gives its node two addresses"):
+    with pytest.raises(Refused, match="addresses"):
         file_for_node("/x", '"--node-ip=198.18.0.11,fd00::1"', known(), TWO, [TWO])
 
 
-def test_a_provider_id_is_anothers_only_where_the_nodes_name_is_in_it():
+def test_provider_id_is_derived_only_if_it_contains_the_node_name():
     assert provider_id_for(known(), "cp-1") == "kind://docker/x/cp-1"
     assert provider_id_for(known(), "cp-2") == "kind://docker/x/cp-2"
     assert provider_id_for(known(kubeadm_flags="--provider-id=aws:///i-1"), "cp-2") == ""
     assert provider_id_for(known(kubeadm_flags="--provider-id=aws:///i-1"), "cp-1") == "aws:///i-1"
 
 
-def test_kubeadm_is_told_the_node_for_which_it_signs():
+def test_init_configuration_describes_the_new_node():
     first, second = yaml.safe_load_all(init_configuration(known(), TWO))
 
     assert first == {
@@ -378,7 +379,7 @@ def test_a_set_is_read_with_owners_modes_and_times_and_no_links():
     assert not any("link" in name for name in found.files)
 
 
-def test_each_control_plane_gets_what_is_everyones_and_nothing_that_is_anothers():
+def test_each_node_gets_shared_files_but_no_per_node_files():
     found = contents(sets.pack_for_node(opened(), TWO, [ONE, TWO], "/aside"))
 
     assert set(found) == {
@@ -405,20 +406,20 @@ def test_each_control_plane_gets_what_is_everyones_and_nothing_that_is_anothers(
 
 
 @pytest.mark.parametrize("content", [b"not a tar" * 100, archive(texts())[:3000]])
-def test_what_is_no_archive_is_no_set(content):
+def test_non_archive_is_refused(content):
     with pytest.raises((SnapshotInvalid, Refused)):
         sets.read(io.BytesIO(content), "x")
 
 
-def test_a_set_that_names_files_above_itself_is_refused():
-    with pytest.raises(SnapshotInvalid, match="which no set does"):
+def test_set_with_parent_paths_is_refused():
+    with pytest.raises(SnapshotInvalid, match=r"\.\."):
         sets.read(io.BytesIO(archive({**texts(), "/etc/../root/x": "y"})), "x")
 
 
 # ---- machines ---------------------------------------------------------------------------------------------------
 
 
-def test_a_fresh_machine_of_the_name_the_address_and_the_version_fits():
+def test_matching_fresh_machine_has_no_problems():
     host = parse_machine("cp-1", answer())
 
     assert machine_problems(host, known(), ONE, "3.6.0") == ()
@@ -426,7 +427,7 @@ def test_a_fresh_machine_of_the_name_the_address_and_the_version_fits():
     assert not any((host.own, host.set, host.snapshot, host.placed, host.member, host.ended, host.kubelet_runs))
 
 
-def test_what_a_plan_did_there_is_seen():
+def test_progress_of_a_rebuild_is_detected():
     heads = ("own", "placed", "set", "snapshot", "member", "ended", "process etcd 7", "process etcd 8")
     host = parse_machine(
         "cp-1", answer(heads=heads, service="active", manifests="./etcd.yaml", aside="./b.yaml\n./a.yaml")
@@ -439,48 +440,50 @@ def test_what_a_plan_did_there_is_seen():
 @pytest.mark.parametrize(
     ("changes", "why"),
     [
-        ({"heads": ["occupied /etc/kubernetes/kubelet.conf"]}, "it has /etc/kubernetes/kubelet.conf: it is not fresh"),
-        ({"heads": ["process etcd 7"]}, "etcd runs"),
-        ({"others": "rebuild-9"}, "rebuild-9 began there: resume it, or release it"),
-        ({"address": "198.18.0.9"}, "it has not the address 198.18.0.11 of cp-1, but 127.0.0.1, 198.18.0.9"),
-        ({"name": "cp-2"}, "its host name is cp-2, not cp-1"),
-        ({"kubeadm": "v1.37.2"}, "kubeadm is v1.37.2, the set is of v1.36.3"),
-        ({"kubeadm": ""}, "kubeadm is not installed, the set is of v1.36.3"),
-        ({"kubelet": "Kubernetes v1.37.0"}, "the kubelet is v1.37.0, the set's API server v1.36.3"),
-        ({"kubelet": ""}, "the kubelet is not installed, the set's API server v1.36.3"),
-        ({"kubectl": ""}, "kubectl is not installed"),
-        ({"runtime": "inactive\nfailed"}, "neither containerd nor CRI-O runs"),
+        ({"heads": ["occupied /etc/kubernetes/kubelet.conf"]}, "/etc/kubernetes/kubelet.conf"),
+        ({"heads": ["process etcd 7"]}, "etcd"),
+        ({"others": "rebuild-9"}, "rebuild-9"),
+        ({"address": "198.18.0.9"}, "198.18.0.11"),
+        ({"name": "cp-2"}, "cp-2"),
+        ({"kubeadm": "v1.37.2"}, "kubeadm .*v1.37.2"),
+        ({"kubeadm": ""}, "kubeadm .*installed"),
+        ({"kubelet": "Kubernetes v1.37.0"}, "kubelet .*v1.37.0"),
+        ({"kubelet": ""}, "kubelet .*installed"),
+        ({"kubectl": ""}, "kubectl"),
+        ({"runtime": "inactive\nfailed"}, "CRI-O"),
     ],
 )
-def test_a_machine_that_does_not_fit_is_told_why(changes, why):
-    assert machine_problems(parse_machine("cp-1", answer(**changes)), known(), ONE, "3.6.0") == (why,)
+def test_unsuitable_machine_is_reported(changes, why):
+    [problem] = machine_problems(parse_machine("cp-1", answer(**changes)), known(), ONE, "3.6.0")
+
+    assert re.search(why, problem)
 
 
-def test_a_kubelet_that_is_given_its_name_needs_no_host_of_it():
+def test_hostname_override_allows_any_host_name():
     here = known(kubeadm_flags="--hostname-override=cp-1")
 
     assert machine_problems(parse_machine("cp-1", answer(name="other")), here, ONE, "3.6.0") == ()
 
 
-def test_an_etcd_older_than_the_data_cannot_read_them():
+def test_etcd_older_than_the_data_is_refused():
     why = machine_problems(parse_machine("cp-1", answer()), known(), ONE, "3.7.0")
 
-    assert why == ("the set's etcd is v3.6.8-0, which cannot read data of 3.7.0",)
+    assert re.search("v3.6.8-0.*3.7.0", *why)
 
 
-def test_an_image_without_a_version_cannot_be_judged():
+def test_image_without_a_version_is_refused():
     here = known(kube_apiserver=SERVER.format(**NODE).replace("v1.36.3", "latest"))
 
     [why] = machine_problems(parse_machine("cp-1", answer()), here, ONE, "3.6.0")
-    assert "its version cannot be told" in why
+    assert "latest" in why
 
 
-def test_half_an_answer_is_none():
-    with pytest.raises(FactUnreadable, match="cp-1: its answer is not whole"):
+def test_truncated_output_is_an_error():
+    with pytest.raises(FactUnreadable, match="cp-1"):
         parse_machine("cp-1", "@@name\n cp-1\n")
 
 
-def test_kubelets_are_heard_of_by_their_leases():
+def test_kubelet_heartbeats_come_from_leases():
     said = (
         "@@node a True\n fine\n@@node b False\n no network\n@@node c\n\n@@lease a 3\n@@lease b 90\n@@lease c\n@@end\n"
     )

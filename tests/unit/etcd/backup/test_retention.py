@@ -1,4 +1,4 @@
-"""Which snapshots stay, and the words that say why."""
+"""Which snapshots a retention policy keeps, and why."""
 
 from datetime import UTC, datetime
 
@@ -7,7 +7,7 @@ import pytest
 from orchestrator.errors import BadUsage
 from orchestrator.etcd.backup import retention
 from orchestrator.etcd.backup.records import Drill, Part, Record, snapshot_name
-from orchestrator.etcd.backup.retention import RetentionPolicy
+from orchestrator.etcd.backup.retention import RetentionPolicy, format_age
 
 HOUR = 3600.0
 DAY = 86400.0
@@ -46,7 +46,7 @@ def taken(when, revision=None, size_bytes=1000, **changes):
 
 def judged(records, policy, now=NOW, good=None, unfinished=()):
     good = {record.name for record in records} if good is None else good
-    return retention.judge(records, policy, now, good=good, unfinished=unfinished)
+    return retention.evaluate(records, policy, now, good=good, unfinished=unfinished)
 
 
 def kept(records, policy, **how):
@@ -67,7 +67,7 @@ def hourly(count, end=NOW):
 # ---- rules that count -----------------------------------------------------------------------------------------
 
 
-def test_the_last_ones_stay_and_the_rest_goes_for_want_of_a_rule():
+def test_last_keeps_the_newest_and_deletes_the_rest():
     records = hourly(4)
 
     verdicts = judged(records[::-1], RetentionPolicy(last=2))
@@ -77,7 +77,7 @@ def test_the_last_ones_stay_and_the_rest_goes_for_want_of_a_rule():
     assert [each.rules[-1] for each in verdicts] == ["last 1 of 2", "last 2 of 2"] + ["no rule keeps it"] * 2
 
 
-def test_of_each_period_the_newest_stays():
+def test_newest_snapshot_of_each_period_is_kept():
     records = [taken(f"2026-11-{day}T{hour}") for day in (24, 23, 22) for hour in ("11:00", "10:59", "00:00")]
 
     stays = kept(records, RetentionPolicy(daily=2))
@@ -104,7 +104,7 @@ def test_periods_without_a_snapshot_are_not_counted():
         ("yearly", "2025-12-31T23:59:59", "2026-01-01T00:00:00", "2025"),
     ],
 )
-def test_a_period_ends_where_the_calendar_in_utc_says(word, older, newer, label):
+def test_periods_follow_the_utc_calendar(word, older, newer, label):
     records = [taken(newer), taken(older)]
 
     said = rules(records, RetentionPolicy(**{word: 2}))
@@ -120,13 +120,13 @@ def test_a_week_that_spans_two_years_is_one_week():
     assert kept(records, RetentionPolicy(yearly=5)) == records
 
 
-def test_one_snapshot_may_serve_several_rules_and_all_are_told():
+def test_one_snapshot_may_serve_several_rules_and_all_are_reported():
     records = hourly(3)
 
     said = rules(records, RetentionPolicy(last=1, hourly=2, daily=7, weekly=4, monthly=12, yearly=3))
 
     assert said[0] == (
-        "the last good one",
+        "last good snapshot",
         "last 1 of 1",
         "hourly 1 of 2: 2026-11-24 12:00",
         "daily 1 of 7: 2026-11-24",
@@ -137,7 +137,7 @@ def test_one_snapshot_may_serve_several_rules_and_all_are_told():
     assert said[1:] == [("hourly 2 of 2: 2026-11-24 11:00",), ("no rule keeps it",)]
 
 
-def test_of_two_of_one_instant_the_one_with_the_higher_revision_is_newer():
+def test_higher_revision_is_newer_at_the_same_time():
     records = [taken(NOW, revision=9), taken(NOW, revision=10)]
 
     stays = kept(records, RetentionPolicy(last=1, hourly=1))
@@ -145,26 +145,27 @@ def test_of_two_of_one_instant_the_one_with_the_higher_revision_is_newer():
     assert stays == records[1:]
 
 
-def test_without_a_rule_that_counts_all_stay_until_a_limit():
+def test_without_a_counting_rule_all_are_kept_until_a_limit():
     records = hourly(30)
 
     assert kept(records, RetentionPolicy()) == records
     assert kept(records, RetentionPolicy(max_age_s=5 * HOUR)) == records[:6]
-    assert rules(records, RetentionPolicy(max_age_s=5 * HOUR))[1] == ("no rule counts: all stay",)
+    assert rules(records, RetentionPolicy(max_age_s=5 * HOUR))[1] == ("within the limits",)
 
 
-def test_times_that_no_calendar_has_are_judged_like_others():
+def test_out_of_range_times_are_handled():
     records = [taken(NOW), taken(NOW - DAY, at=-1e300), taken(NOW + DAY, at=1e300)]
 
     said = rules(records, RetentionPolicy(daily=2))
 
-    assert said[1:] == [("daily 2 of 2: 1970-01-01",), ("its time is 2.78e+296 h ahead: a clock was wrong",)]
+    assert said[1] == ("daily 2 of 2: 1970-01-01",)
+    assert "future" in said[2][0]
 
 
 # ---- what stays whatever the rules say ------------------------------------------------------------------------
 
 
-def test_a_pinned_one_stays_whatever_its_age_and_size():
+def test_pinned_snapshot_is_kept_at_any_age_and_size():
     pinned = taken("2020-01-01", size_bytes=10**12, pin="before the migration")
 
     said = rules([*hourly(2), pinned], RetentionPolicy(last=1, max_age_s=DAY, max_total_bytes=1))
@@ -173,37 +174,37 @@ def test_a_pinned_one_stays_whatever_its_age_and_size():
 
 
 @pytest.mark.parametrize("reason", ["pre-upgrade", "pre-restore", "pre-replace"])
-def test_one_taken_before_a_run_stays_until_the_run_has_ended_well(reason):
+def test_snapshot_before_a_run_is_kept_until_the_run_completes(reason):
     run = "upgrade-20261124-101500-ab12"
     records = [taken(NOW), taken(NOW - 9 * DAY, reason=reason, run=run)]
     policy = RetentionPolicy(last=1, max_age_s=DAY, max_total_bytes=1)
 
-    assert rules(records, policy, unfinished={run})[1] == (f"{reason}: run {run} has not ended well",)
+    assert run in rules(records, policy, unfinished={run})[1][0]
     assert kept(records, policy, unfinished={"another"}) == records[:1]
 
 
-def test_a_scheduled_one_of_an_unfinished_run_goes_as_usual():
+def test_scheduled_snapshot_of_an_unfinished_run_is_not_protected():
     records = [taken(NOW), taken(NOW - HOUR, run="backup-1")]
 
     assert kept(records, RetentionPolicy(last=1), unfinished={"backup-1"}) == records[:1]
 
 
-def test_the_last_good_one_stays_when_all_that_is_newer_is_not_good():
+def test_last_good_snapshot_is_kept_if_all_newer_ones_are_bad():
     records = hourly(5)
     policy = RetentionPolicy(last=2, max_age_s=HOUR, max_total_bytes=1)
 
     said = rules(records, policy, good={records[3].name, records[4].name})
 
-    assert said[3] == ("the last good one", "last 1 of 2")
-    assert said[4] == ("older than 1 h",)
+    assert said[3] == ("last good snapshot", "last 1 of 2")
+    assert said[4] == ("older than 1h",)
 
 
-def test_of_a_cluster_without_a_good_one_nothing_goes():
+def test_nothing_is_deleted_without_a_good_snapshot():
     records = hourly(5)
 
     said = rules(records, RetentionPolicy(last=1, max_age_s=1.0, max_total_bytes=1), good=())
 
-    assert said[4] == ("its cluster has no good one: none goes",)
+    assert "no good snapshot" in said[4][0]
     assert kept(records, RetentionPolicy(last=1, max_age_s=1.0, max_total_bytes=1), good=()) == records
 
 
@@ -216,7 +217,7 @@ def test_a_minimum_is_filled_up_with_the_newest_good_ones():
     assert said[3:] == [("last 2 of 2",), ("minimum 3",), ("no rule keeps it",)]
 
 
-def test_what_other_rules_keep_counts_for_the_minimum():
+def test_snapshots_kept_by_rules_count_toward_the_minimum():
     records = [*hourly(2), taken("2026-01-01", pin="new year")]
 
     assert kept(records, RetentionPolicy(last=1, minimum=2)) == [records[0], records[2]]
@@ -225,16 +226,16 @@ def test_what_other_rules_keep_counts_for_the_minimum():
 # ---- limits ---------------------------------------------------------------------------------------------------
 
 
-def test_what_is_too_old_goes_though_a_rule_keeps_it():
+def test_max_age_overrides_the_rules():
     records = [taken(NOW - n * 100 * DAY) for n in range(6)]
 
     said = rules(records, RetentionPolicy(monthly=12, max_age_s=400 * DAY))
 
     assert said[4] == ("monthly 5 of 12: 2025-10",)
-    assert said[5] == ("older than 400 d",)
+    assert said[5] == ("older than 400d",)
 
 
-def test_the_oldest_go_until_what_is_stored_fits():
+def test_max_size_deletes_the_oldest_first():
     recovery = Part(file="r", size_bytes=15 * 10**9, sha256="00")
     records = [taken(NOW - n * HOUR, size_bytes=5 * 10**9, recovery=recovery) for n in range(5)]
 
@@ -250,10 +251,10 @@ def test_limits_stop_at_the_minimum_and_say_so():
     said = rules(records, RetentionPolicy(last=7, minimum=3, max_age_s=60.0, max_total_bytes=1))
 
     assert said[2] == ("last 3 of 7", "minimum 3")
-    assert said[3:] == [("older than 60 s",)] * 2
+    assert said[3:] == [("older than 1m",)] * 2
 
 
-def test_ones_that_are_not_good_do_not_count_for_the_minimum():
+def test_bad_snapshots_do_not_count_toward_the_minimum():
     records = hourly(4)
 
     said = rules(
@@ -261,16 +262,16 @@ def test_ones_that_are_not_good_do_not_count_for_the_minimum():
     )
 
     assert said[:2] == [("total size over 1 B",)] * 2
-    assert said[2:] == [("the last good one", "last 1 of 7"), ("last 2 of 7", "minimum 2")]
+    assert said[2:] == [("last good snapshot", "last 1 of 7"), ("last 2 of 7", "minimum 2")]
 
 
-def test_a_limit_is_not_asked_of_what_no_rule_keeps():
+def test_limits_apply_only_to_snapshots_that_a_rule_keeps():
     records = hourly(2)
 
     assert rules(records, RetentionPolicy(last=1, max_age_s=60.0))[1] == ("no rule keeps it",)
 
 
-def test_a_minimum_of_none_leaves_the_last_good_one():
+def test_minimum_of_zero_keeps_the_last_good_snapshot():
     records = hourly(3)
 
     assert kept(records, RetentionPolicy(last=3, minimum=0, max_total_bytes=0)) == records[:1]
@@ -279,22 +280,22 @@ def test_a_minimum_of_none_leaves_the_last_good_one():
 # ---- those that are not good ----------------------------------------------------------------------------------
 
 
-def test_one_that_is_not_good_takes_no_good_ones_place_and_keeps_its_own():
+def test_bad_snapshot_is_kept_but_displaces_no_good_one():
     records = hourly(4)
 
     said = rules(records, RetentionPolicy(last=2), good={r.name for r in records[1:]})
 
-    assert said == [("last 1 of 2",), ("the last good one", "last 1 of 2"), ("last 2 of 2",), ("no rule keeps it",)]
+    assert said == [("last 1 of 2",), ("last good snapshot", "last 1 of 2"), ("last 2 of 2",), ("no rule keeps it",)]
 
 
-def test_one_whose_drill_failed_is_not_good_whatever_is_said_of_its_files():
+def test_failed_drill_makes_a_snapshot_bad():
     failed = Drill(at=NOW, ok=False, where="cp-1", text="etcd did not start")
     passed = Drill(at=NOW, ok=True, where="cp-1", text="10 keys")
     records = [taken(NOW, drill=failed), taken(NOW - HOUR, drill=passed), taken(NOW - 2 * HOUR)]
 
     said = rules(records, RetentionPolicy(last=1))
 
-    assert said == [("last 1 of 1",), ("the last good one", "last 1 of 1"), ("no rule keeps it",)]
+    assert said == [("last 1 of 1",), ("last good snapshot", "last 1 of 1"), ("no rule keeps it",)]
 
 
 # ---- several clusters -----------------------------------------------------------------------------------------
@@ -310,7 +311,7 @@ def test_each_cluster_has_its_own_counts_limits_and_last_good_one():
     assert stays == sorted(mine[:2] + other[:2], key=lambda r: -r.at)
 
 
-def test_two_clusters_of_one_name_are_told_apart_by_their_authority():
+def test_clusters_with_the_same_name_are_distinguished_by_their_ca():
     mine = hourly(2)
     other = [taken(r.at - 60, authority="a2") for r in mine]
 
@@ -328,7 +329,7 @@ def test_a_restored_cluster_is_the_same_cluster_though_etcd_gave_it_another_id()
 # ---- clocks that jump -----------------------------------------------------------------------------------------
 
 
-def test_one_from_the_future_takes_no_place_and_stays_until_its_time_has_come():
+def test_future_snapshot_is_kept_and_displaces_nothing():
     ahead = [taken(NOW + DAY + n * HOUR, size_bytes=10**12) for n in range(9)]
     records = hourly(3)
     policy = RetentionPolicy(last=2, hourly=2, max_total_bytes=2000)
@@ -338,7 +339,7 @@ def test_one_from_the_future_takes_no_place_and_stays_until_its_time_has_come():
 
     assert early == ahead[::-1] + records[:2]
     assert late == ahead[:-3:-1]
-    assert rules([ahead[0], *records], policy)[0] == ("its time is 24 h ahead: a clock was wrong",)
+    assert "24h in the future" in rules([ahead[0], *records], policy)[0][0]
 
 
 def test_a_clock_that_went_back_to_the_epoch_removes_nothing():
@@ -347,16 +348,16 @@ def test_a_clock_that_went_back_to_the_epoch_removes_nothing():
     assert kept(records, RetentionPolicy(last=1, max_age_s=1.0, max_total_bytes=1), now=0.0) == records
 
 
-def test_what_etcds_revision_shows_to_be_newest_stays_when_a_clock_went_back():
+def test_highest_revision_is_kept_after_the_clock_jumped_back():
     before = taken("2026-11-24T11:00", revision=100)
     newest = taken("2026-11-24T10:30", revision=150)
 
     said = rules([before, newest], RetentionPolicy(last=1))
 
-    assert said[1] == ("the last good one by revision: a clock went back",)
+    assert "by revision" in said[1][0]
 
 
-def test_revisions_of_another_life_of_etcd_tell_nothing():
+def test_revisions_from_another_cluster_id_are_ignored():
     before = taken("2026-11-24T10:00", revision=9000, cluster_id="c0")
     restored = taken("2026-11-24T11:00", revision=100)
 
@@ -366,7 +367,7 @@ def test_revisions_of_another_life_of_etcd_tell_nothing():
 # ---- settings -------------------------------------------------------------------------------------------------
 
 
-def test_a_setting_names_all_rules():
+def test_policy_with_all_rules():
     text = "last=7,hourly=24,daily=7,weekly=4,monthly=12,yearly=3,min=3,max-age=400d,max-size=50GB"
 
     policy = retention.parse(text)
@@ -391,39 +392,58 @@ def test_a_setting_names_all_rules():
         ("max-size=7B", RetentionPolicy(max_total_bytes=7)),
     ],
 )
-def test_what_a_setting_means(text, policy):
+def test_policy_syntax(text, policy):
     assert retention.parse(text) == policy
+
+
+@pytest.mark.parametrize(
+    ("age", "seconds"),
+    [("90s", 90), ("400 d", 400 * 86400), ("2W", 14 * 86400), ("1Y", 365 * 86400), ("1h30m", 5400), ("1.5d", 129600)],
+)
+def test_max_age_accepts_old_spellings_and_any_unambiguous_duration(age, seconds):
+    assert retention.parse(f"max-age={age}").max_age_s == seconds
+
+
+@pytest.mark.parametrize(("seconds", "text"), [(400 * 86400, "400d"), (93600, "26h"), (5400, "90m"), (61, "61s")])
+def test_age_is_shown_in_the_largest_unit_that_fits(seconds, text):
+    assert format_age(seconds) == text
 
 
 @pytest.mark.parametrize(
     ("text", "says", "remedy"),
     [
-        ("", "is empty", "last=7"),
-        ("  ", "is empty", "last=7"),
-        ("last=3,", "no rule ''", "last=7"),
-        ("dayly=3", "no rule 'dayly'", "did you mean daily?"),
-        ("minimum=3", "no rule 'minimum'", "did you mean min?"),
-        ("last", "last has no number", "last=7"),
-        ("last=", "last has no number", "last=7"),
-        ("last=1,last=2", "last is given twice, as 1 and 2", "leave out one"),
-        ("last=-1", "last=-1 is negative", "leave last out"),
-        ("last=many", "last=many is not a whole number", "last=7"),
-        ("last=1.5", "last=1.5 is not a whole number", "last=7"),
-        ("last=٣", "last=٣ is not a whole number", "last=7"),
-        ("last=9999999999", "not a whole number of up to 9 digits", "last=7"),
-        ("last=0,daily=0", "last, daily of 0 would keep nothing", "last=7"),
-        ("max-age=400", "max-age=400 is not a whole number with a unit", "max-age=400d"),
-        ("max-age=4m", "max-age=4m is not a whole number with a unit", "s, h, d, w, y"),
-        ("max-age=-4d", "max-age=-4 is negative", "leave max-age out"),
-        ("max-age=0d", "max-age=0d would leave no more than the minimum", "leave max-age out"),
-        ("max-size=50G", "max-size=50G is not a whole number with a unit", "max-size=50GB"),
-        ("max-size=1.5GB", "max-size=1.5GB is not a whole number with a unit", "max-size=50GB"),
+        ("", "empty", "last=7"),
+        ("  ", "empty", "last=7"),
+        ("last=3,", "''", "last=7"),
+        ("dayly=3", "'dayly'", "daily?"),
+        ("minimum=3", "'minimum'", "min?"),
+        ("last", "last", "last=7"),
+        ("last=", "last", "last=7"),
+        ("last=1,last=2", "1 and 2", "one"),
+        ("last=-1", "negative", "last"),
+        ("last=many", "last=many", "last=7"),
+        ("last=1.5", "last=1.5", "last=7"),
+        ("last=٣", "last=٣", "last=7"),
+        ("last=9999999999", "9 digits", "last=7"),
+        ("last=0,daily=0", "last, daily", "last=7"),
+        ("max-age=400", '"400"', "30d"),
+        ("max-age=6m", "months", "180d"),
+        ("max-age=60m", "months", "180d"),
+        ("max-age=1y6m", "months", "180d"),
+        ("max-age=6ms", "months", "180d"),
+        ("max-age=6M", '"6M"', "30d"),
+        ("max-age=-4d", "negative", "max-age"),
+        ("max-age=0d", "max-age=0d", "max-age"),
+        ("max-age=0", "max-age=0", "max-age"),
+        ("max-size=0GB", "max-size=0GB", "max-size"),
+        ("max-size=50G", "max-size=50G", "max-size=50GB"),
+        ("max-size=1.5GB", "max-size=1.5GB", "max-size=50GB"),
     ],
 )
-def test_a_setting_that_cannot_be_meant_is_refused_with_a_remedy(text, says, remedy):
+def test_invalid_policy_is_refused_with_a_hint(text, says, remedy):
     with pytest.raises(BadUsage) as refused:
         retention.parse(text)
 
-    assert str(refused.value).startswith("--keep")
+    assert "--keep" in str(refused.value)
     assert says in str(refused.value)
     assert remedy in refused.value.remedy

@@ -1,4 +1,4 @@
-"""What holds of retention for any records, any policy, and clocks that jump."""
+"""Properties of retention for any records, any policy, and clocks that jump."""
 
 from datetime import UTC, datetime
 
@@ -6,7 +6,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from orchestrator.etcd.backup.records import Drill, Part, Record
-from orchestrator.etcd.backup.retention import RetentionPolicy, RetentionResult, judge, stored_bytes
+from orchestrator.etcd.backup.retention import RetentionPolicy, RetentionResult, evaluate, stored_bytes
 from tests.fakes.matrix import examples
 
 HOUR = 3600.0
@@ -84,7 +84,7 @@ UNFINISHED = {"r1"}
 
 
 def verdicts(subjects, policy, good, now=NOW):
-    return judge(subjects, policy, now, unfinished=UNFINISHED, good=good)
+    return evaluate(subjects, policy, now, unfinished=UNFINISHED, good=good)
 
 
 def kept(subjects, policy, good, now=NOW):
@@ -132,7 +132,7 @@ def test_the_last_good_one_of_each_cluster_stays(subjects, policy, good):
 
 @settings(max_examples=examples(60), deadline=None)
 @given(records(), POLICIES, GOOD)
-def test_pinned_ones_those_of_unfinished_runs_and_those_ahead_of_the_clock_stay(subjects, policy, good):
+def test_pinned_unfinished_and_future_snapshots_are_kept(subjects, policy, good):
     stays = kept(subjects, policy, good)
 
     assert [r for r in subjects if protected(r) and r not in stays] == []
@@ -150,7 +150,7 @@ def test_no_fewer_good_ones_than_the_minimum_remain(subjects, policy, good):
 
 @settings(max_examples=examples(150), deadline=None)
 @given(records(), POLICIES, GOOD)
-def test_what_stayed_stays_when_it_is_judged_again(subjects, policy, good):
+def test_retention_is_idempotent(subjects, policy, good):
     stays = kept(subjects, policy, good)
 
     again = kept(stays, policy, good)
@@ -160,7 +160,7 @@ def test_what_stayed_stays_when_it_is_judged_again(subjects, policy, good):
 
 @settings(max_examples=examples(60), deadline=None)
 @given(records(), POLICIES, GOOD, st.floats(0, 100 * DAY))
-def test_a_newer_one_makes_no_older_pinned_one_go(subjects, policy, good, later_s):
+def test_new_snapshot_never_displaces_a_pinned_one(subjects, policy, good, later_s):
     now = NOW + later_s
     newer = record("newer", now, revision=10, stored=10**6)
 
@@ -180,13 +180,13 @@ def test_the_order_of_records_does_not_matter(subjects, policy, good, random):
 
 @settings(max_examples=examples(60), deadline=None)
 @given(records(), POLICIES, GOOD)
-def test_good_ones_may_be_named_in_any_collection(subjects, policy, good):
+def test_good_names_may_be_any_collection(subjects, policy, good):
     assert verdicts(subjects, policy, sorted(good)) == verdicts(subjects, policy, good)
 
 
 @settings(max_examples=examples(60), deadline=None)
 @given(records(), POLICIES, GOOD)
-def test_clusters_do_not_matter_to_each_other(subjects, policy, good):
+def test_clusters_are_independent(subjects, policy, good):
     apart = [each for group in clusters(subjects) for each in verdicts(group, policy, good)]
 
     together = verdicts(subjects, policy, good)
@@ -196,7 +196,7 @@ def test_clusters_do_not_matter_to_each_other(subjects, policy, good):
 
 @settings(max_examples=examples(60), deadline=None)
 @given(records(), POLICIES, GOOD)
-def test_limits_hold_but_for_what_is_protected_and_the_minimum(subjects, policy, good):
+def test_limits_hold_except_for_protected_snapshots_and_the_minimum(subjects, policy, good):
     judged = verdicts(subjects, policy, good)
 
     for group in clusters(subjects):
@@ -209,7 +209,7 @@ def test_limits_hold_but_for_what_is_protected_and_the_minimum(subjects, policy,
 
 def spoken_for(each: RetentionResult, policy):
     return protected(each.record) or any(
-        words.startswith(("the last good one", "its cluster has no good one")) or words == f"minimum {policy.minimum}"
+        words.startswith(("last good snapshot", "its cluster has no good")) or words == f"minimum {policy.minimum}"
         for words in each.rules
     )
 
@@ -259,7 +259,7 @@ class Month:
     def prune(self):
         good = {r.name for r in self.there} - self.bad
         before = self.there
-        self.there = [e.record for e in judge(before, self.policy, self.clock, good=good) if e.keep]
+        self.there = [e.record for e in evaluate(before, self.policy, self.clock, good=good) if e.keep]
         return before
 
 
@@ -275,7 +275,7 @@ JUMPS = st.dictionaries(
 @example({43: -10}, set(range(44, 73)))  # the last good one is dated before others that are older
 @example({100: 500 * 24, 124: -500 * 24}, set())
 @example({100: -500 * 24}, set(range(101, 200)))
-def test_in_a_month_of_snapshots_nothing_good_and_newest_is_lost_however_the_clock_is_set(jumps, failed):
+def test_newest_good_snapshot_survives_a_month_of_clock_jumps(jumps, failed):
     month = Month(
         RetentionPolicy(last=3, hourly=6, daily=7, monthly=2, minimum=2, max_age_s=40 * DAY, max_total_bytes=2500)
     )
@@ -295,7 +295,7 @@ def test_in_a_month_of_snapshots_nothing_good_and_newest_is_lost_however_the_clo
         assert all(r in month.there for r in before if r.at > month.clock)
 
 
-def test_in_a_month_by_a_steady_clock_all_rules_are_met_each_day_and_the_rest_goes():
+def test_all_rules_are_met_every_day_for_a_month():
     policy = RetentionPolicy(last=3, daily=7, monthly=2, hourly=24, minimum=2)
     month = Month(policy)
 

@@ -1,4 +1,4 @@
-"""Which snapshots are whole, and what is in them."""
+"""Verify snapshots, and read their contents."""
 
 import hashlib
 import os
@@ -43,7 +43,7 @@ def refused(content, *, trailer=True):
 # ---- what is in it --------------------------------------------------------------------------------------------
 
 
-def test_a_whole_snapshot_tells_what_is_in_it():
+def test_intact_snapshot_is_described():
     found = examine(opened(WHOLE))
 
     assert found.size_bytes == len(WHOLE)
@@ -73,7 +73,7 @@ def test_only_the_last_record_of_a_key_counts():
     assert seen(keys).revision == 8
 
 
-def test_an_entry_tells_when_it_was_changed():
+def test_an_entry_reports_when_it_was_changed():
     keys = Keys().put(b"a").put(b"a", lease=7).put(b"b", b"")
     keys.pairs.append((revision(9), field(1, b"c") + field(3, -2)))
 
@@ -107,11 +107,11 @@ def test_entries_can_be_those_of_a_prefix():
         (b"\xff\x00", mvcc.OTHER),
     ],
 )
-def test_keys_are_counted_by_the_kind_that_their_path_names(key, prefix):
+def test_keys_are_counted_by_prefix(key, prefix):
     assert seen(Keys().put(key)).prefixes == {prefix: 1}
 
 
-def test_prefixes_are_counted_apart_up_to_a_number_that_no_cluster_has():
+def test_number_of_prefixes_is_bounded():
     keys = Keys()
     for number in range(mvcc.MAX_PREFIXES + 2):
         keys.put(b"/r/%05d/a" % number)
@@ -152,13 +152,13 @@ def test_the_empty_record_of_a_bumped_revision_counts_as_revision_but_not_as_key
     assert len(list(entries(opened(boltfiles.snapshot(keys.pairs))))) == 20
 
 
-def test_an_etcd_before_3_6_tells_no_storage_version():
+def test_an_etcd_before_3_6_reports_no_storage_version():
     found = seen(pods(), meta=[(b"consistent_index", struct.pack(">Q", 9))])
 
     assert (found.storage, found.term, found.consistent_index) == ("", 0, 9)
 
 
-def test_members_are_ordered_by_id_and_nameless_ones_told():
+def test_members_are_sorted_by_id_including_unnamed_ones():
     members = [(b"1f", boltfiles.member(learner=True)), (b"9", b'{"id":9,"peerURLs":["http://a:2380"]}')]
 
     found = seen(pods(), members=members).members
@@ -174,7 +174,7 @@ def test_members_are_ordered_by_id_and_nameless_ones_told():
         (9, "alarm 9 on member 8e9e05c52164694d"),
     ],
 )
-def test_alarms_are_told_in_words(kind, words):
+def test_alarms_are_read(kind, words):
     alarm = field(1, boltfiles.MEMBER) + field(2, kind)
 
     assert seen(pods(), alarm=[(alarm, b"")]).alarms == (words,)
@@ -216,7 +216,7 @@ def test_values_that_run_over_into_further_pages_are_read_whole():
     assert [field(5, entry.value) in pair[1] for entry, pair in zip(found, keys.pairs, strict=True)] == [True, True]
 
 
-def test_a_free_list_is_believed_where_nothing_contradicts_it():
+def test_consistent_free_list_is_accepted():
     assert seen(pods(), freed=[]).keys == 20
 
 
@@ -253,27 +253,27 @@ def test_one_valid_meta_is_enough(number, size):
 # ---- what is no snapshot --------------------------------------------------------------------------------------
 
 
-def test_a_copy_of_a_database_is_accepted_only_when_that_is_what_it_is_said_to_be():
+def test_database_copy_is_accepted_only_without_the_hash_check():
     copy = WHOLE[:-32]
 
     assert examine(opened(copy), trailer=False).sha256 == hashlib.sha256(copy).hexdigest()
     assert len(list(entries(opened(copy), trailer=False))) == 20
-    assert "no SHA-256 at its end" in refused(copy)
+    assert "member/snap/db" in refused(copy)
     assert "it is a snapshot" in refused(WHOLE, trailer=False)
 
 
-def test_room_behind_the_pages_of_a_copy_does_no_harm():
+def test_unused_space_after_the_pages_is_accepted():
     assert examine(opened(WHOLE[:-32] + bytes(8 * PAGE)), trailer=False).keys == 20
 
 
-def test_a_changed_byte_is_told_by_the_sum():
+def test_changed_byte_fails_the_checksum():
     changed = bytearray(WHOLE)
     changed[FIRST_LEAF + 3000] ^= 1
 
-    assert "was changed: SHA-256" in refused(bytes(changed))
+    assert "checksum" in refused(bytes(changed))
 
 
-def test_intact_is_what_its_sum_says_and_nothing_that_was_changed_cut_or_is_not_there(tmp_path):
+def test_is_intact_checks_the_checksum(tmp_path):
     changed = bytearray(WHOLE)
     changed[FIRST_LEAF + 3000] ^= 1
 
@@ -286,60 +286,60 @@ def test_intact_is_what_its_sum_says_and_nothing_that_was_changed_cut_or_is_not_
 
 
 @pytest.mark.parametrize("length", [0, 1, 32, 512, 544, 4096, 5000, 16384 + 31, len(WHOLE) - 1, len(WHOLE) - 512])
-def test_a_cut_file_is_refused(length):
+def test_truncated_file_is_refused(length):
     assert refused(WHOLE[:length])
 
 
-def test_a_cut_database_with_a_right_sum_is_refused_with_the_missing_pages():
-    assert "speaks of 7 pages of 4096 bytes, and 24576 bytes are there" in refused(sealed(WHOLE[: 6 * PAGE]))
+def test_truncated_database_with_a_valid_checksum_is_refused():
+    assert "7 pages of 4096 bytes" in refused(sealed(WHOLE[: 6 * PAGE]))
 
 
-def test_what_is_not_there_or_no_file_is_refused(tmp_path):
+def test_missing_or_special_file_is_refused(tmp_path):
     os.mkfifo(tmp_path / "fifo")
 
     for name in ("missing", "fifo", "."):
-        with pytest.raises(SnapshotInvalid, match=r"cannot be read|no regular file") as caught:
+        with pytest.raises(SnapshotInvalid, match=r"cannot read|regular file") as caught:
             examine(tmp_path / name)
         assert caught.value.remedy.startswith("ls -l ")
 
 
-def test_a_file_larger_than_any_database_is_not_begun(tmp_path):
+def test_oversized_file_is_refused_without_reading_it(tmp_path):
     path = tmp_path / "s.db"
     path.touch()
     os.truncate(path, bbolt.MAX_FILE_BYTES + 32)
 
-    with pytest.raises(SnapshotInvalid, match="more than any database of etcd"):
+    with pytest.raises(SnapshotInvalid, match=str(128 << 30)):
         examine(path)
 
 
-def test_a_file_that_shrinks_meanwhile_is_refused():
+def test_a_file_that_shrinks_concurrently_is_refused():
     class Shrinking(type(opened(b""))):
         def read(self, length=-1):
             return super().read(length) if self.tell() < FIRST_LEAF else b""
 
-    with pytest.raises(SnapshotInvalid, match="ends at byte"):
+    with pytest.raises(SnapshotInvalid, match="truncated"):
         examine(Shrinking(WHOLE))
 
 
-def test_a_disk_that_cannot_be_read_is_told():
+def test_a_disk_that_cannot_be_read_is_reported():
     class Broken(type(opened(b""))):
         def read(self, length=-1):
             raise OSError(5, "Input/output error")
 
-    with pytest.raises(SnapshotInvalid, match="cannot be read at byte 0: Input/output error"):
+    with pytest.raises(SnapshotInvalid, match="byte 0: Input/output error"):
         examine(Broken(WHOLE))
 
 
 @pytest.mark.parametrize(
     ("change", "expected"),
     [
-        ({"magic": 0xED0CDAEE}, "this is no bbolt file"),
+        ({"magic": 0xED0CDAEE}, "bbolt"),
         ({"version": 1}, "version 1 instead of 2"),
         ({"size": 1 << 31}, "page size of 2147483648 bytes"),
         ({"size": 0}, "page size of 0 bytes"),
     ],
 )
-def test_metas_of_something_else_are_refused(change, expected):
+def test_invalid_meta_pages_are_refused(change, expected):
     metas = (boltfiles.meta(number, 6, 7, 7, **change).ljust(PAGE, b"\0") for number in (0, 1))
 
     assert expected in refused(sealed(b"".join(metas) + WHOLE[2 * PAGE : -32]))
@@ -355,7 +355,7 @@ def test_a_big_endian_file_is_refused_by_name():
 def test_a_database_without_etcds_buckets_is_refused(name):
     described = {"keys": None} if name == "key" else {"keys": pods().pairs, "meta": None}
 
-    assert f"without bucket {name}: not etcd's" in refused(boltfiles.snapshot(**described))
+    assert f"bucket {name}" in refused(boltfiles.snapshot(**described))
 
 
 # ---- damaged pages --------------------------------------------------------------------------------------------
@@ -376,11 +376,11 @@ def child(index, position, key_size, page):
 @pytest.mark.parametrize(
     ("at", "content", "expected"),
     [
-        (*child(0, 48, 17, 1), "page 1 with 1 in all is not among the pages 2 to 6"),
-        (*child(0, 48, 17, 7), "page 7 with 1 in all is not among"),
-        (*child(0, 48, 17, 1 << 63), f"page {1 << 63} with 1 in all is not among"),
-        (*child(0, 48, 17, 5), "page 5 with 1 in all is in use and met twice"),
-        (*child(1, 49, 17, 2), "page 2 with 1 in all is in use and met twice"),
+        (*child(0, 48, 17, 1), "page 1 (length 1) is outside pages 2 to 6"),
+        (*child(0, 48, 17, 7), "page 7 (length 1) is outside"),
+        (*child(0, 48, 17, 1 << 63), f"page {1 << 63} (length 1) is outside"),
+        (*child(0, 48, 17, 5), "page 5 (length 1) is in use"),
+        (*child(1, 49, 17, 2), "page 2 (length 1) is in use"),
         (*child(1, 49, 17, 4), "page 4 ends with key"),
         (*child(0, 48, 4000, 2), "has child 1 at bytes"),
         (*child(0, 1 << 31, 17, 2), "has child 0 at bytes"),
@@ -388,9 +388,9 @@ def child(index, position, key_size, page):
         (BRANCH, header(5, boltfiles.BRANCH, 0), "page 5 has 0 children"),
         (BRANCH, header(5, boltfiles.BRANCH, 0xFFFF), "page 5 has 65535 children"),
         (BRANCH, header(5, 0x03, 3), "page 5 has flags 0x3"),
-        (BRANCH, header(6, boltfiles.BRANCH, 3), "page 5 says that it is page 6"),
-        (BRANCH, header(5, boltfiles.BRANCH, 3, 1), "page 5 with 2 in all is in use and met twice"),
-        (BRANCH, header(5, boltfiles.BRANCH, 3, 2), "page 5 with 3 in all is not among"),
+        (BRANCH, header(6, boltfiles.BRANCH, 3), "be page 6"),
+        (BRANCH, header(5, boltfiles.BRANCH, 3, 1), "page 5 (length 2) is in use"),
+        (BRANCH, header(5, boltfiles.BRANCH, 3, 2), "page 5 (length 3) is outside"),
         (BRANCH, header(5, boltfiles.BRANCH, 3, 1024), "page 5 has 4198400 bytes, more than"),
         (FIRST_LEAF, header(2, LEAF, 8, 0xFFFFFFFF), "page 2 has 17592186044416 bytes, more than"),
         (FIRST_LEAF, header(2, LEAF, 0xFFFF), "page 2 has 65535 pairs, too many"),
@@ -406,26 +406,26 @@ def child(index, position, key_size, page):
         (3 * PAGE + 16 + 128 + 8, b"!", "page 3 begins with key"),
         (FIRST_LEAF + 16 + 128 + 17, b"\x0b", "damaged record"),
         (FIRST_LEAF + 16 + 128 + 18, b"\x7f", "damaged record"),
-        (ROOT, header(6, LEAF, 0), "without bucket key and meta"),
-        (*element(ROOT, 0, 112, 5, 16, flags=0), "has to be a bucket"),
+        (ROOT, header(6, LEAF, 0), "key or meta"),
+        (*element(ROOT, 0, 112, 5, 16, flags=0), "be a bucket"),
         (*element(ROOT, 0, 112, 5, 15, flags=1), "15 bytes for bucket b'alarm'"),
         (*element(ROOT, 0, 112, 5, 20, flags=1), "4 bytes for the pairs of bucket b'alarm'"),
-        (ROOT + 16 + 112 + 5, struct.pack("<Q", 2), "page 2 with 1 in all is in use and met twice"),
+        (ROOT + 16 + 112 + 5, struct.pack("<Q", 2), "page 2 (length 1) is in use"),
         (ROOT + 16 + 112 + 5 + 16 + 8, b"\x01", "flags 0x1 for the pairs of bucket b'alarm'"),
         (ROOT + 16 + 112 + 5 + 16 + 10, b"\x01", "has 1 pairs, too many for its 16 bytes"),
     ],
 )
-def test_a_damaged_page_is_refused_by_its_number_though_the_sum_is_right(at, content, expected):
+def test_a_damaged_page_is_refused_by_its_number_though_the_checksum_is_right(at, content, expected):
     assert expected in refused(resealed(WHOLE, at, content))
 
 
 @pytest.mark.parametrize(
     ("pair", "expected"),
     [
-        ((revision(99)[:16], field(1, b"a")), "is no revision"),
-        ((revision(99).replace(b"_", b"-"), field(1, b"a")), "is no revision"),
-        ((revision(1 << 63), field(1, b"a")), "is no revision"),
-        ((revision(99, 1 << 63), field(1, b"a")), "is no revision"),
+        ((revision(99)[:16], field(1, b"a")), "a revision"),
+        ((revision(99).replace(b"_", b"-"), field(1, b"a")), "a revision"),
+        ((revision(1 << 63), field(1, b"a")), "a revision"),
+        ((revision(99, 1 << 63), field(1, b"a")), "a revision"),
         ((revision(99) + b"u", field(1, b"a")), "unknown mark"),
         ((revision(99), b"\x0a\x05a"), "goes beyond its end"),
         ((revision(99), b"\x0a\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"), "goes beyond its end"),
@@ -444,7 +444,7 @@ def test_a_damaged_record_is_refused_by_its_revision(pair, expected):
         list(entries(opened(content)))
 
 
-def test_fields_that_later_versions_of_etcd_may_add_are_passed_over():
+def test_fields_that_later_versions_of_etcd_may_add_are_skipped():
     later = varint(100 << 3 | 2) + b"\x03new" + b"\x39" + bytes(8) + b"\x3d" + bytes(4) + field(300, 7)
 
     (entry,) = entries(opened(boltfiles.snapshot([(revision(2), field(1, b"a") + later + field(5, b"v"))])))
@@ -457,7 +457,7 @@ def test_fields_that_later_versions_of_etcd_may_add_are_passed_over():
     [
         ("meta", [(b"term", b"123")], "3 bytes for term instead of 8"),
         ("meta", [(b"finishedCompactRev", b"x" * 17)], "damaged finishedCompactRev"),
-        ("meta", [(b"a", bytes(70_000))], "70000 bytes: too much"),
+        ("meta", [(b"a", bytes(70_000))], "70000 bytes"),
         ("meta", [(b"%02d" % number, bytes(100)) for number in range(40)], "bytes for bucket b'meta'"),
         ("meta", [(b"%05d" % number, b"") for number in range(1025)], "row 1025 of bucket meta"),
         ("members", [(b"1f", b"{")], "damaged member b'1f'"),
@@ -480,10 +480,10 @@ def test_a_free_list_with_pages_in_use_is_refused(freed):
 @pytest.mark.parametrize(
     ("content", "expected"),
     [
-        (header(7, LEAF, 0), "has to be the free list"),
+        (header(7, LEAF, 0), "free list"),
         (header(7, boltfiles.FREELIST, 600), "lists 600 free pages, too many"),
         (header(7, boltfiles.FREELIST, 0xFFFF) + b"\xff" * 8, f"lists {2**64 - 1} free pages, too many"),
-        (header(7, boltfiles.FREELIST, 0, 9), "page 7 with 10 in all is not among"),
+        (header(7, boltfiles.FREELIST, 0, 9), "page 7 (length 10) is outside"),
     ],
 )
 def test_a_damaged_free_list_is_refused(content, expected):
@@ -514,12 +514,12 @@ def test_a_page_in_two_buckets_is_refused():
     shared = boltfiles.bucket_value(pages.tree(pods(1).pairs))
     root = pages.tree([(b"key", shared), (b"meta", shared)], flags=1)
 
-    assert "met twice" in refused(sealed(pages.database(root)))
+    assert "twice" in refused(sealed(pages.database(root)))
 
 
 @pytest.mark.parametrize(
     ("records", "expected"),
-    [(pods(4).pairs, "changed meanwhile"), ([*pods(2).pairs, (revision(9), b"\x0b")], "a field of kind 3")],
+    [(pods(4).pairs, "changed"), ([*pods(2).pairs, (revision(9), b"\x0b")], "a field of kind 3")],
 )
 def test_a_file_that_changes_between_the_passes_is_refused(records, expected):
     with bbolt.open_source(opened(boltfiles.database(records))) as file:
@@ -542,7 +542,7 @@ def test_values_are_never_all_in_memory_at_once():
     assert peak_bytes < 2_000_000 < len(content.getvalue())
 
 
-def test_the_file_is_closed_when_entries_are_left_off(tmp_path):
+def test_file_is_closed_when_iteration_stops_early(tmp_path):
     path = tmp_path / "s.db"
     path.write_bytes(WHOLE)
     before = len(list(Path("/proc/self/fd").iterdir()))

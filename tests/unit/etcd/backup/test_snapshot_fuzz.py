@@ -1,4 +1,4 @@
-"""Whatever is in a file: it is a snapshot or it is refused, soon."""
+"""Any file is either accepted as a snapshot or refused quickly."""
 
 import random
 import time
@@ -53,13 +53,13 @@ def tried(content, *, trailer=True):
 
 
 @pytest.mark.parametrize("database", [INLINE, APART])
-def test_the_files_that_are_damaged_here_are_whole_ones(database):
+def test_fuzzing_starts_from_intact_files(database):
     assert tried(sealed(database)).keys == 13
     assert tried(database, trailer=False).keys == 13
 
 
 @pytest.mark.parametrize("database", [INLINE, APART])
-def test_a_flipped_bit_under_a_right_sum_is_refused_or_does_no_harm(database):
+def test_a_flipped_bit_under_a_valid_checksum_is_refused_or_does_no_harm(database):
     chosen = random.Random(7)
     places = [at for at in written(database) if database[at] != ord("v")] + list(range(0, len(database), 97))
 
@@ -69,14 +69,14 @@ def test_a_flipped_bit_under_a_right_sum_is_refused_or_does_no_harm(database):
         tried(bytes(damaged), trailer=False)
 
 
-def test_a_flipped_bit_under_the_old_sum_is_always_refused():
+def test_a_flipped_bit_under_the_old_checksum_is_always_refused():
     whole = sealed(INLINE)
 
     for at in range(0, len(whole), 61):
         assert tried(whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :]) is None
 
 
-def test_a_cut_file_is_always_refused():
+def test_a_truncated_file_is_always_refused():
     whole = sealed(INLINE)
 
     for length in {*range(0, len(whole), 512), *range(0, len(whole), 331), *range(len(whole) - 40, len(whole))}:
@@ -84,7 +84,7 @@ def test_a_cut_file_is_always_refused():
         assert tried(whole[:length], trailer=False) is None or length == len(INLINE)
 
 
-def test_a_cut_database_is_refused_under_a_right_sum_too():
+def test_a_truncated_database_is_refused_under_a_valid_checksum_too():
     for length in range(0, len(INLINE), 512):
         assert tried(sealed(INLINE[:length])) is None
 
@@ -134,7 +134,7 @@ def test_a_number_that_nobody_expects_is_refused_or_does_no_harm(at, number, wid
     root=st.integers(0, 40), high_water=st.integers(0, 40), freelist=st.integers(0, 40), page_size=st.integers(0, 80)
 )
 @settings(max_examples=examples(150), deadline=None)
-def test_metas_with_a_right_sum_that_lie_are_refused_or_do_no_harm(root, high_water, freelist, page_size):
+def test_wrong_meta_pages_with_a_valid_checksum_are_refused_or_harmless(root, high_water, freelist, page_size):
     told = {"freelist": freelist, "size": page_size * 1024}
     metas = (boltfiles.meta(number, root, high_water, 9, **told).ljust(PAGE, b"\0") for number in (0, 1))
 
@@ -163,7 +163,7 @@ def test_a_page_that_says_it_is_huge_costs_nothing(tmp_path):
         file.truncate(64 << 30)
     begun = time.process_time()
 
-    with pytest.raises(SnapshotInvalid, match=r"page 2 with 16777216 in all is not among|page 2 has \d+ bytes"):
+    with pytest.raises(SnapshotInvalid, match=r"page 2 \(length 16777216\)|page 2 has \d+ bytes"):
         next(entries(path, trailer=False))
 
     assert time.process_time() - begun < SECONDS

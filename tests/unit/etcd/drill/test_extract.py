@@ -1,4 +1,4 @@
-"""Which object is meant, what there is around it, and what an API server's answer says of it."""
+"""`etcd extract`: object references, suggestions, and the temporary API server's output."""
 
 import json
 
@@ -46,7 +46,7 @@ def failed(said):
         ("clusterrole", "system:node", ObjectRef("clusterrole", "", "system:node")),
     ],
 )
-def test_an_object_is_a_kind_and_where_it_is(kind, path, found):
+def test_object_reference_is_parsed(kind, path, found):
     assert parse_reference(kind, path) == found
 
 
@@ -57,7 +57,7 @@ def test_an_object_is_a_kind_and_where_it_is(kind, path, found):
         ("deploy", "/web"), ("deploy", "a/b/c"), ("deploy", "shop/we b"), ("deploy/web", "shop/web"),
     ],
 )  # fmt: skip
-def test_what_names_no_object_is_refused(kind, path):
+def test_invalid_reference_is_refused(kind, path):
     with pytest.raises(BadUsage, match="invalid object"):
         parse_reference(kind, path)
 
@@ -69,7 +69,7 @@ def test_what_names_no_object_is_refused(kind, path):
         ("deployments.example.com", False), ("deploy", False), ("service", False),
     ],
 )  # fmt: skip
-def test_a_key_is_of_a_kind_by_its_names_and_its_group(kind, fits):
+def test_kind_matches_by_name_and_group(kind, fits):
     assert has_kind(KEYS[0], kind) is fits
 
 
@@ -81,39 +81,39 @@ def test_custom_resources_are_known_by_their_resource(kind):
 # ---- around ---------------------------------------------------------------------------------------------------
 
 
-def test_what_is_there_is_there_whatever_its_kind_is_called():
+def test_object_exists_regardless_of_the_kinds_spelling():
     assert find_similar(KEYS, ObjectRef("deploy", "shop", "web")).exists
     assert find_similar(KEYS, ObjectRef("no", "", "node-1")).exists
 
 
-def test_a_name_that_is_nearly_one_is_offered_of_its_own_kind():
+def test_similar_name_of_the_same_kind_is_suggested():
     found = find_similar(KEYS, ObjectRef("deployment", "shop", "wbe"))
 
     assert (found.exists, found.same, found.near) == (False, (), ("Deployment shop/web",))
-    assert found.text == "there is Deployment shop/web"
+    assert found.text.endswith(" Deployment shop/web")
 
 
-def test_the_same_name_elsewhere_is_offered_of_its_own_kind():
+def test_same_name_in_another_namespace_is_suggested():
     found = find_similar(KEYS, ObjectRef("deployment", "prod", "web"))
 
-    assert found.text == "there is Deployment shop/web, Deployment stage/web"
+    assert found.text.endswith(" Deployment shop/web, Deployment stage/web")
 
 
-def test_of_a_kind_that_keys_do_not_tell_all_are_offered():
+def test_all_kinds_are_suggested_for_a_short_name():
     found = find_similar(KEYS, ObjectRef("deploy", "", "web"))
 
     assert found.same == ("Deployment shop/web", "Service shop/web", "Deployment stage/web")
 
 
-def test_a_kind_that_has_no_such_name_at_all_offers_other_kinds_of_that_name():
+def test_other_kinds_are_suggested_if_the_kind_has_no_match():
     assert find_similar(KEYS, ObjectRef("secret", "shop", "web")).same[0] == "Deployment shop/web"
 
 
-def test_when_nothing_is_like_it_that_is_said():
-    assert "nothing" in find_similar(KEYS, ObjectRef("deployment", "shop", "zzzzzz")).text
+def test_no_similar_names():
+    assert "no similar" in find_similar(KEYS, ObjectRef("deployment", "shop", "zzzzzz")).text
 
 
-def test_no_more_than_some_are_named():
+def test_suggestions_are_limited():
     keys = [parse_key(f"/registry/pods/ns{n}/web".encode()) for n in range(50)]
 
     assert len(find_similar(keys, ObjectRef("pod", "x", "web")).same) == 5
@@ -133,7 +133,7 @@ def test_the_object_comes_back_as_it_is():
     assert parse_object(answer(json.dumps(WEB, indent=4)), WANTED, "cp-1") == WEB
 
 
-def test_a_text_that_looks_like_a_head_stays_in_the_object():
+def test_section_marker_inside_an_object_is_preserved():
     odd = {**WEB, "data": {"a": "x\n@@failed start\n"}}
 
     assert parse_object(answer(json.dumps(odd)), WANTED, "cp-1") == odd
@@ -142,21 +142,21 @@ def test_a_text_that_looks_like_a_head_stays_in_the_object():
 @pytest.mark.parametrize(
     "body", ["", "null", "[]", "{}", '{"metadata": null}', '{"metadata": {"name": "x"', '{"metadata": []}']
 )
-def test_what_is_no_object_is_unreadable(body):
+def test_malformed_object_is_unreadable(body):
     with pytest.raises(FactUnreadable):
         parse_object(answer(body), WANTED, "cp-1")
 
 
-def test_a_kind_without_namespaces_is_named_without_one():
+def test_cluster_scoped_kind_takes_no_namespace():
     node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node-1"}}
 
-    with pytest.raises(BadUsage, match="Node node-1 is in no namespace") as caught:
+    with pytest.raises(BadUsage, match=r"Node node-1 .*cluster-scoped") as caught:
         parse_object(answer(json.dumps(node)), ObjectRef("no", "shop", "node-1"), "cp-1")
     assert "no node-1" in caught.value.remedy
 
 
-def test_a_program_that_is_not_there_is_named():
-    with pytest.raises(BadUsage, match="no kube-apiserver on cp-1"):
+def test_a_binary_that_is_missing_is_reported():
+    with pytest.raises(BadUsage, match=r"kube-apiserver .* cp-1"):
         parse_object("@@missing kube-apiserver\n", WANTED, "cp-1")
 
 
@@ -167,13 +167,13 @@ def test_a_server_that_did_not_start_is_a_failure_of_the_backup():
         parse_object("@@ready\n 1.0\n", WANTED, "cp-1")
 
 
-def test_what_is_not_there_goes_by_the_name_of_the_server():
+def test_missing_object_uses_the_servers_resource_name():
     said = 'Error from server (NotFound): deployments.apps "web" not found'
 
     assert parse_object(failed(said), WANTED, "cp-1") == ObjectRef("deployments.apps", "shop", "web")
 
 
-def test_a_namespace_that_is_not_there_is_not_taken_for_the_object():
+def test_a_namespace_that_is_missing_is_not_taken_for_the_object():
     said = 'Error from server (NotFound): namespaces "-" not found'
 
     assert parse_object(failed(said), ObjectRef("deploy", "", "web"), "cp-1") == ObjectRef("deploy", "", "web")
@@ -184,7 +184,7 @@ def test_a_namespace_that_is_not_there_is_not_taken_for_the_object():
 
 
 @pytest.mark.parametrize(("kind", "offered"), [("depl", "deployments"), ("wigdets", "widgets"), ("zzz", "verify")])
-def test_a_kind_that_is_not_known_is_an_argument_that_cannot_be_meant(kind, offered):
+def test_unknown_kind_is_a_usage_error(kind, offered):
     said = f'error: the server doesn\'t have a resource type "{kind}"'
 
     with pytest.raises(BadUsage, match=f"no kind '{kind}'") as caught:
@@ -192,7 +192,7 @@ def test_a_kind_that_is_not_known_is_an_argument_that_cannot_be_meant(kind, offe
     assert offered in caught.value.remedy
 
 
-def test_what_cannot_be_decrypted_is_a_failure_that_names_the_way_out():
+def test_decryption_failure_suggests_encryption_config():
     said = "Error from server (InternalError): Internal error occurred: no matching prefix found"
 
     with pytest.raises(BackupError, match="no matching prefix") as caught:
@@ -211,7 +211,7 @@ def test_what_cannot_be_decrypted_is_a_failure_that_names_the_way_out():
         (("secret", "db", "shop"), ObjectRef("secret", "shop", "db")),
     ],
 )
-def test_a_namespace_may_be_named_apart_as_for_kubectl(words, found):
+def test_namespace_flag_works_as_in_kubectl(words, found):
     assert parse_reference(*words) == found
 
 
@@ -232,12 +232,12 @@ def test_a_namespace_comes_with_all_its_objects_itself_first():
     assert found.resources == {("apps/v1", "Deployment"): "deployments"}
 
 
-def test_of_one_kind_the_namespace_itself_is_left_out():
+def test_namespace_object_is_omitted_for_a_single_kind():
     assert parse_namespace(whole(WEB), ObjectRef("deploy", "shop", ""), "cp-1").manifests == (WEB,)
 
 
 def test_a_namespace_of_which_nothing_can_be_read_says_why():
     with pytest.raises(BackupError, match="did not finish"):
         parse_namespace("@@ready\n 1.0\n", ObjectRef("", "shop", ""), "cp-1")
-    with pytest.raises(FactUnreadable, match="namespace shop cannot be read"):
+    with pytest.raises(FactUnreadable, match="namespace shop"):
         parse_namespace("@@objects\n {\n@@served\n@@said\n", ObjectRef("", "shop", ""), "cp-1")

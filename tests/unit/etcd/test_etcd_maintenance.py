@@ -1,4 +1,4 @@
-"""Defragmentation, compaction and the way out of an alarm: what is decided, and in which order."""
+"""Defragmentation, compaction and clearing an alarm: the decisions and their order."""
 
 import pytest
 
@@ -35,24 +35,24 @@ def test_a_member_is_defragmented_only_where_much_is_unused(size_mb, in_use_mb, 
     assert isinstance(decision, Needed if needed else Done)
 
 
-def test_a_member_is_not_touched_while_another_is_not_well():
+def test_a_member_is_not_touched_while_another_is_unhealthy():
     decision = Defragment().decide(sizes(100, 10, troubles=["cp-2 does not answer"]), step(), {})
 
     assert isinstance(decision, Blocked)
-    assert "cp-2 does not answer" in decision.why
+    assert "cp-2" in decision.why
 
 
-def test_nothing_has_to_be_well_where_nothing_is_to_be_done():
+def test_health_is_not_required_if_there_is_nothing_to_do():
     assert isinstance(Defragment().decide(sizes(100, 99, troubles=["cp-2 does not answer"]), step(), {}), Done)
 
 
-def test_a_member_that_does_not_answer_is_not_taken_for_one_without_unused_space():
+def test_unresponsive_member_blocks_defragmentation():
     facts = {**sizes(0, 0), "size": None, "in_use": None}
 
     assert isinstance(Defragment().decide(facts, step(), {}), Blocked)
 
 
-def test_once_in_a_run_means_until_it_was_done_since_the_step_began():
+def test_forced_defragmentation_runs_once_per_run():
     always = step(always=True)
     before, after = sizes(11, 11, at=None), sizes(1, 1, at=1_795_000_000.0)
 

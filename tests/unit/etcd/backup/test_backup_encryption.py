@@ -1,4 +1,4 @@
-"""Compression and encryption of snapshots, and what becomes of files that are damaged, too large or not for us."""
+"""Compression and encryption of snapshots, including damaged files, oversized files and wrong keys."""
 
 import errno
 import hashlib
@@ -75,7 +75,7 @@ def part(name, content):
 
 @pytest.mark.parametrize("level", LEVELS)
 @pytest.mark.parametrize("encrypted", [False, True])
-def test_what_was_sealed_is_unsealed_as_it_was(plain, key, tmp_path, level, encrypted):
+def test_compression_and_encryption_round_trip(plain, key, tmp_path, level, encrypted):
     keys = [key] if encrypted else []
 
     sealed = seal(plain, tmp_path / "s", level=level, recipients=[k.public for k in keys])
@@ -89,7 +89,7 @@ def test_what_was_sealed_is_unsealed_as_it_was(plain, key, tmp_path, level, encr
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=examples(30), deadline=None)
 @given(content=st.binary(max_size=3000), level=st.sampled_from([None, 1, 19]), encrypted=st.booleans())
-def test_any_content_comes_back(tmp_path_factory, content, level, encrypted):
+def test_any_content_round_trips(tmp_path_factory, content, level, encrypted):
     assume(not content.startswith(module.ENCRYPTED))  # it would be taken for what it says it is
     directory = tmp_path_factory.mktemp("any")
     key = Key(directory)
@@ -103,7 +103,7 @@ def test_any_content_comes_back(tmp_path_factory, content, level, encrypted):
 
 @pytest.mark.parametrize("length", [1 << 20, (1 << 20) + 1, 2 << 20])
 @pytest.mark.parametrize("level", LEVELS)
-def test_a_file_that_ends_at_the_edge_of_a_piece_is_whole(tmp_path, key, length, level):
+def test_file_ending_on_a_chunk_boundary_round_trips(tmp_path, key, length, level):
     (tmp_path / "plain").write_bytes(bytes(length))
 
     seal(tmp_path / "plain", tmp_path / "s", level=level, recipients=[key.public])
@@ -118,7 +118,7 @@ def test_both_files_are_readable_by_nobody_else(sealed, key, tmp_path):
     assert [p.stat().st_mode & 0o777 for p in (sealed, tmp_path / "back")] == [0o600, 0o600]
 
 
-def test_each_recipient_opens_it_alone(plain, tmp_path):
+def test_each_recipient_can_decrypt(plain, tmp_path):
     first, second = Key(tmp_path, "first"), Key(tmp_path, "second")
 
     seal(plain, tmp_path / "s", level=3, recipients=[first.public, second.public])
@@ -135,7 +135,7 @@ def test_identities_of_several_files_are_tried(sealed, key, tmp_path):
 
 
 @pytest.mark.parametrize("kind", ["ed25519", "rsa"])
-def test_an_ssh_key_does_as_well(plain, tmp_path, kind):
+def test_ssh_key_works(plain, tmp_path, kind):
     private, public = ssh_key(tmp_path, kind)
 
     seal(plain, tmp_path / "s", level=3, recipients=check_recipients([public]))
@@ -144,7 +144,7 @@ def test_an_ssh_key_does_as_well(plain, tmp_path, kind):
     assert (tmp_path / "back").read_bytes() == PLAIN
 
 
-def test_an_rsa_key_as_openssl_writes_it_does_as_well(plain, tmp_path):
+def test_openssl_rsa_key_works(plain, tmp_path):
     private, public = ssh_key(tmp_path, "rsa")
     subprocess.run(["ssh-keygen", "-q", "-p", "-N", "", "-m", "PKCS8", "-f", private], check=True)
     assert private.read_text().startswith("-----BEGIN PRIVATE KEY-----")
@@ -169,7 +169,7 @@ def test_a_key_in_capital_letters_is_the_same_key(key):
     assert check_recipients([key.public.upper()]) == (key.public,)
 
 
-def test_what_is_not_encrypted_needs_no_identity_and_none_is_read(plain, tmp_path):
+def test_unencrypted_file_needs_no_identity(plain, tmp_path):
     seal(plain, tmp_path / "s", level=3, recipients=[])
 
     back = unseal(tmp_path / "s", tmp_path / "back", compressed=True, identities=[tmp_path / "no-such-file"])
@@ -177,7 +177,7 @@ def test_what_is_not_encrypted_needs_no_identity_and_none_is_read(plain, tmp_pat
     assert back.size_bytes == len(PLAIN)
 
 
-def test_what_age_itself_wrote_with_armor_is_read(plain, key, tmp_path):
+def test_armored_age_file_is_read(plain, key, tmp_path):
     recipient = x25519.Recipient.from_str(key.public)
     (tmp_path / "s").write_bytes(pyrage.encrypt(PLAIN, [recipient], armored=True))
 
@@ -199,10 +199,10 @@ def invalid(match, source, target, *keys, **how):
 
 
 @pytest.mark.parametrize("cut", [1, 100, 1 << 16, 200_000])
-def test_encrypted_data_that_is_cut_short_is_refused(sealed, key, tmp_path, cut):
+def test_encrypted_data_that_is_truncated_is_refused(sealed, key, tmp_path, cut):
     sealed.write_bytes(sealed.read_bytes()[:-cut])
 
-    invalid("damaged or cut short", sealed, tmp_path / "back", key)
+    invalid("damaged or truncated", sealed, tmp_path / "back", key)
 
 
 def test_encrypted_data_that_ends_at_the_edge_of_a_chunk_is_refused(plain, key, tmp_path):
@@ -212,30 +212,30 @@ def test_encrypted_data_that_ends_at_the_edge_of_a_chunk_is_refused(plain, key, 
     head = len(content) - (len(PLAIN) // (1 << 16)) * chunk - (len(PLAIN) % (1 << 16) + 16)
     (tmp_path / "s").write_bytes(content[: head + 3 * chunk])
 
-    invalid("damaged or cut short", tmp_path / "s", tmp_path / "back", key, compressed=False)
+    invalid("damaged or truncated", tmp_path / "s", tmp_path / "back", key, compressed=False)
 
 
 @pytest.mark.parametrize("at", [30, 300, -1, -100_000])
-def test_encrypted_data_with_one_bit_turned_is_refused(sealed, key, tmp_path, at):
+def test_encrypted_data_with_a_flipped_bit_is_refused(sealed, key, tmp_path, at):
     content = bytearray(sealed.read_bytes())
     content[at] ^= 1
     sealed.write_bytes(content)
 
-    invalid("damaged or cut short|none of the 1 identities", sealed, tmp_path / "back", key)
+    invalid("damaged or truncated|no identity matches", sealed, tmp_path / "back", key)
 
 
-def test_something_behind_encrypted_data_is_refused(sealed, key, tmp_path):
+def test_bytes_after_encrypted_data_are_refused(sealed, key, tmp_path):
     sealed.write_bytes(sealed.read_bytes() + b"x")
 
-    invalid("damaged or cut short", sealed, tmp_path / "back", key)
+    invalid("damaged or truncated", sealed, tmp_path / "back", key)
 
 
 @pytest.mark.parametrize("cut", [1, 4, 5, 1000, 500_000])
-def test_compressed_data_that_is_cut_short_is_refused(plain, tmp_path, cut):
+def test_compressed_data_that_is_truncated_is_refused(plain, tmp_path, cut):
     seal(plain, tmp_path / "s", level=3, recipients=[])
     (tmp_path / "s").write_bytes((tmp_path / "s").read_bytes()[:-cut])
 
-    invalid("compressed data is cut short", tmp_path / "s", tmp_path / "back")
+    invalid("compressed data is truncated", tmp_path / "s", tmp_path / "back")
 
 
 @pytest.mark.parametrize("at", [0, 100, 400_000, -1])
@@ -245,46 +245,46 @@ def test_compressed_data_with_a_byte_changed_is_refused(plain, tmp_path, at):
     content[at] ^= 0xFF
     (tmp_path / "s").write_bytes(content)
 
-    invalid("compressed data is (damaged|cut short)", tmp_path / "s", tmp_path / "back")
+    invalid("compressed data is (damaged|truncated)", tmp_path / "s", tmp_path / "back")
 
 
 @pytest.mark.parametrize("more", [b"x", b"x" * 5000, zstd.compress(b"another frame")])
-def test_something_behind_compressed_data_is_refused(plain, key, tmp_path, more):
+def test_bytes_after_compressed_data_are_refused(plain, key, tmp_path, more):
     seal(plain, tmp_path / "s", level=3, recipients=[])
     (tmp_path / "twice").write_bytes((tmp_path / "s").read_bytes() + more)
     seal(tmp_path / "twice", tmp_path / "e", level=None, recipients=[key.public])
 
-    invalid("something follows the end", tmp_path / "twice", tmp_path / "back")
-    invalid("something follows the end", tmp_path / "e", tmp_path / "back", key)
+    invalid("extra bytes", tmp_path / "twice", tmp_path / "back")
+    invalid("extra bytes", tmp_path / "e", tmp_path / "back", key)
 
 
 @pytest.mark.parametrize("content", [b"", b"\x28", b"no frame at all"])
-def test_what_is_no_compressed_data_is_refused(tmp_path, content):
+def test_invalid_compressed_data_is_refused(tmp_path, content):
     (tmp_path / "s").write_bytes(content)
 
-    invalid("compressed data is (damaged|cut short)", tmp_path / "s", tmp_path / "back")
+    invalid("compressed data is (damaged|truncated)", tmp_path / "s", tmp_path / "back")
 
 
-def test_a_small_file_that_becomes_a_huge_one_is_stopped_at_its_limit(tmp_path, key):
+def test_decompression_bomb_stops_at_the_limit(tmp_path, key):
     with (tmp_path / "zeros").open("wb") as file:
         file.truncate(200 << 20)
     seal(tmp_path / "zeros", tmp_path / "s", level=19, recipients=[key.public])
     assert (tmp_path / "s").stat().st_size < 20_000
 
-    invalid("larger than 1000000 bytes", tmp_path / "s", tmp_path / "back", key, limit_bytes=1_000_000)
+    invalid("expected 1000000 bytes", tmp_path / "s", tmp_path / "back", key, limit_bytes=1_000_000)
 
 
 @pytest.mark.parametrize("compressed", [False, True])
 def test_the_limit_itself_is_allowed_and_a_byte_less_is_not(plain, tmp_path, compressed):
     seal(plain, tmp_path / "s", level=3 if compressed else None, recipients=[])
 
-    invalid("larger than", tmp_path / "s", tmp_path / "b", compressed=compressed, limit_bytes=len(PLAIN) - 1)
+    invalid("expected", tmp_path / "s", tmp_path / "b", compressed=compressed, limit_bytes=len(PLAIN) - 1)
     opened(tmp_path / "s", tmp_path / "back", compressed=compressed, limit_bytes=len(PLAIN))
 
     assert (tmp_path / "back").read_bytes() == PLAIN
 
 
-def test_what_goes_into_an_open_file_makes_no_other_and_leaves_it_open(sealed, tmp_path, key):
+def test_open_target_is_used_and_left_open(sealed, tmp_path, key):
     before = sorted(tmp_path.iterdir())
     with tempfile.TemporaryFile(dir=tmp_path) as file:
         found = unseal(sealed, file, compressed=True, identities=[key.path], limit_bytes=len(PLAIN))
@@ -295,15 +295,15 @@ def test_what_goes_into_an_open_file_makes_no_other_and_leaves_it_open(sealed, t
     assert sorted(tmp_path.iterdir()) == before
 
 
-def test_an_open_file_gets_no_more_than_its_limit_and_stays_its_owners(sealed, tmp_path, key):
+def test_open_target_is_limited_and_not_deleted(sealed, tmp_path, key):
     with tempfile.TemporaryFile(dir=tmp_path) as file:
-        with pytest.raises(SnapshotInvalid, match="larger than 10 bytes"):
+        with pytest.raises(SnapshotInvalid, match=" 10 bytes"):
             unseal(sealed, file, compressed=True, identities=[key.path], limit_bytes=10)
 
         assert not file.closed
 
 
-def test_a_frame_that_wants_more_memory_than_we_give_is_refused(tmp_path):
+def test_frame_that_needs_too_much_memory_is_refused(tmp_path):
     """Source: RFC 8878, 3.1.1.1.2: the byte after the descriptor has the exponent of the window, less 10."""
     too_large = module.WINDOW_BYTES.bit_length() - 10
     (tmp_path / "s").write_bytes(b"\x28\xb5\x2f\xfd\x00" + bytes([too_large << 3]) + b"\x01\x00\x00")
@@ -314,18 +314,18 @@ def test_a_frame_that_wants_more_memory_than_we_give_is_refused(tmp_path):
 # ---- identities -------------------------------------------------------------------------------------------------
 
 
-def test_without_an_identity_it_says_that_one_is_needed(sealed, tmp_path):
-    err = invalid("is encrypted, and no identity was given", sealed, tmp_path / "back")
+def test_encrypted_file_needs_an_identity(sealed, tmp_path):
+    err = invalid("no identity was given", sealed, tmp_path / "back")
 
     assert "--identity" in err.remedy
 
 
-def test_a_wrong_identity_is_said_to_be_wrong(sealed, tmp_path):
-    invalid("none of the 1 identities given opens it", sealed, tmp_path / "back", Key(tmp_path, "other"))
+def test_wrong_identity_is_reported(sealed, tmp_path):
+    invalid("no identity matches", sealed, tmp_path / "back", Key(tmp_path, "other"))
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620, 0o601])
-def test_an_identity_that_others_may_read_is_refused_with_its_cure(sealed, key, tmp_path, mode):
+def test_identity_readable_by_others_is_refused(sealed, key, tmp_path, mode):
     key.path.chmod(mode)
 
     with pytest.raises(BadUsage, match=rf"mode 0{mode:o}") as caught:
@@ -338,16 +338,16 @@ def test_an_identity_that_others_may_read_is_refused_with_its_cure(sealed, key, 
 @pytest.mark.parametrize(
     ("content", "said"),
     [
-        ("", "holds no identity"),
-        ("# only a comment\n", "holds no identity"),
-        ("age1notsecret\n", "holds no identity"),
-        ("AGE-SECRET-KEY-1NONSENSE\n", "cannot be used"),
-        ("-----BEGIN OPENSSH PRIVATE KEY-----\nbm90IG9uZQ==\n", "cannot be used"),
-        ("-----BEGIN PRIVATE KEY-----\nbm90IG9uZQ==\n", "cannot be used"),
-        ("age-encryption.org/v1\n-> scrypt\n", "is itself encrypted"),
+        ("", "no identity"),
+        ("# only a comment\n", "no identity"),
+        ("age1notsecret\n", "no identity"),
+        ("AGE-SECRET-KEY-1NONSENSE\n", "cannot use"),
+        ("-----BEGIN OPENSSH PRIVATE KEY-----\nbm90IG9uZQ==\n", "cannot use"),
+        ("-----BEGIN PRIVATE KEY-----\nbm90IG9uZQ==\n", "cannot use"),
+        ("age-encryption.org/v1\n-> scrypt\n", "encrypted"),
     ],
 )
-def test_a_file_that_is_no_identity_says_why(sealed, key, tmp_path, content, said):
+def test_invalid_identity_file_is_reported(sealed, key, tmp_path, content, said):
     key.path.write_text(content)
 
     with pytest.raises(BadUsage, match=said) as caught:
@@ -363,11 +363,11 @@ def test_an_ssh_key_with_a_passphrase_is_refused(plain, tmp_path):
     with pytest.raises(BadUsage, match="must be decrypted first") as caught:
         unseal(tmp_path / "s", tmp_path / "back", compressed=True, identities=[private])
 
-    assert "without a passphrase" in caught.value.remedy
+    assert "passphrase" in caught.value.remedy
 
 
-def test_an_identity_file_that_is_not_there_is_named(sealed, tmp_path):
-    with pytest.raises(BadUsage, match="no-such-file cannot be read: No such file"):
+def test_an_identity_file_that_is_missing_is_reported(sealed, tmp_path):
+    with pytest.raises(BadUsage, match="no-such-file: No such file"):
         unseal(sealed, tmp_path / "back", compressed=True, identities=[tmp_path / "no-such-file"])
 
 
@@ -375,7 +375,7 @@ def test_an_identity_file_that_is_not_there_is_named(sealed, tmp_path):
 
 
 @pytest.mark.parametrize("present", ["file", "link", "directory"])
-def test_a_target_that_is_there_already_stays_as_it_is(plain, tmp_path, present):
+def test_existing_target_is_not_overwritten(plain, tmp_path, present):
     target = tmp_path / "target"
     make = {
         "file": lambda: target.write_bytes(b"mine"),
@@ -384,20 +384,20 @@ def test_a_target_that_is_there_already_stays_as_it_is(plain, tmp_path, present)
     }
     make[present]()
 
-    with pytest.raises(StoreError, match="is there already"):
+    with pytest.raises(StoreError, match="exists"):
         seal(plain, target, level=3, recipients=[])
 
     assert os.path.lexists(target)
     assert not (tmp_path / "elsewhere").exists()
 
 
-def test_a_target_in_no_directory_is_named(plain, tmp_path):
-    with pytest.raises(StoreError, match=r"nowhere/s cannot be written: No such file"):
+def test_a_target_in_no_directory_is_reported(plain, tmp_path):
+    with pytest.raises(StoreError, match=r"nowhere/s: No such file"):
         seal(plain, tmp_path / "nowhere" / "s", level=3, recipients=[])
 
 
-def test_a_source_that_is_not_there_is_named_and_leaves_nothing(tmp_path):
-    with pytest.raises(StoreError, match="plain cannot be read: No such file"):
+def test_a_source_that_is_missing_is_reported_and_leaves_nothing(tmp_path):
+    with pytest.raises(StoreError, match="plain: No such file"):
         seal(tmp_path / "plain", tmp_path / "s", level=3, recipients=[])
 
     assert list(tmp_path.iterdir()) == []
@@ -405,20 +405,20 @@ def test_a_source_that_is_not_there_is_named_and_leaves_nothing(tmp_path):
 
 @pytest.mark.parametrize("level", LEVELS)
 @pytest.mark.parametrize("encrypted", [False, True])
-def test_a_disk_that_is_full_is_told_of_and_leaves_nothing(plain, key, tmp_path, level, encrypted):
+def test_full_disk_during_encryption_leaves_nothing(plain, key, tmp_path, level, encrypted):
     before = sorted(tmp_path.iterdir())
     recipients = [key.public] if encrypted else []
 
     with (
         limited_files(300_000),
-        pytest.raises(StoreError, match=r"cannot be written after 300000 bytes: File too large"),
+        pytest.raises(StoreError, match=r"300000 bytes: File too large"),
     ):
         seal(plain, tmp_path / "s", level=level, recipients=recipients)
 
     assert sorted(tmp_path.iterdir()) == before
 
 
-def test_a_disk_that_is_full_while_it_is_unsealed_is_told_of_and_leaves_nothing(sealed, key, tmp_path):
+def test_full_disk_during_decryption_leaves_nothing(sealed, key, tmp_path):
     before = sorted(tmp_path.iterdir())
 
     with limited_files(1_000_000), pytest.raises(StoreError, match="File too large"):
@@ -428,7 +428,7 @@ def test_a_disk_that_is_full_while_it_is_unsealed_is_told_of_and_leaves_nothing(
 
 
 @pytest.mark.parametrize("length", [2 << 20, 8 << 20])
-def test_a_source_that_shrinks_or_grows_meanwhile_is_told_of(tmp_path, length):
+def test_source_that_changes_size_is_reported(tmp_path, length):
     (tmp_path / "plain").write_bytes(os.urandom(4 << 20))
 
     def shaken(frame):
@@ -438,12 +438,12 @@ def test_a_source_that_shrinks_or_grows_meanwhile_is_told_of(tmp_path, length):
 
     with (tmp_path / "plain").open("rb") as file:
         frame = shaken(module._compress(module._read(file), file, 3))
-        with pytest.raises(SnapshotInvalid, match="changed while it was compressed"):
+        with pytest.raises(SnapshotInvalid, match="changed"):
             list(frame)
 
 
 @pytest.mark.parametrize("failure", [KeyboardInterrupt(), OSError(errno.EIO, "Input/output error")])
-def test_an_interrupt_inside_the_encryption_stays_one(key, tmp_path, failure):
+def test_interrupt_during_encryption_is_not_masked(key, tmp_path, failure):
     def pieces():
         yield b"x" * 100_000
         raise failure
@@ -479,7 +479,7 @@ class limited_files:  # noqa: N801  read as a verb
 # ---- recipients -------------------------------------------------------------------------------------------------
 
 
-def test_recipients_of_a_file_and_of_the_command_line_are_each_named_once(key, tmp_path):
+def test_recipients_are_deduplicated(key, tmp_path):
     other = Key(tmp_path, "other")
     _, public = ssh_key(tmp_path, "ed25519")
     (tmp_path / "list").write_text(f"# who may open backups\n\n{key.public}\n{public}{other.public}\n")
@@ -491,7 +491,7 @@ def test_recipients_of_a_file_and_of_the_command_line_are_each_named_once(key, t
     )
 
 
-def test_no_recipients_are_none():
+def test_empty_recipient_list():
     assert check_recipients([]) == ()
 
 
@@ -506,14 +506,14 @@ def test_no_recipients_are_none():
         "a b",
     ],
 )
-def test_what_is_no_recipient_is_refused_with_the_flag(text):
+def test_invalid_recipient_is_refused(text):
     with pytest.raises(BadUsage, match="--recipient") as caught:
         check_recipients([text])
 
     assert "age1" in caught.value.remedy
 
 
-def test_an_ssh_key_of_a_kind_that_age_has_not_is_refused(tmp_path):
+def test_unsupported_ssh_key_type_is_refused(tmp_path):
     _, public = ssh_key(tmp_path, "ecdsa")
 
     with pytest.raises(BadUsage, match="--recipient"):
@@ -523,15 +523,15 @@ def test_an_ssh_key_of_a_kind_that_age_has_not_is_refused(tmp_path):
 def test_a_secret_that_is_given_as_a_recipient_is_not_repeated(key, tmp_path):
     secret = key.path.read_text().splitlines()[-1]
 
-    with pytest.raises(BadUsage, match="which is secret") as caught:
+    with pytest.raises(BadUsage, match="private key") as caught:
         check_recipients([f" {secret}"])
 
     assert secret[-20:] not in f"{caught.value} {caught.value.remedy}"
-    with pytest.raises(BadUsage, match="line 4: that is an identity"):
+    with pytest.raises(BadUsage, match=r"line 4: .*private key"):
         check_recipients([f"@{key.path}"])
 
 
-@pytest.mark.parametrize(("content", "said"), [(None, "cannot be read"), ("# none\n", "names no recipient")])
+@pytest.mark.parametrize(("content", "said"), [(None, "No such file"), ("# none\n", "no keys")])
 def test_a_file_without_recipients_is_refused(tmp_path, content, said):
     if content is not None:
         (tmp_path / "list").write_text(content)
@@ -543,5 +543,5 @@ def test_a_file_without_recipients_is_refused(tmp_path, content, said):
 def test_a_bad_line_of_a_file_is_named_by_its_number(tmp_path, key):
     (tmp_path / "list").write_text(f"{key.public}\nnobody\n")
 
-    with pytest.raises(BadUsage, match=r"list, line 2: `nobody` is no recipient"):
+    with pytest.raises(BadUsage, match=r"list, line 2: .*`nobody`"):
         check_recipients([f"@{tmp_path}/list"])

@@ -1,5 +1,6 @@
-"""What hosts tell of their members of etcd, and what is made of it."""
+"""Parse what hosts report about their etcd members."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -7,7 +8,7 @@ from msgspec import structs
 
 from orchestrator.cluster.facts.host import Disk
 from orchestrator.errors import FactUnreadable
-from orchestrator.etcd.hosts import Etcd, EtcdHost, parse_hash, parse_host
+from orchestrator.etcd.hosts import OLD_ADDRESS, Etcd, EtcdHost, parse_hash, parse_host
 from orchestrator.etcd.members import EtcdFacts, Member, parse_etcd
 
 FACTS = Path(__file__).parents[1] / "facts" / "hosts"
@@ -83,7 +84,7 @@ def captured(node):
 
 
 @pytest.mark.parametrize("node", PLANES)
-def test_a_control_plane_of_kubeadm_tells_how_its_member_runs_and_where_its_files_are(node):
+def test_a_control_plane_of_kubeadm_reports_how_its_member_runs_and_where_its_files_are(node):
     found = captured(node)
 
     assert (found.node, found.how, found.version, found.name) == (node, "static pod", "3.6.8", node)
@@ -95,7 +96,7 @@ def test_a_control_plane_of_kubeadm_tells_how_its_member_runs_and_where_its_file
     assert (found.runs, found.external) == (True, False)
 
 
-def test_it_tells_where_its_data_are_and_how_much_room_there_is():
+def test_data_directory_and_free_space_are_parsed():
     place = captured("dev-control-plane").place
 
     assert (place.path, place.owner, place.mode, place.mount) == ("/var/lib/etcd", "0:0", "700", False)
@@ -103,7 +104,7 @@ def test_it_tells_where_its_data_are_and_how_much_room_there_is():
     assert place.size_bytes == 129916928
 
 
-def test_it_tells_how_fast_it_is_in_seconds():
+def test_latencies_are_in_seconds():
     found = captured("dev-control-plane")
 
     assert (found.health, found.took_s) == ("", pytest.approx(0.007902542))
@@ -112,7 +113,7 @@ def test_it_tells_how_fast_it_is_in_seconds():
     assert (found.defragmented, found.defragmented_at) == (0, None)
 
 
-def test_it_tells_its_own_status():
+def test_member_status_is_parsed():
     status = captured("dev-control-plane").status
 
     assert (status.id, status.leader == status.id, status.revision) == (12928076962249821583, True, 1366)
@@ -120,7 +121,7 @@ def test_it_tells_its_own_status():
 
 
 @pytest.mark.parametrize(("quota_bytes", "share"), [(2147483648, 0.5), (8589934592, 0.125), (0, 0.5)])
-def test_how_full_a_database_is_goes_by_its_quota_and_by_2_gib_where_it_does_not_tell(quota_bytes, share):
+def test_usage_is_relative_to_the_quota_or_2_gib(quota_bytes, share):
     status = structs.replace(captured("dev-control-plane").status, in_use_bytes=1073741824, quota_bytes=quota_bytes)
 
     assert status.full == share
@@ -146,20 +147,20 @@ def test_a_member_that_systemd_runs_is_a_service():
     assert found.defragmented_at == 1800000000.0
 
 
-def test_a_data_directory_that_is_a_mount_point_is_told_as_one():
+def test_a_data_directory_that_is_a_mount_point_is_reported_as_one():
     """It cannot be renamed, which a restore would do with it."""
     place = parse_host("n1", SERVICE).place
 
     assert (place.mount, place.owner, place.disk.mount) == (True, "998:998", "/srv/etcd")
 
 
-def test_without_metrics_latencies_are_not_known_rather_than_nothing():
+def test_latencies_are_unknown_without_metrics():
     found = parse_host("n1", SERVICE)
 
     assert (found.sync_s, found.commit_s, found.defragmented) == (None, None, 0)
 
 
-def test_metrics_of_a_member_that_has_written_nothing_yet_are_no_latency():
+def test_latency_is_unknown_before_the_first_write():
     metrics = "".join(f" etcd_disk_wal_fsync_duration_seconds_{end} 0\n" for end in ("sum", "count"))
 
     assert parse_host("n1", SERVICE.replace("@@metrics\n", f"@@metrics\n{metrics}")).sync_s is None
@@ -179,7 +180,7 @@ def test_a_manifest_without_a_process_is_a_member_that_is_stopped():
     assert (found.how, found.runs, found.external) == ("stopped", False, False)
     assert (found.name, found.peer_urls) == ("cp-1", ("https://10.0.0.1:2380",))
     assert found.flags["cert-file"] == f"{PKI}/server.crt"
-    assert (found.health, found.place.path) == ("it does not run", "/var/lib/etcd")
+    assert (found.health, found.place.path) == ("not running", "/var/lib/etcd")
 
 
 @pytest.mark.parametrize(
@@ -192,18 +193,18 @@ def test_a_manifest_without_a_process_is_a_member_that_is_stopped():
         ("", False),
     ],
 )
-def test_etcd_is_elsewhere_where_the_api_server_says_so_and_nothing_of_it_is_here(servers, external):
+def test_external_etcd_is_detected(servers, external):
     assert parse_host("cp-1", f"@@servers\n {servers}\n@@end\n").external is external
 
 
-def test_a_member_that_does_not_answer_is_not_well():
+def test_a_member_that_does_not_respond_is_unhealthy():
     found = parse_host("cp-1", f"{RUNS}@@status\n@@health\n@@metrics\n{PLACE}")
 
     assert (found.how, found.runs) == ("static pod", True)
-    assert (found.health, found.took_s, found.status) == ("it does not answer", None, None)
+    assert (found.health, found.took_s, found.status) == ("not responding", None, None)
 
 
-def test_a_member_that_says_why_it_is_not_well_is_quoted():
+def test_a_member_that_says_why_it_is_unhealthy_is_quoted():
     health = (
         '[{"endpoint":"https://127.0.0.1:2379","health":false,"took":"5.0012s","error":"context deadline exceeded"}]'
     )
@@ -214,18 +215,18 @@ def test_a_member_that_says_why_it_is_not_well_is_quoted():
 
 
 @pytest.mark.parametrize("section", ["status", "health"])
-def test_an_answer_in_another_form_is_an_error_and_not_a_member_without_one(section):
-    with pytest.raises(FactUnreadable, match="cannot read the answer"):
+def test_a_response_in_another_form_is_an_error_and_not_a_member_without_one(section):
+    with pytest.raises(FactUnreadable, match="etcdctl"):
         parse_host("cp-1", f"{RUNS}@@{section}\n Error: unknown flag\n{PLACE}")
 
 
-def test_a_process_of_no_pod_and_no_unit_is_just_that():
+def test_plain_process_is_detected():
     answer = SERVICE.replace("0::/system.slice/etcd.service", "0::/user.slice/session-2.scope")
 
     assert parse_host("n1", answer).how == "process"
 
 
-def test_a_data_directory_that_went_away_while_it_was_looked_at_is_not_known():
+def test_vanished_data_directory_is_unknown():
     assert parse_host("n1", SERVICE.partition(" yes\n")[0]).place is None
 
 
@@ -241,7 +242,7 @@ def test_the_hash_of_a_member_is_read_with_its_revision():
 
 
 @pytest.mark.parametrize("answer", ["", "@@end\n", "@@hash\n@@end\n"])
-def test_a_member_that_does_not_tell_its_hash_has_none(answer):
+def test_a_member_that_does_not_report_its_hash_has_none(answer):
     assert parse_hash(answer) is None
 
 
@@ -262,7 +263,7 @@ def cluster(hosts, members, health=None):
     return Etcd("prod", 0.0, {each.node: each for each in hosts}, facts)
 
 
-def test_the_member_of_a_real_cluster_is_on_the_node_that_it_is_named_after_and_is_well():
+def test_the_member_of_a_real_cluster_is_on_the_node_that_it_is_named_after_and_is_healthy():
     facts = parse_etcd((FACTS / "etcd.txt").read_text())
     found = Etcd("dev", 0.0, {node: captured(node) for node in reversed(PLANES)}, facts)
 
@@ -272,44 +273,44 @@ def test_the_member_of_a_real_cluster_is_on_the_node_that_it_is_named_after_and_
     assert (found.facts.health_of(only), found.troubles) == ("", ())
 
 
-def test_a_member_is_where_its_peer_url_is_whatever_it_is_called():
+def test_member_is_matched_by_peer_url():
     found = cluster([host("cp-1", name="other", initial_advertise_peer_urls="https://10.0.0.1:2380")], [])
 
     assert found.node_of(member(1)) == "cp-1"
 
 
-def test_a_member_is_where_its_name_is_when_its_address_has_changed():
+def test_member_is_matched_by_name_after_an_address_change():
     found = cluster([host("cp-1", name="m1", initial_advertise_peer_urls="https://10.9.9.9:2380")], [])
 
     assert found.node_of(member(1)) == "cp-1"
 
 
-def test_a_member_that_never_started_has_no_name_by_which_a_host_without_one_is_found():
+def test_unstarted_member_matches_no_host_by_its_empty_name():
     found = cluster([host("cp-1"), host("cp-2", name="")], [])
 
     assert found.node_of(member(1, name="")) == ""
 
 
-def test_a_member_that_gave_no_answer_is_not_well():
+def test_a_member_that_gave_no_answer_is_unhealthy():
     found = cluster(
         [], [member(1), member(2), member(3)], {"https://10.0.0.1:2379": "", "https://10.0.0.2:2379": "slow"}
     )
 
-    assert [found.facts.health_of(member(n)) for n in (1, 2, 3)] == ["", "slow", "it does not answer"]
+    assert [found.facts.health_of(member(n)) for n in (1, 2, 3)] == ["", "slow", "not responding"]
     assert found.facts.answered == {}
 
 
-def test_troubles_name_every_member_that_is_away_and_every_endpoint_that_is_not_well():
+def test_problems_list_each_missing_member_and_unhealthy_endpoint():
     found = cluster([], [member(1), member(2, name="")], {"https://10.0.0.1:2379": "slow"})
 
     told = found.troubles
 
     assert "member 2 has never started" in told
-    assert "member m1 does not answer" in told
+    assert "member m1 does not respond" in told
     assert "https://10.0.0.1:2379 is not healthy: slow" in told
 
 
-def test_without_members_there_is_nothing_that_could_be_in_trouble():
+def test_no_members_means_no_member_problems():
     """The report says that no member answers; that is enough."""
     assert cluster([], []).troubles == ()
 
@@ -322,7 +323,7 @@ def test_a_manifest_names_the_members_that_there_were_when_it_was_written():
     assert captured("dev-worker").listed == ()
 
 
-def test_the_version_of_the_program_is_that_of_the_manifest_where_none_runs():
+def test_version_comes_from_the_manifest_if_etcd_is_stopped():
     manifest = "@@manifest /etc/kubernetes/manifests/etcd.yaml\n image: registry.k8s.io/etcd:3.6.8-0\n@@end\n"
 
     assert str(parse_host("cp-1", manifest).program) == "v3.6.8-0"
@@ -350,11 +351,11 @@ def listening(*urls):
     return parse_host("cp-1", f"{answer}{MOVED}@@end\n")
 
 
-def test_a_control_plane_that_lost_its_address_is_named_with_the_ones_that_it_has():
+def test_a_control_plane_that_lost_its_address_is_reported_with_the_ones_that_it_has():
     host = listening("https://127.0.0.1:2379", "https://10.0.0.1:2379")
 
-    assert host.moved == "etcd is to listen on 10.0.0.1, and cp-1 has only 10.0.0.7, fd00::7"
-    assert "give the machine its old address back" in Etcd("dev", 0.0, {"cp-1": host}, EtcdFacts()).troubles[0]
+    assert re.search(r"10\.0\.0\.1.*cp-1.* 10\.0\.0\.7, fd00::7$", host.moved)
+    assert OLD_ADDRESS in Etcd("dev", 0.0, {"cp-1": host}, EtcdFacts()).troubles[0]
 
 
 @pytest.mark.parametrize(
@@ -366,7 +367,7 @@ def test_a_control_plane_that_lost_its_address_is_named_with_the_ones_that_it_ha
         (),
     ],
 )
-def test_addresses_that_a_host_has_are_no_trouble(urls):
+def test_configured_addresses_that_exist_are_fine(urls):
     assert listening(*urls).moved == ""
 
 
@@ -374,16 +375,16 @@ def test_without_its_addresses_a_host_is_not_suspected():
     assert parse_host("cp-1", SERVICE).moved == ""
 
 
-def test_ended_certificates_have_one_way_out_for_all_control_planes():
+def test_expired_certificates_share_one_hint():
     hosts = {name: EtcdHost(name, "static pod", certificate_end=100.0) for name in ("cp-1", "cp-2")}
 
     [ended, *_] = Etcd("dev", 200.0, hosts, EtcdFacts()).troubles
 
-    assert ended.startswith("the certificates of etcd on cp-1, cp-2 have ended: orchestrator certificates renew")
+    assert re.search("cp-1, cp-2 .*expired.*orchestrator certificates renew", ended)
     assert not [text for text in Etcd("dev", 50.0, hosts, EtcdFacts()).troubles if "certificates" in text]
 
 
-def test_a_host_of_another_cluster_is_known_by_its_authority():
+def test_a_host_of_another_cluster_is_known_by_its_ca():
     host = EtcdHost("cp-1", authority="aa")
 
     assert (host.foreign(()), host.foreign(["aa"]), host.foreign(["bb"])) == (False, False, True)

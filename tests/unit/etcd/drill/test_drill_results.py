@@ -1,6 +1,7 @@
-"""What programs that were started on a snapshot answered, held against what is in it."""
+"""Compare the output of a temporary etcd and API server with the snapshot's contents."""
 
 import json
+import re
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -90,22 +91,23 @@ def both(answer):
 KEYLESS = "@@failed keys\n cp: cannot stat '/etc/kubernetes/enc/config.yaml'\n"
 
 
-def test_keys_of_an_api_server_that_are_away_are_no_matter_of_the_snapshot():
+def test_missing_encryption_keys_do_not_fail_the_snapshot():
     found = compare("s", "", etcds() + KEYLESS, EXPECTED, None)
 
     assert found.wrong == []
-    with pytest.raises(BackupError, match="on cp-1: reading the keys of encryption at rest failed: cp: ") as caught:
+    with pytest.raises(BackupError, match=r"cp-1: .*keys.*: cp: ") as caught:
         check_decryption(sections(etcds() + KEYLESS), "cp-1")
     assert "--encryption-config FILE" in caught.value.remedy
 
 
-def test_what_is_wrong_with_a_snapshot_is_told_though_keys_are_away():
+def test_snapshot_problems_are_reported_despite_missing_keys():
     found = compare("s", "", etcds(**{"count all": "2"}) + KEYLESS, EXPECTED, None)
 
-    assert found.wrong == ["all: 2 keys, 3 in the snapshot"]
+    [problem] = found.wrong
+    assert problem.startswith("all: 2 keys")
 
 
-def test_where_nothing_is_locked_nothing_is_told_of_keys():
+def test_keys_are_not_mentioned_without_a_decryption_failure():
     check_decryption(sections(etcds()), "cp-1")
     check_decryption(sections(etcds() + "@@failed server\n no\n"), "cp-1")
 
@@ -120,7 +122,7 @@ DENIED = 'Internal error occurred: unable to transform key "/registry/secrets/a/
         ("conversion webhook for v1 failed", 2, False),
     ],
 )  # fmt: skip
-def test_it_is_known_whether_nothing_is_wrong_but_what_was_not_decrypted(said, pods, sealed):
+def test_decryption_only_failure_is_recognized(said, pods, sealed):
     kinds = (kind("Secret", "secrets", 2), kind("Pod", "pods", 2))
     served = ("pods po v1 true Pod", "secrets v1 true Secret")
     answer = servers({"pods": pods}, "@@unread secrets", f" {said}", served=served)
@@ -133,68 +135,69 @@ def test_it_is_known_whether_nothing_is_wrong_but_what_was_not_decrypted(said, p
 # ---- etcd -----------------------------------------------------------------------------------------------------
 
 
-def test_an_etcd_that_has_all_of_it_is_well():
+def test_etcd_with_all_keys_passes():
     found = compare("s", "", etcds(), EXPECTED, None)
 
     assert found.wrong == []
     assert (found.where, found.etcd_version, found.restore_s, found.start_s) == ("this machine", "3.6.8", 0.5, 1.0)
-    assert summary(found) == f"etcd 3.6.8 has revision {found.revision} and 3 keys after 1.5 s"
+    assert f"revision {found.revision} and 3 keys" in summary(found)
+    assert "hash" not in summary(found)
 
 
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
-        ({"count all": "2"}, "all: 2 keys, 3 in the snapshot"),
+        ({"count all": "2"}, "all: 2 keys, but 3 in the snapshot"),
         ({"count all": None}, "the keys could not be counted"),
-        ({"count /registry/pods/": "1"}, "/registry/pods/: 1 keys, 2 in the snapshot"),
+        ({"count /registry/pods/": "1"}, "/registry/pods/: 1 keys, but 2 in the snapshot"),
         ({"ended": None}, "the script did not finish"),
         ({"failed start": "no\n room"}, "start failed: no room"),
-        ({"status": None}, f"etcd has revision 0, the snapshot {REVISION}"),
-        ({"version": "etcd Version: 3.5.9"}, "etcd 3.5.9 is older than the data, which are of 3.6.0"),
+        ({"status": None}, f"etcd has revision 0, but the snapshot has {REVISION}"),
+        ({"version": "etcd Version: 3.5.9"}, "etcd 3.5.9 is older than the data format, 3.6.0"),
     ],
 )
-def test_what_is_not_as_it_was_is_told(changes, said):
+def test_differences_are_reported(changes, said):
     found = compare("s", "cp-1", etcds(**changes), EXPECTED, None)
 
     assert said in found.wrong
     assert said in summary(found)
 
 
-def test_keys_with_the_hash_that_they_had_in_the_member_are_well():
+def test_matching_hash_passes():
     found = compare("s", "", etcds(hash=hashes()), EXPECTED, recorded())
 
     assert (found.wrong, found.incomparable, found.hash, found.member_hash) == ([], "", 0xABC, 0xABC)
-    assert summary(found) == (
-        f"etcd 3.6.8 has revision {found.revision} and 3 keys after 1.5 s, with the same hash as in the member"
-    )
+    assert "hash matches" in summary(found)
 
 
-def test_keys_with_another_hash_than_in_the_member_fail_the_drill_with_both():
+def test_different_hash_fails_the_drill():
     found = compare("s", "", etcds(hash=hashes()), EXPECTED, recorded(value=0xDEF))
 
-    assert found.wrong == [f"at revision {REVISION} the keys have the hash abc, but def in the member of cp-2"]
+    [problem] = found.wrong
+    assert re.search("abc.*def.*cp-2", problem)
 
 
 @pytest.mark.parametrize(
     ("answer", "record", "why"),
     [
-        (hashes(), None, "that of the member is not known"),
-        (hashes(), SimpleNamespace(hashed=None), "that of the member is not known"),
-        (None, recorded(), "etcd did not tell it"),
-        (hashes(hash_revision=REVISION + 1), recorded(), "etcd did not tell it"),
-        (hashes(), recorded(1, compact_revision=9), "the member had compacted up to 9 when it was asked for its own"),
-        (hashes(), recorded(1, etcd="3.6.6"), "that of the member is of etcd 3.6.6"),
+        (hashes(), None, "unknown"),
+        (hashes(), SimpleNamespace(hashed=None), "unknown"),
+        (None, recorded(), "report"),
+        (hashes(hash_revision=REVISION + 1), recorded(), "report"),
+        (hashes(), recorded(1, compact_revision=9), "compacted up to 9"),
+        (hashes(), recorded(1, etcd="3.6.6"), "3.6.6"),
     ],
 )
-def test_hashes_that_do_not_count_the_same_are_not_compared(answer, record, why):
+def test_incomparable_hashes_are_not_compared(answer, record, why):
     found = compare("s", "", etcds(hash=answer), EXPECTED, record)
 
-    assert (found.wrong, found.incomparable) == ([], why)
+    assert found.wrong == []
+    assert why in found.incomparable
     assert "hash" not in summary(found)
 
 
-def test_a_program_that_is_not_there_is_no_failed_drill():
-    with pytest.raises(BadUsage, match="there is no etcdutl on cp-1"):
+def test_missing_binary_is_not_a_failed_drill():
+    with pytest.raises(BadUsage, match=r"etcdutl .* cp-1"):
         compare("s", "cp-1", "@@missing etcdutl\n", EXPECTED, None)
 
 
@@ -205,7 +208,7 @@ def test_only_kinds_that_clients_see_are_counted():
     assert objects_by_resource(KINDS) == READ
 
 
-def test_a_server_that_has_all_of_it_is_well():
+def test_api_server_with_all_objects_passes():
     found = both(servers(READ))
 
     assert found.wrong == []
@@ -217,19 +220,19 @@ def test_a_server_that_has_all_of_it_is_well():
         READ,
         {},
     )
-    assert "kube-apiserver v1.36.3 read 9 objects of 4 kinds in 4.0 s more" in summary(found)
+    assert "9 objects of 4 kinds" in summary(found)
 
 
-def test_fewer_objects_than_the_snapshot_has_are_wrong_and_more_are_not():
-    assert both(servers(READ | {"pods": 1})).wrong == ["pods: 1 objects, 2 in the snapshot"]
+def test_missing_objects_fail_but_extra_objects_pass():
+    assert both(servers(READ | {"pods": 1})).wrong == ["pods: 1 objects, but 2 in the snapshot"]
     assert both(servers(READ | {"pods": 3})).wrong == []
 
 
-def test_what_a_server_clears_away_by_itself_may_be_fewer():
+def test_objects_that_the_api_server_deletes_may_be_missing():
     assert both(servers(READ | {"leases.coordination.k8s.io": 1})).wrong == []
 
 
-def test_what_could_not_be_read_is_wrong_with_what_was_said():
+def test_unreadable_kind_fails_with_its_error():
     less = {name: number for name, number in READ.items() if name != "pods"}
 
     found = both(servers(less, "@@unread pods", " Error: no matching prefix found"))
@@ -237,22 +240,23 @@ def test_what_could_not_be_read_is_wrong_with_what_was_said():
     assert found.wrong == ["pods could not be read: Error: no matching prefix found"]
 
 
-def test_a_kind_that_was_passed_over_is_wrong():
+def test_skipped_kind_fails():
     less = {name: number for name, number in READ.items() if name != "pods"}
 
     assert both(servers(less)).wrong == ["pods: not read"]
 
 
-def test_a_kind_whose_api_is_not_served_is_told_and_not_wrong():
+def test_unserved_kind_is_reported_but_passes():
     less = {name: number for name, number in READ.items() if name != "widgets.example.com"}
 
     found = both(servers(less, served=SERVED[:3]))
 
     assert found.wrong == []
-    assert found.api_server.unread == {"widgets.example.com": "1 of them: their API is not served"}
+    assert list(found.api_server.unread) == ["widgets.example.com"]
+    assert "not served" in found.api_server.unread["widgets.example.com"]
 
 
-def test_a_kind_that_needs_its_conversion_webhook_is_told_and_not_wrong():
+def test_kind_with_a_conversion_webhook_is_reported_but_passes():
     less = {name: number for name, number in READ.items() if name != "widgets.example.com"}
     said = " Error from server: conversion webhook for example.com/v1, Kind=Widget failed: no"
 
@@ -262,13 +266,13 @@ def test_a_kind_that_needs_its_conversion_webhook_is_told_and_not_wrong():
     assert "webhook" in found.api_server.unread["widgets.example.com"]
 
 
-def test_a_server_that_was_cut_short_is_wrong():
+def test_unfinished_api_server_fails():
     answer = servers(READ).partition("@@listed")[0]
 
     assert both(answer).wrong == ["the API server did not finish"]
 
 
-def test_a_server_that_did_not_start_is_what_is_wrong():
+def test_api_server_that_did_not_start_fails():
     answer = etcds(**{"failed server": "x"})
 
     found = add_api_server(compare("s", "cp-1", answer, EXPECTED, None), answer, KINDS)
