@@ -402,7 +402,12 @@ def doctor(findings: Sequence[CheckResult], *, verbose: bool = False) -> str:
         for hint in row.remedy.splitlines():
             lines += wrapped(f"{' ' * _LEVEL}hint: {hint}", _LEVEL + 2)
     levels = Counter(finding.level for finding in findings)
-    total = f"{levels[Level.OK]} passed, {count(levels[Level.WARNING], 'warning')}, {levels[Level.FAILED]} failed."
+    totals = {
+        Level.OK: f"{levels[Level.OK]} passed",
+        Level.WARNING: count(levels[Level.WARNING], "warning"),
+        Level.FAILED: f"{levels[Level.FAILED]} failed",
+    }
+    total = ", ".join(text for level, text in totals.items() if levels[level]) + "."
     return "\n".join([*lines, "", total, f"To check access to the nodes: {suggest.orchestrator('hosts check')}"])
 
 
