@@ -127,7 +127,7 @@ def quiet(plane, load):
 
 
 def inside(value):
-    """The apiVersion and kind that a value tells of itself."""
+    """Return the apiVersion and kind stored in a value."""
     if form_of(value) == "json":
         told = json.loads(value)
         return told["apiVersion"], told["kind"]

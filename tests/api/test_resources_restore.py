@@ -18,7 +18,7 @@ from tests.fakes.server import ok, said
 pytestmark = pytest.mark.api
 
 OWN = "restored"
-#: Objects that Kubernetes and its nodes make anew, so that an export does not have them.
+#: Objects that Kubernetes and its nodes recreate, so that an export does not have them.
 MADE_AGAIN = {
     "certificatesigningrequests.certificates.k8s.io", "csinodes.storage.k8s.io", "events", "events.events.k8s.io",
     "leases.coordination.k8s.io", "nodes", "podcertificaterequests.certificates.k8s.io",

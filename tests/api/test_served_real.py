@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.api, pytest.mark.compiled]
 
 SCHEMA = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
 SECRETS = "/api/v1/namespaces/default/secrets"
-#: Nobody listens there: a webhook that would be called is seen, for nothing else would be said of it.
+#: Nothing listens there, so any call to the webhook fails visibly.
 NOBODY = {"url": "https://127.0.0.1:1/"}
 
 
@@ -56,7 +56,7 @@ def saved(plane, path):
 
 
 def here(version):
-    """The words that name the programs of a version."""
+    """Return the flags that select the binaries of a version."""
     etcd = gobuild.etcd(versions.KUBERNETES[version].etcd)
     return ("--here", f"--programs={etcd}", f"--programs={programs.control_plane(version)}")
 

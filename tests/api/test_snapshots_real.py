@@ -119,7 +119,7 @@ def etcd(request, tmp_path):
 
 @pytest.fixture
 def lived(etcd):
-    """An etcd with a past: keys that were overwritten, deleted, made again and compacted, large ones, a lease."""
+    """An etcd with a history: overwritten, deleted, recreated and compacted keys, large keys, and a lease."""
     etcd.start()
     lease = etcd.asked("lease", "grant", "3600")["ID"]
     for number in range(40):
@@ -137,7 +137,7 @@ def lived(etcd):
     return etcd
 
 
-# The tools of 3.5 count what was deleted, too, and tell no version of storage.
+# The 3.5 tools also count deleted keys, and report no storage version.
 @pytest.mark.parametrize("etcd", ETCDS, indirect=True)
 def test_snapshot_facts_match_etcds_tools(lived, tmp_path):
     path = lived.save(tmp_path / "s.db")

@@ -23,7 +23,7 @@ def server(tmp_path_factory):
 
 @pytest.fixture
 def cloud(server, monkeypatch):
-    """The environment that a person has who uses the server."""
+    """The environment of a user of this server."""
     for name in [name for name in os.environ if name.startswith("AZURE_")]:
         monkeypatch.delenv(name)
     for name, value in server.environment.items():

@@ -21,7 +21,7 @@ from tests.scenario.etcd.backup.test_stores import BIG, Contract, digest, names_
 
 pytestmark = [pytest.mark.api, pytest.mark.compiled]
 
-#: Long enough for a busy machine, and what a person still waits for.
+#: Long enough for a busy machine, and short enough for a user to wait.
 PATIENCE_S = 60
 
 
@@ -33,7 +33,7 @@ def server(tmp_path_factory):
 
 @pytest.fixture
 def cloud(server, monkeypatch):
-    """The environment that a person has who uses the server."""
+    """The environment of a user of this server."""
     for name in [name for name in os.environ if name.startswith("AWS_")]:
         monkeypatch.delenv(name)
     # Without credentials obstore asks the machine's cloud for some: let that be nobody.

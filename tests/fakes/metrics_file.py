@@ -11,7 +11,7 @@ LABELS = r'\{([a-zA-Z_][a-zA-Z0-9_]*="(?:[^"\\\n]|\\[\\"n])*"(?:,[a-zA-Z_][a-zA-
 
 
 def samples(text):
-    """Of a text in Prometheus' format, strictly read: (metric, labels as they stand there) -> value."""
+    """Parse Prometheus text strictly into (metric, labels as written) -> value."""
     found, told, typed = {}, [], []
     assert not text or text.endswith("\n")
     for line in text.split("\n")[:-1]:

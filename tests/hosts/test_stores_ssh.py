@@ -47,7 +47,7 @@ def narrow(tmp_path_factory):
 
 @pytest.fixture
 def reach(tmp_path):
-    """Makes the machine of a server, as somebody, patiently or not."""
+    """Create a host for a server, with a given user and timeout."""
     made = []
 
     def machine(server, user=None, **how):

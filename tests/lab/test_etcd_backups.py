@@ -24,7 +24,7 @@ NODE_FILE = "/opt/snapshot-pre-boot.db"
 
 @pytest.fixture(scope="module")
 def key(tmp_path_factory):
-    """An identity of age: its file, and who it is for others."""
+    """An age identity: its file and its public key."""
     made = pyrage.x25519.Identity.generate()
     path = tmp_path_factory.mktemp("age") / "identity.txt"
     path.touch(mode=0o600)
@@ -56,7 +56,7 @@ def tried(orchestrator, *words):
 
 
 def left_on_the_host(real):
-    """What runs left there, but for when etcd was defragmented, and processes of drills."""
+    """Return the files and drill processes that runs left on the node, except the defragmentation marker."""
     said = real.ssh(
         CONTROL_PLANE,
         "ls -I etcd-defragmented /var/lib/orchestrator 2> /dev/null;"

@@ -194,7 +194,7 @@ class TestOnControlPlanes:
         until("SSH to answer", lambda: len(status(command)["hosts"]) == 3, LONG_S)
 
         assert [site.real.ssh(name, look) for name in site.hosts] == [""] * 3
-        assert "an unfinished run keeps services down" in status(command)["troubles"][0]
+        assert "unfinished run" in status(command)["troubles"][0]
         command("resume", "last", timeout_s=LONG_S)
         assert site.names() == {"kept"}
 
@@ -255,6 +255,6 @@ def test_etcd_on_hosts_of_its_own_beside_kubeadm(tmp_path):
 
         lab("power", site.hosts[2], "off")
         lost = ("etcd", "restore", snapshot, "--accept", "one-member-lost", "--yes")
-        assert f"--dead {site.hosts[2]}" in command(*lost, code=11, timeout_s=LONG_S).stderr
-        command(*lost, "--dead", site.hosts[2], timeout_s=LONG_S)
+        assert f"--skip-node {site.hosts[2]}" in command(*lost, code=11, timeout_s=LONG_S).stderr
+        command(*lost, "--skip-node", site.hosts[2], timeout_s=LONG_S)
         assert site.names() == {"kept"}

@@ -51,7 +51,7 @@ def test_restore_starts_a_control_plane_whose_manifests_were_moved_away(real, pl
     assert "no record" not in result.stderr
     assert place.read("configmap", "kept")
     assert real.ssh(CONTROL_PLANE, "ls /root/stopped").strip() == ""
-    _, *confirm = shlex.split(result.stdout.partition("Delete it:")[2].splitlines()[0])
-    assert f"/var/lib/etcd.before-{confirm[3]}" in result.stdout
-    orchestrator(*confirm, "--yes", timeout_s=PATIENCE_S)
+    cleanup = ["etcd", "cleanup", *shlex.split(result.stdout.partition("orchestrator etcd cleanup")[2].splitlines()[0])]
+    assert f"/var/lib/etcd.before-{cleanup[2]}" in result.stdout
+    orchestrator(*cleanup, "--yes", timeout_s=PATIENCE_S)
     real.ssh(CONTROL_PLANE, "rm -r /root/stopped /opt/stopped.db /opt/stopped.json")

@@ -54,7 +54,7 @@ MEMBERS = {"members": [{"ID": 1, "name": "etcd1", "peerURLs": ["https://198.18.0
 
 
 class Host:
-    """A host on which a process runs that has etcd's flags, and a client that notes its words.
+    """A host on which a process runs that has etcd's flags, and a client that records its arguments.
 
     What scripts look for in `/usr/local/bin` of the process is in a directory of its own.
     """
@@ -100,7 +100,7 @@ class Host:
         return f"{self.processes.directory}/{self.process}/root"
 
     def told(self):
-        """The options of each call of the client that tell where and as whom, and its other words."""
+        """Return the connection options and the other arguments of each etcdctl call."""
         lines = [line.split() for line in self.log.read_text().splitlines()]
         own = self.root() if self.process else "-"
         found = [{w.partition("=")[0]: w.partition("=")[2].removeprefix(own) for w in line} for line in lines]
@@ -269,7 +269,7 @@ def test_an_etcd_of_this_host_or_one_without_a_client_is_not_asked_elsewhere(hos
     assert not host.log.exists()
 
 
-# ---- beside an application's ------------------------------------------------------------------------------------
+# ---- next to an application's etcd ------------------------------------------------------------------------------------
 
 
 def test_the_static_pod_s_member_is_queried_and_not_an_application_s(host):

@@ -30,7 +30,7 @@ SERVER = "https://api.example.org:6443"
 
 @pytest.fixture
 def three(tmp_path, monkeypatch):
-    """Three control planes; all API servers are away."""
+    """Three control plane nodes whose API servers are all down."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     desk = Desk(tmp_path, planes=3, workers=1)
     desk.app.session = SimpleNamespace(server=SERVER, authority=desk.site.authority)
@@ -41,7 +41,7 @@ def three(tmp_path, monkeypatch):
 
 
 def down(machine, component):
-    """Its process is away, and stays away: its manifest is there."""
+    """Stop etcd's process, but keep its manifest."""
     machine.components.pop(component)
 
 
@@ -55,7 +55,7 @@ def hold(desk, *names, ago_s=3600.0, **changes):
 
 
 def ran(desk, run, *planes, hosts=("cp-1", "cp-2", "cp-3", "node-1"), noted=None, **meta):
-    """A run from here, which noted where hosts are; its plan names control planes where they are given."""
+    """A local run that recorded the hosts' addresses, and optionally which are control plane nodes."""
     params = {"control_planes": planes} if planes else {}
     plan = Plan("drain", "drain", (Wave((Lane(hosts[0], (Step("1", "cluster.gate", hosts[0], params, 1.0),)),)),))
     where = noted or {name: (desk.site.machines[name].address, "") for name in hosts}
@@ -192,11 +192,11 @@ def test_runs_of_unknown_clusters_are_ignored_without_a_kubeconfig(three):
     assert three.app.machines.places() == {"cp-1": ("", "ssh://cp-1")}
 
 
-# ---- one host, for what is done beside the cluster -----------------------------------------------------------------
+# ---- one host, for drills and extracts -----------------------------------------------------------------
 
 
 def reached(desk, node, record=None, *, chosen=False):
-    """Where the host of a node is, and what was said of that."""
+    """Return the address of a node's host, and the messages about it."""
     desk.app.host = lambda name: desk.app.machines.machine(desk.app.reader, name)
     offline.ensure_address_known(desk.app, node, record, desk.said.append, chosen=chosen)
     return desk.app.machines.places()[node]
@@ -275,7 +275,7 @@ def test_host_of_a_different_cluster_is_refused(three, known):
 def test_while_the_api_answers_it_reports_where_a_host_is(three):
     three.site.machines["cp-1"].components["kube-apiserver"] = "1.36.3"
 
-    nothing_of_it = ("", "")  # nodes of this cluster tell no address
+    nothing_of_it = ("", "")  # nodes of this cluster report no address
     assert reached(three, "cp-2", hold(three, "cp-2")) == nothing_of_it
     assert three.said == []
 

@@ -29,7 +29,7 @@ MAP = "shop/configmaps/settings.yaml"
 
 
 def objects():
-    """One object of each kind, and what Kubernetes makes again."""
+    """One object of each kind, and what Kubernetes recreates."""
     owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web-1", "uid": "u", "controller": True}
     managed = [{"manager": "kubectl", "fieldsV1": {"f:data": {}}}]
     return {

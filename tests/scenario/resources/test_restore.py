@@ -214,7 +214,7 @@ def test_a_restore_that_was_killed_is_resumed(cluster, export, tmp_path):
     program, arrived, killed = Command(tmp_path / "kubeconfig-stub", tmp_path / "home"), Event(), Event()
 
     def hold(request):
-        """The answer to the first Deployment comes after the end of the process."""
+        """Delay the response to the first Deployment until the process has exited."""
         if _creates(request, "deployments") and not killed.is_set():
             arrived.set()
             killed.wait(PATIENCE_S)
@@ -340,7 +340,7 @@ def test_a_kind_whose_crd_is_not_selected_is_refused_with_the_way_to_restore_tha
 
 
 def test_a_name_that_only_the_check_uses_is_not_a_reason_to_refuse(cluster, run, export):
-    """Some names are made of the contents, such as that of an IPAddress, or a definition has a rule for them."""
+    """Some names are derived from the contents, as for an IPAddress, or are validated by a CRD's rule."""
     lose(cluster, "settings")
     refused = 'Deployment.apps "orchestrator-restore-check" is invalid: metadata.name: Invalid value'
     cluster.refuses = lambda r: said(422, refused, reason="Invalid") if r.path.endswith("-check") else None

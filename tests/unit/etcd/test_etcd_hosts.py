@@ -15,7 +15,7 @@ FACTS = Path(__file__).parents[1] / "facts" / "hosts"
 PLANES = ("dev-control-plane", "dev-control-plane2")
 PKI = "/etc/kubernetes/pki/etcd"
 
-#: An etcd that systemd runs, told everything by its environment.
+#: An etcd service that is configured only through its environment.
 SERVICE = """\
 @@servers
  https://127.0.0.1:2379
@@ -311,7 +311,7 @@ def test_problems_list_each_missing_member_and_unhealthy_endpoint():
 
 
 def test_no_members_means_no_member_problems():
-    """The report says that no member answers; that is enough."""
+    """The report already says that no member responds."""
     assert cluster([], []).troubles == ()
 
 

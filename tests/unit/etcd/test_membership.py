@@ -211,7 +211,7 @@ FIVE = tuple(member(number, name=f"cp-{number}") for number in range(1, 6))
         (FIVE, [1, 2, 3, 4], [1], True),
         (FIVE, [1, 2, 3], [1], False),
         ((*THREE, member(9, learner=True)), [1, 2, 9], [1], False),  # a learner has no vote
-        (THREE[:2], [1, 2], [1], True),  # never a quorum, and told before the start
+        (THREE[:2], [1, 2], [1], True),  # can never keep quorum; the plan says so
         (THREE[:1], [1], [1], True),
     ],
 )

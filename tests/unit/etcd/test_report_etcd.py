@@ -48,7 +48,7 @@ def below(text, title):
 
 
 def shaped(document):
-    """A document that went out as JSON and was read back by its shape."""
+    """Round-trip a document through JSON."""
     return msgspec.json.decode(msgspec.json.encode(document), type=type(document))
 
 
@@ -342,7 +342,7 @@ def test_a_snapshot_that_no_run_took_has_no_run_in_json():
     assert (found.snapshots[0].run, found.snapshots[0].drill) == (None, None)
 
 
-# ---- proven, pruned, rehearsed --------------------------------------------------------------------------------
+# ---- verify, prune and drill --------------------------------------------------------------------------------
 
 
 def snapshot(**changes):

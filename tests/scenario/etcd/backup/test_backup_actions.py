@@ -284,7 +284,7 @@ def test_incomplete_recovery_set_is_stored_and_fails_the_backup(world, recipient
     assert "--no-recovery-set" in caught.value.remedy
     assert len(good(world.destination("a"))) == 1
     assert list((world.site.kept / "staging").iterdir()) == []
-    again = complete.decide()  # a run that is gone on with ends
+    again = complete.decide()  # a resumed run finishes
     assert isinstance(again, Done)
     assert again.why.startswith("reported before: ")
     assert path in again.why
@@ -302,7 +302,7 @@ def test_undo_discards_the_saved_problem(world, recipients):
 
 
 def test_incomplete_recovery_set_disables_retention(world, recipients):
-    """Those of the others may be."""
+    """The older snapshots' sets may be complete."""
     world.hold(world.destination("a"), 9 * DAY_S)
     world.machine("cp-1").faults["collect"] = f"{PKI}/sa.key"
     stored(world)
@@ -555,7 +555,7 @@ def test_truncated_copy_is_stored_again(world):
 
 @pytest.mark.parametrize(("level", "encrypted"), [(None, False), (3, False), (None, True), (3, True)])
 def test_modified_snapshot_is_not_stored(world, recipients, level, encrypted):
-    """By a disk, or by memory."""
+    """For example, by a faulty disk or faulty memory."""
     taken(world)
     changed = bytearray(staged(world).read_bytes())
     changed[100] ^= 1
@@ -576,7 +576,7 @@ def test_file_without_a_record_does_not_count_as_stored(world):
 
 
 def test_file_encrypted_by_an_earlier_process_is_encrypted_again(world, recipients):
-    """It may have died in the middle of that."""
+    """The earlier process may have been killed halfway."""
     taken(world)
     staged(world, "backup-1.db.zst.age").write_bytes(b"half of it")
 

@@ -52,7 +52,7 @@ HOUR_S, DAY_S = 3600.0, 86400.0
 
 @pytest.fixture
 def root(tmp_path):
-    """In memory where the system has such a place: what is stored is synced to the disk."""
+    """Use a memory-backed directory if there is one, because stored files are synced to the disk."""
     memory = Path("/dev/shm")
     if not os.access(memory, os.W_OK):
         yield tmp_path
@@ -237,7 +237,7 @@ def test_a_control_plane_that_is_off_does_not_stop_a_backup(three):
     assert node_of(three.prepare()) == "cp-2"
 
 
-# ---- what is said before anything is done -----------------------------------------------------------------------
+# ---- warnings and refusals before the run -----------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -309,12 +309,12 @@ def test_lease_of_another_run_is_respected_during_an_alarm(three):
         three.prepare()
 
 
-# ---- while the API is away --------------------------------------------------------------------------------------
+# ---- while the API is down --------------------------------------------------------------------------------------
 
 
 @pytest.fixture
 def away(three):
-    """All API servers are, and there is a snapshot of before."""
+    """All API servers are down, and an earlier snapshot exists."""
     members = three.peers("cp-1", "cp-2", "cp-3")
     three.world.hold(three.world.destination("a"), HOUR_S, members=members, cluster="prod")
     make = three.site.writer
@@ -391,7 +391,7 @@ def test_new_ca_on_all_hosts_is_accepted(away):
 
 
 def test_the_ca_of_the_kubeconfig_counts_as_well_as_that_of_the_snapshot(away):
-    """It was renewed on one, and on the others not yet."""
+    """The CA was replaced on one host, but not yet on the others."""
     members = away.peers("cp-1", "cp-2", "cp-3")
     away.world.hold(away.world.destination("a"), 60.0, members=members, run="backup-0", revision=4)
     meta = {"server": SERVER, runs.HOSTS: {"node-1": ("198.18.0.21", "")}}
@@ -601,7 +601,7 @@ def test_dry_run_changes_nothing(desk, root):
 
 
 def fail(desk, *, server=SERVER, **asked):
-    """A run whose destination is away: what it leaves here is all that there is of its snapshot."""
+    """A run whose destination is down, so its temporary files are the only copy of its snapshot."""
     desk.world.take_away("b")
     desk.world.meta = {**desk.world.meta, "server": server}
     with pytest.raises(StoreError):
@@ -700,7 +700,7 @@ def test_two_backups_prepared_in_the_same_second_both_succeed(desk):
 
 
 def test_space_freed_by_the_run_counts(desk):
-    """Else a disk that is full of what a run left would stay so."""
+    """Otherwise a disk that is full of a run's leftovers would stay full."""
     [name, _] = fail(desk)
     file = desk.site.kept / "staging" / name
     with file.open("r+b") as sparse:
@@ -819,7 +819,7 @@ def test_future_snapshot_does_not_count_as_the_newest(desk):
     assert monitoring.age_problem(found, 26 * HOUR_S, desk.clock.wall()) != ""
 
 
-# ---- proof ------------------------------------------------------------------------------------------------------
+# ---- verify ------------------------------------------------------------------------------------------------------
 
 
 def test_a_file_is_verified_whoever_made_it(desk, tmp_path):
@@ -1003,7 +1003,7 @@ def test_an_identity_is_needed_and_has_to_be_the_right_one(desk, tmp_path):
         library.verify(desk.library(identities=(other.path,)), "last")
 
 
-# ---- what goes, and what never does -----------------------------------------------------------------------------
+# ---- prune and pin -----------------------------------------------------------------------------
 
 
 def test_prune_dry_run_only_evaluates(desk):
@@ -1132,7 +1132,7 @@ def test_missing_snapshot_cannot_be_pinned(desk):
         backups.pin(desk.library(), "x", "why")
 
 
-# ---- what a run took, and what monitoring is told ---------------------------------------------------------------
+# ---- the result of a run, and its metrics ---------------------------------------------------------------
 
 
 def test_result_of_a_run_lists_its_copies(desk):
@@ -1279,7 +1279,7 @@ def test_resume_that_does_nothing_writes_no_metrics(desk):
 
 
 def test_run_without_a_metrics_file_resumes_normally(desk):
-    """As those of earlier versions, and those that were started without one."""
+    """This covers runs from earlier versions, and runs without --metrics-file."""
     del desk.world.meta[runs.METRICS]
     fail(desk)
     before = desk.metrics.read_text()

@@ -59,7 +59,7 @@ class Backups:
     """A world with three control planes, three old snapshots at two destinations, and a plan.
 
     Attributes:
-        fewest: Of each directory, how many good snapshots there were in the worst moment.
+        fewest: For each directory, the lowest number of good snapshots at any time.
     """
 
     def __init__(self, root, identity, **request):
@@ -89,7 +89,7 @@ class Backups:
         return life
 
     def go_on(self, death=None):
-        """What a person does after a crash: resume the last run; where not even its plan was written, start again."""
+        """Do what an operator does after a crash: resume the last run, or start again if it has no plan yet."""
         begun = len(tuple(self.world.root.iterdir()))
         life = self.life(death)
         with suppress(Crash):
@@ -101,7 +101,7 @@ class Backups:
         return life
 
     def shortcomings(self):
-        """All that is not as a backup has to leave it; empty when nothing is."""
+        """Return everything that a finished backup should not have left like this."""
         self.look()
         found = [f"{name}: only {n} good ones for a moment" for name, n in self.fewest.items() if n < 3]
         for name in ("a", "b"):
@@ -122,7 +122,7 @@ class Backups:
         return found + self.world.site.rules.broken
 
     def files(self, name):
-        """Of a destination; what a killed process left half-written is hidden, and goes with a later prune."""
+        """List a destination. Partial files of a killed process are hidden; a later prune deletes them."""
         there = self.world.destination(name)
         return sorted(path.name for path in there.glob("[!.]*")) if there.is_dir() else []
 
@@ -210,7 +210,7 @@ def test_a_dry_run_does_not_need_its_destinations(root, identity):
 
 # ---- killed anywhere --------------------------------------------------------------------------------------------
 
-#: Each part takes every so many of the points, so that several processes share them.
+#: Each part takes every Nth kill point, so that several processes can share the work.
 PARTS = 2
 
 
@@ -251,7 +251,7 @@ def test_a_backup_killed_twice_resumes_to_the_same(root, identity):
 
 
 def test_plaintext_left_by_a_kill_is_deleted_by_the_resume(root, identity):
-    """The snapshot is plain on its way; a run that is never resumed leaves it."""
+    """The staged snapshot is unencrypted, and stays on disk if the run is never resumed."""
     backups = Backups(root, identity)
     backups.world.clock.sleep(1)
     with suppress(Crash):
@@ -264,7 +264,7 @@ def test_plaintext_left_by_a_kill_is_deleted_by_the_resume(root, identity):
     assert not staged.exists()
 
 
-# ---- with a rehearsal of the restore --------------------------------------------------------------------------
+# ---- with a drill --------------------------------------------------------------------------
 
 
 def test_a_snapshot_that_was_restored_once_says_so_in_its_record_though_it_is_encrypted(root, identity):
@@ -293,7 +293,7 @@ def test_a_snapshot_that_does_not_restore_is_stored_and_fails_the_run_once(root,
     backups.world.resume("run-1", life=Life())
 
     assert [record.drill and record.drill.ok for record in _new_records(backups)] == [recorded, recorded]
-    held = 3 if recorded is None else 4  # one that failed its drill takes no other's place
+    held = 3 if recorded is None else 4  # a snapshot that failed its drill displaces no other
     assert [len(good(backups.world.destination(name))) for name in ("a", "b")] == [held, held]
 
 
@@ -313,7 +313,7 @@ def test_a_run_whose_destination_is_down_stops_with_its_name_and_continues_when_
     world.take_away("b")
     with pytest.raises(StoreError, match=str(world.destination("b"))):
         world.start(backups.plan, life=Life())
-    assert len(good(world.destination("a"))) == 4  # nothing was removed: the run is not through
+    assert len(good(world.destination("a"))) == 4  # nothing was removed: the run has not finished
     world.bring_back("b")
     world.site.revision += 1
 
@@ -411,8 +411,8 @@ class Month:
 
     Attributes:
         taken: Destination -> time and name of each snapshot that reached it.
-        failed: Hour -> what was said.
-        refused: Hour -> why the one that began too early was.
+        failed: Hour -> the error.
+        refused: Hour -> why the overlapping backup was refused.
     """
 
     desk: Desk
@@ -423,9 +423,9 @@ class Month:
     hour: int = 0
 
     def pass_days(self, days, *, every=3, overlapping=False):
-        """One each so many hours: in quiet times more seldom, so that the test does not take as long.
+        """Take a backup every few hours, less often in quiet periods to keep the test short.
 
-        Overlapping: cron starts the next one while one is at work, each time at another point of it.
+        Overlapping means that cron starts the next backup during the current one, each time at a different point.
         """
         for _ in range(0, int(days * 24), every):
             self.hour += every
@@ -435,7 +435,7 @@ class Month:
             runs.retain(3)
 
     def _overlap(self):
-        """A process in whose middle another one begins."""
+        """A process during which another one starts."""
         points = [("save", "cp-1"), *(("store", self.desk.url(name)) for name in self.names)]
         return At(points[self.hour % len(points)], self._too_early)
 
@@ -461,7 +461,7 @@ class Month:
                 assert self.taken[name][-1][1] in now, self.hour
 
     def missed(self, name):
-        """What the policy promises, and a destination has not: of its own account, newest first."""
+        """Return the snapshots that the policy should have kept but a destination lacks, newest first."""
         now, due = good(self.desk.world.destination(name)), []
         for words, count in (("%Y%m%dT%H", 6), ("%Y%m%d", 7), ("%GW%V", 4)):
             periods = {}

@@ -36,9 +36,9 @@ def names_in(directory):
 
 
 class Contract:
-    """What every store does; those with a `store` inherit it. `there` lists what is behind it, hidden files too."""
+    """The contract of every store. Subclasses provide `store`, and `there`, which lists all files behind it."""
 
-    #: Its disk is one that can be asked for its room.
+    #: Whether the store can report its free space.
     tells_room = True
 
     @pytest.fixture
@@ -190,7 +190,7 @@ class Contract:
 
 
 class Disks(Contract):
-    """What stores over a disk do besides."""
+    """The additional contract of stores on a disk."""
 
     def test_its_directories_and_files_are_for_nobody_else(self, store, place):
         store.put_bytes(b"x", "a.json")
@@ -303,7 +303,7 @@ class TestHostAsRoot(Disks):
 
 
 class TestHostWithoutSha256sum(Contract):
-    """One that cannot count what was written: it is fetched and counted here."""
+    """A host without sha256sum, so uploads are downloaded and hashed locally."""
 
     @pytest.fixture
     def store(self, place):
@@ -471,7 +471,7 @@ def test_a_host_without_df_does_not_report_its_space(place):
     assert HostStore(machine(Lacking("df -P")), str(place), "n1:/there").free_bytes() is None
 
 
-# ---- what a person writes ---------------------------------------------------------------------------------------
+# ---- destination URLs ---------------------------------------------------------------------------------------
 
 
 class Asked:

@@ -23,7 +23,7 @@ from tests.fakes import boltfiles
 PROGRAM = str(Path(sys.executable).parent / "orchestrator")
 FACTS = Path(__file__).parents[3] / "unit" / "facts" / "etcd"
 STATUS = json.dumps([json.loads((FACTS / "status.three.json").read_text())[0]])
-#: A snapshot of no higher revision than that etcd tells.
+#: A snapshot whose revision is not higher than the one that the fake etcd reports.
 KEYS = (
     boltfiles.Keys()
     .put(b"/registry/deployments/shop/web")
@@ -74,7 +74,7 @@ case "$*" in
 *" -- "*) [ ! -f PLACE/object ] || exec cat PLACE/object; cat PLACE/said >&2; exit 1 ;;
 esac
 """
-#: containerd's client, whose images all have the programs.
+#: containerd's client, whose images all have the binaries.
 IMAGES = """case "$4" in
 mount) mkdir -p "$6/usr/local/bin" && ln -s PLACE/programs/* "$6/usr/local/bin/" ;;
 unmount) rm -r "$6/usr" ;;
@@ -112,7 +112,7 @@ def listed(items, *, custom=False):
 
 
 class Stand:
-    """A directory with the programs, the snapshot, and what they left there."""
+    """A directory with the fake binaries, the snapshot, and their output."""
 
     def __init__(self, place):
         self.place = place
@@ -146,7 +146,7 @@ class Stand:
 
     @property
     def left(self):
-        """Directories of moments, and processes of them that live."""
+        """Return the directories and processes of temporary servers that still exist."""
         staging = self.place / "state" / "orchestrator" / "snapshots" / "staging"
         pids = [int(pid) for pid in self.read("pids").split()]
         return [*(staging.iterdir() if staging.is_dir() else ()), *(pid for pid in pids if alive(pid))]
@@ -246,7 +246,7 @@ def test_keys_of_encryption_are_handed_over(run, stand):
 
 
 class Silent:
-    """This machine as a control plane whose API server does not run; its manifest is all that is told of it."""
+    """This machine as a control plane node whose API server is stopped, so only its manifest is known."""
 
     def __init__(self, clock, manifest):
         self._host, self._manifest = this_machine(clock), manifest
@@ -262,7 +262,7 @@ class Silent:
 
 @pytest.fixture
 def silent(stand, monkeypatch, capsys):
-    """Takes a Secret out, or drills, where an API server has such a manifest, and does not run."""
+    """Extract a Secret or run a drill on a host whose stopped API server has this manifest."""
     tools = stand.place / "tools"
     tools.mkdir()
     for name, text in (("find", FIND), ("ctr", IMAGES.replace("PLACE", str(stand.place)))):
@@ -507,7 +507,7 @@ def until(ready, timeout_s=120.0):
 
 
 def waiting(stand, *words):
-    """A command that waits for its API server; it and the shell that serves."""
+    """Start a command that waits for its API server. Return it and the shell that runs the server."""
     stand.say("never-ready", "")
     process = subprocess.Popen([PROGRAM, *stand.words(*words)], stderr=subprocess.PIPE, stdout=subprocess.PIPE)
     until(lambda: len(stand.read("pids").split()) == 2)

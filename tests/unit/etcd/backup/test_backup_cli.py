@@ -28,7 +28,7 @@ from tests.fakes.time import FakeClock
 
 COMMANDS = ("backup", "list", "verify", "prune", "pin", "drill", "extract", "status")
 DAY = 86400.0
-#: The start of a day long ago: all that is taken then is old.
+#: A midnight long ago, so snapshots from then count as old.
 AT = 1795521600.0
 SNAPSHOT = boltfiles.snapshot(boltfiles.Keys().put(b"/registry/pods/shop/web-1").put(b"/registry/secrets/a/b").pairs)
 VARIABLES = ("ORCHESTRATOR_BACKUP_TO", "ORCHESTRATOR_BACKUP_RECIPIENTS", "ORCHESTRATOR_BACKUP_KEEP")
@@ -36,7 +36,7 @@ VARIABLES = ("ORCHESTRATOR_BACKUP_TO", "ORCHESTRATOR_BACKUP_RECIPIENTS", "ORCHES
 
 @pytest.fixture
 def run(tmp_path, monkeypatch, capsys):
-    """The command, with a user's directories of its own and a kubeconfig that is not there: nothing may be asked."""
+    """Run the command with its own state directory and a missing kubeconfig, so it cannot contact a cluster."""
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "nowhere"))
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     for name in VARIABLES:
@@ -85,7 +85,7 @@ def place(tmp_path):
     return tmp_path / "backups"
 
 
-# ---- what is not valid --------------------------------------------------------------------------------------
+# ---- invalid arguments --------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("command", COMMANDS)
@@ -188,12 +188,12 @@ def test_ambiguous_prefix_is_refused_with_the_matching_names(run, place):
     assert f"{first.name}, {second.name}" in found.err
 
 
-# ---- the words of a backup ------------------------------------------------------------------------------------
+# ---- the flags of a backup ------------------------------------------------------------------------------------
 
 
 @pytest.fixture
 def apps(tmp_path):
-    """The applications of the commands, on three control planes of which cp-1 leads."""
+    """An application for each command, on three control plane nodes. cp-1 is the leader."""
     return SiteApps(FakeSite(FakeClock(), tmp_path / "site", planes=3, workers=0))
 
 
@@ -405,7 +405,7 @@ def test_unreadable_destination_does_not_hide_the_others(run, place, tmp_path):
     assert "error: " in found.err
 
 
-# ---- proofs ---------------------------------------------------------------------------------------------------
+# ---- verify ---------------------------------------------------------------------------------------------------
 
 
 def test_intact_file_from_any_tool_is_verified(run, tmp_path):

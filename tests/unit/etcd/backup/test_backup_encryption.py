@@ -20,13 +20,13 @@ from orchestrator.etcd.backup.keys import check_recipients
 from orchestrator.etcd.backup.records import Part
 from tests.fakes.matrix import examples
 
-#: More than a piece, and neither all zeros nor all chance.
+#: More than one piece, and neither all zeros nor all random.
 PLAIN = b"".join(hashlib.sha512(str(n).encode()).digest() + bytes(200) for n in range(8000))
 LEVELS = [None, 3]
 
 
 class Key:
-    """An identity of age, in a file, and its public half."""
+    """An age identity in a file, and its public key."""
 
     def __init__(self, directory, name="identity"):
         secret = x25519.Identity.generate()
@@ -70,7 +70,7 @@ def part(name, content):
     return Part(file=name, size_bytes=len(content), sha256=hashlib.sha256(content).hexdigest())
 
 
-# ---- there and back ---------------------------------------------------------------------------------------------
+# ---- round trips ---------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("level", LEVELS)
@@ -90,7 +90,7 @@ def test_compression_and_encryption_round_trip(plain, key, tmp_path, level, encr
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=examples(30), deadline=None)
 @given(content=st.binary(max_size=3000), level=st.sampled_from([None, 1, 19]), encrypted=st.booleans())
 def test_any_content_round_trips(tmp_path_factory, content, level, encrypted):
-    assume(not content.startswith(module.ENCRYPTED))  # it would be taken for what it says it is
+    assume(not content.startswith(module.ENCRYPTED))  # it would be mistaken for an encrypted file
     directory = tmp_path_factory.mktemp("any")
     key = Key(directory)
     (directory / "plain").write_bytes(content)
@@ -458,7 +458,7 @@ def test_interrupt_during_encryption_is_not_masked(key, tmp_path, failure):
 
 
 class limited_files:  # noqa: N801  read as a verb
-    """Files of this process cannot grow beyond a size meanwhile: EFBIG, which a disk without room gives as ENOSPC."""
+    """Limit the size of this process's files. Writes then fail with EFBIG, much as a full disk gives ENOSPC."""
 
     def __init__(self, size_bytes):
         import resource  # noqa: PLC0415

@@ -28,7 +28,7 @@ def params(action, **changes):
 
 
 def test_order_of_the_steps():
-    """Proven before it is stored, stored everywhere before anything is removed, cleared away at the end."""
+    """Verify before storing, store everywhere before deleting anything, and clean up at the end."""
     assert actions(keep="daily=7") == [
         "etcd.snapshot", "etcd.recovery", "etcd.store", "etcd.retain", "etcd.unstage", "host.tidy", "etcd.complete",
     ]  # fmt: skip

@@ -76,7 +76,7 @@ def test_snapshot_with_all_files_has_no_problem():
 
 
 def test_the_record_is_the_last_of_its_files():
-    """They are removed in this order: what is left of a half removed one is still seen, and removed the next time."""
+    """Files are deleted in this order, so a partly deleted snapshot is still listed and gets deleted later."""
     one = record(recovery=True)
 
     [held] = catalogue.read(Shelf(one)).snapshots
@@ -134,7 +134,7 @@ def test_a_record_that_cannot_be_read_is_reported_and_hides_none_of_the_others()
 
 
 def test_record_under_another_name_is_invalid():
-    """It would speak of files that are not its own, and pruning would remove them."""
+    """Otherwise it could refer to another snapshot's files, and a prune would delete them."""
     one = record()
     shelf = Shelf(one, **{"other-20261124T120000Z-r9.json": records.encode(one)})
 

@@ -24,7 +24,7 @@ SEALED = b"k8s:enc:aescbc:v1:key1:\x8f\x00"
 
 @pytest.fixture
 def saved(tmp_path):
-    """Writes keys as a snapshot; gives its path."""
+    """Write keys as a snapshot, and return its path."""
 
     def write(keys, name="s.db"):
         path = tmp_path / name

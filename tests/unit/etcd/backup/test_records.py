@@ -179,7 +179,7 @@ def test_a_name_that_this_tool_would_not_give_is_refused(name):
 
 @pytest.mark.parametrize("ending", records.ENDINGS)
 def test_record_files_share_the_records_name(ending):
-    """So it is of one plain file, too, which has the name that a person gave it."""
+    """The same applies to a plain file whose name the user chose."""
     content = records.encode(record(data=Part(file=f"mine.db{ending}", size_bytes=1, sha256="aa")))
 
     assert records.decode(content, "mine.json", "there").data.file == f"mine.db{ending}"
@@ -197,7 +197,7 @@ def test_record_files_share_the_records_name(ending):
     ],
 )
 def test_record_cannot_refer_to_unrelated_files(field, file):
-    """Else a record that somebody wrote could have another snapshot removed with it."""
+    """Otherwise a forged record could get another snapshot deleted."""
     content = records.encode(record(**{field: Part(file=file, size_bytes=1, sha256="aa")}))
 
     with pytest.raises(SnapshotInvalid, match=FILE):

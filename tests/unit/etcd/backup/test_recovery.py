@@ -40,7 +40,7 @@ def known(**changes):
     return parse_set(found, found.keys())
 
 
-# ---- what it tells ----------------------------------------------------------------------------------------------
+# ---- parsing a set ----------------------------------------------------------------------------------------------
 
 
 def test_set_describes_its_node():
@@ -102,7 +102,7 @@ def test_an_etcd_without_a_directory_is_unreadable(text):
         known(etcd=f"{text}\n# - image: x\n# - --name=cp-1\n".replace("# ", "" if text == "{" else "# "))
 
 
-# ---- when it is made --------------------------------------------------------------------------------------------
+# ---- at backup time --------------------------------------------------------------------------------------------
 
 
 def gathered(without=(), **changes):
@@ -289,7 +289,7 @@ def test_invalid_archive_is_reported_with_its_host():
         sets.check_collected(io.BytesIO(b"x" * 700), "cp-1")
 
 
-# ---- made another node's ----------------------------------------------------------------------------------------
+# ---- adapted to a node ----------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("path", [p for p in texts() if p.startswith((MANIFESTS, "/var/lib/kubelet"))])

@@ -120,7 +120,7 @@ def test_the_document_has_every_field_of_a_difference():
 
 @pytest.fixture
 def write(tmp_path):
-    """Writes keys as a snapshot; gives its path."""
+    """Write keys as a snapshot, and return its path."""
 
     def written(keys, name="s.db"):
         path = tmp_path / name

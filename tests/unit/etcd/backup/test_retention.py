@@ -54,7 +54,7 @@ def kept(records, policy, **how):
 
 
 def rules(records, policy, **how):
-    """For each record in the order given, what is said of it."""
+    """Return the rules for each record, in the given order."""
     said = {each.record.name: each.rules for each in judged(records, policy, **how)}
     return [said[r.name] for r in records]
 
@@ -162,7 +162,7 @@ def test_out_of_range_times_are_handled():
     assert "future" in said[2][0]
 
 
-# ---- what stays whatever the rules say ------------------------------------------------------------------------
+# ---- snapshots that are always kept ------------------------------------------------------------------------
 
 
 def test_pinned_snapshot_is_kept_at_any_age_and_size():
@@ -277,7 +277,7 @@ def test_minimum_of_zero_keeps_the_last_good_snapshot():
     assert kept(records, RetentionPolicy(last=3, minimum=0, max_total_bytes=0)) == records[:1]
 
 
-# ---- those that are not good ----------------------------------------------------------------------------------
+# ---- snapshots that are bad ----------------------------------------------------------------------------------
 
 
 def test_bad_snapshot_is_kept_but_displaces_no_good_one():

@@ -225,7 +225,7 @@ def test_without_limits_each_rule_keeps_as_many_good_periods_as_there_are(subjec
 
 
 def assert_satisfied(due, stays, policy):
-    """Of the newest so many periods that have a record, the newest record is there."""
+    """Check that the newest record of each of the last N periods is kept."""
     newest_first = sorted(due, key=lambda r: (r.at, r.revision, r.name), reverse=True)
     assert all(r in stays for r in newest_first[: policy.last])
     for count, length in ((policy.daily, 10), (policy.monthly, 7)):

@@ -250,7 +250,7 @@ def test_one_valid_meta_is_enough(number, size):
     assert found.keys == 20
 
 
-# ---- what is no snapshot --------------------------------------------------------------------------------------
+# ---- invalid snapshots --------------------------------------------------------------------------------------
 
 
 def test_database_copy_is_accepted_only_without_the_hash_check():

@@ -33,12 +33,12 @@ APART = boltfiles.database(PAIRS, inline=False, **DESCRIBED)
 
 
 def written(database):
-    """Places of a file in which something stands."""
+    """Return the offsets of a file that hold data."""
     return [at for at, byte in enumerate(database) if byte]
 
 
 def tried(content, *, trailer=True):
-    """What came of it. Every other exception, and a long time, is a failure."""
+    """Return the result. Any other exception, or taking too long, fails the test."""
     begun = time.process_time()
     outcomes = []
     for read in (examine, lambda file, trailer: list(entries(file, trailer=trailer))):
