@@ -97,7 +97,7 @@ def test_output_of_any_size_goes_to_a_file_that_only_its_owner_reads(host, tmp_p
 def test_a_command_that_takes_too_long_is_ended_there_with_all_that_it_started(host, there):
     mark = f"{there}/still-running"
 
-    with pytest.raises(CommandTimedOut, match=r"did not end within 0.3 s") as caught:
+    with pytest.raises(CommandTimedOut, match=r"0\.3s") as caught:
         host.run(["sh", "-c", f"sleep 0.9; touch {mark}"], timeout_s=0.3)
 
     assert "sleep 0.9" in str(caught.value)

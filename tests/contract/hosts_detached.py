@@ -89,7 +89,7 @@ def test_a_unit_of_another_command_is_refused(host, unit):
     one = unit("other")
     detached(host, one, "echo", "one")
 
-    with pytest.raises(Refused, match="another command"):
+    with pytest.raises(Refused, match="belongs to"):
         detached(host, one, "echo", "two")
 
 
@@ -101,7 +101,7 @@ def test_a_script_that_another_version_has_written_differently_is_the_same_comma
     second = detached(host, one, *around, "sh", "-c", "printf '%s\n' $$ $1\n", "sh", "kubelet=1.37.2-*")
 
     assert second.stdout == first.stdout
-    with pytest.raises(Refused, match="another command"):
+    with pytest.raises(Refused, match="belongs to"):
         detached(host, one, "sh", "-c", "# released\necho $$ $1", "sh", "kubelet=1.37.3-*")
 
 
@@ -129,7 +129,7 @@ def test_output_of_several_looks_is_whole(host, unit):
 def test_it_is_ended_there_when_its_time_is_up_and_that_stays_known(host, unit):
     one = unit("slow")
     for _ in range(2):
-        with pytest.raises(CommandTimedOut, match="killed after its timeout"):
+        with pytest.raises(CommandTimedOut, match="killed"):
             detached(host, one, "sleep", "30", timeout_s=1.0)
 
 

@@ -160,7 +160,7 @@ def test_commands_of_other_steps_and_plans_are_others(place):
 def test_a_result_of_another_command_is_not_taken_for_ones_own(place):
     finish(place)
 
-    with pytest.raises(Refused, match="another command"):
+    with pytest.raises(Refused, match="belongs to"):
         finish(place, argv=place.another)
 
 

@@ -868,7 +868,7 @@ class FakeWatch:
                 _, change = self._cluster.log[self._at]
                 self._at += 1
                 if change == f"broken {self._kind}":
-                    raise ApiUnreachable(f"the watch of {self._kind} broke", remedy="it is opened again")
+                    raise ApiUnreachable(f"the watch of {self._kind} broke", remedy="it will be reopened")
                 if self._wanted(change):
                     return change
         return None

@@ -254,7 +254,7 @@ class FakeSite(FakeCluster):
         with self.lock:
             self.catch_up()
             while not machine.reachable:
-                err = HostUnreachable(f"{machine.name}: no connection", remedy="see that it is up")
+                err = HostUnreachable(f"{machine.name}: no connection", remedy="check that it is up")
                 if self.clock.wall() >= until:
                     raise err
                 if waiting:
@@ -411,7 +411,7 @@ class FakeSiteHands(FakeSiteView, FakeHands):
         finally:
             self.machines.invalidate_cache(node)
         if found.state == "late":
-            raise CommandTimedOut(f"{node}: it did not end in its time, and was ended", remedy="look there")
+            raise CommandTimedOut(f"{node}: timed out and was killed", remedy="look there")
         if found.state == "vanished":
             raise CommandVanished(f"{node}: it is gone and left no result: the host went down", remedy="look there")
         return Completed(tuple(argv), found.rc, found.text(error=False), found.text(error=True), 1.0)
@@ -426,7 +426,7 @@ class FakeSiteHands(FakeSiteView, FakeHands):
                 work = (key, argv, timeout_s)
                 self._life.effect(("start", machine.name, errand.step), lambda: machine.start(*work))
             elif found.argv != argv:
-                raise Refused(f"{machine.name}: {errand.step} belongs to another command", remedy="look there")
+                raise Refused(f"{machine.name}: {errand.step} belongs to a different command", remedy="look there")
             return machine.errands[key]
 
     def _followed(self, machine, errand, end, on_line, waiting):

@@ -85,7 +85,7 @@ def test_a_detached_command_has_its_own_output_only(noisy, tmp_path):
 
 
 def test_an_account_without_a_shell_is_told_as_that(login):
-    with pytest.raises(HostLacks, match="runs no commands: This account is currently not available") as caught:
+    with pytest.raises(HostLacks, match="This account is currently not available") as caught:
         login("/usr/sbin/nologin").run(["true"], timeout_s=LONG_S)
 
     assert "getent passwd" in caught.value.remedy

@@ -247,7 +247,7 @@ def test_each_kubeadm_is_asked_for_its_checks_as_it_knows_them(host, version, ph
 
 
 CORE = "Core libraries or services have been updated since boot-up:\n  * glibc\n  * kernel\n\n"
-NOT_INSTALLED = "unattended-upgrades, needrestart or needs-restarting has to be installed"
+NOT_INSTALLED = "install unattended-upgrades, needrestart or needs-restarting"
 
 
 @pytest.mark.parametrize(

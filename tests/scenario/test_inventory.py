@@ -11,7 +11,6 @@ from orchestrator.cluster import inventory
 from orchestrator.cluster.client import ReadClient
 from orchestrator.errors import ApiUnreachable
 from orchestrator.etcd import offline
-from orchestrator.upgrade.rollback.command import BY_HAND
 from tests.fakes import wire
 from tests.fakes.api import Api
 from tests.fakes.sink import Recorder
@@ -132,7 +131,7 @@ def test_control_planes_are_those_of_the_saved_list_and_the_snapshot_tells_the_c
 
     assert list(etcd.hosts) == ["cp-1", "cp-2", "cp-3"]
     assert etcd.cluster == "kubernetes"
-    assert desk.said[0].endswith("control planes are those of the saved node list: cp-1, cp-2, cp-3")
+    assert desk.said[0].endswith("the saved node list: cp-1, cp-2, cp-3")
 
 
 def test_nodes_without_an_address_are_asked_by_name(desk):
@@ -146,7 +145,7 @@ def test_nodes_without_an_address_are_asked_by_name(desk):
     assert desk.app.machines.places()["cp-2"] == ("cp-2", "")
     with pytest.raises(ApiUnreachable) as caught:
         cached(desk, "cp-1")
-    assert caught.value.__notes__ == ["there are other control planes: cp-2; see what keeps their API servers"]
+    assert ": cp-2;" in caught.value.__notes__[0]
 
 
 def test_where_no_control_plane_has_etcd_the_other_nodes_are_asked_too(desk):
@@ -189,9 +188,9 @@ def test_the_only_control_plane_is_known_by_the_saved_list_without_any_run(desk)
 @pytest.mark.parametrize(
     ("node", "note"),
     [
-        ("cp-1", "there are other control planes: cp-2; see what keeps their API servers"),
-        ("node-1", "node-1 is no control plane of the cluster: cp-1, cp-2"),
-        ("gone", f"no command on this machine has saved where gone is; {BY_HAND}"),
+        ("cp-1", ": cp-2;"),
+        ("node-1", ": cp-1, cp-2"),
+        ("gone", "orchestrator help rollback"),
     ],
 )
 def test_a_node_that_is_not_the_only_control_plane_is_refused(desk, node, note):

@@ -75,21 +75,21 @@ def test_a_server_may_give_less_than_it_was_asked_for():
 
 
 def test_a_file_that_ends_before_its_size_is_not_taken_for_whole():
-    with pytest.raises(ProtocolError, match="ended too early"):
+    with pytest.raises(ProtocolError, match="shorter"):
         read(data(2, b"ab"), status(3, 1), status(4), size=3)
 
 
 def test_the_answer_to_the_last_write_counts():
     answers = HANDLE_1, status(2), status(3), status(4, 4, b"disk on\nfire"), status(5)
 
-    with pytest.raises(FileRefused, match=r"^the server only says that it failed \(disk on fire\)$"):
+    with pytest.raises(FileRefused, match=r"failure \(disk on fire\)$"):
         files(*answers).write("a", [b"x", b"y"])
 
 
 def test_the_answer_to_an_earlier_write_counts():
     answers = HANDLE_1, status(2), status(3, 4, b"Failure"), status(4), status(5)
 
-    with pytest.raises(FileRefused, match=r"^the server only says that it failed$"):
+    with pytest.raises(FileRefused, match=r"failure$"):
         files(*answers).write("a", [b"x", b"y"])
 
 
@@ -169,26 +169,26 @@ def store(*answers):
 
 
 def test_an_account_that_is_not_given_sftp_is_told_so_with_what_to_try():
-    with pytest.raises(StoreError, match=r"^sftp://me@vault:2222/srv: vault does not speak SFTP") as caught:
+    with pytest.raises(StoreError, match=r"^sftp://me@vault:2222/srv: vault .*SFTP") as caught:
         store(b"This account is not available.\n").names()
 
     assert "`sftp sftp://me@vault:2222`" in caught.value.remedy
 
 
 def test_a_server_that_ends_in_the_middle_is_tried_again():
-    with pytest.raises(HostUnreachable, match="ended in the middle"):
+    with pytest.raises(HostUnreachable, match="exited"):
         store(version()).names()
 
 
 def test_a_server_that_answers_nonsense_is_an_error_of_the_store():
-    with pytest.raises(StoreError, match="it cannot be listed: not SFTP: Expected handle"):
+    with pytest.raises(StoreError, match="not SFTP: Expected handle"):
         store(version(), data(1, b"x")).names()
 
 
 def test_a_kind_of_file_that_is_not_told_is_not_guessed():
     listed = packet(NAME, 2, 1, string(b"a.db"), string(b""), 0)
 
-    with pytest.raises(StoreError, match=r"does not tell kind, size and time of a.db"):
+    with pytest.raises(StoreError, match=r"size.* a\.db"):
         store(version(), HANDLE_1, listed, status(3, 1), status(4)).names()
 
 

@@ -55,7 +55,7 @@ def test_a_runtime_that_is_not_installed_is_named_and_asked_for_once():
     clock = FakeClock()
     host = machine(ContainerTransport("kind-worker", "no-such-runtime"), patience_s=30, clock=clock)
 
-    with pytest.raises(HostLacks, match="there is no no-such-runtime on this machine") as caught:
+    with pytest.raises(HostLacks, match="no-such-runtime") as caught:
         host.run(["true"], timeout_s=LONG_S)
 
     assert clock.slept == []

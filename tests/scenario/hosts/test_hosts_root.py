@@ -72,7 +72,7 @@ def test_a_password_is_asked_for_once_and_is_in_no_argument_and_no_input(sudo):
     assert host.run(["cat"], stdin=b"input", timeout_s=LONG_S).stdout == b"input"
     assert host.run(["cat"], timeout_s=LONG_S).stdout == b""
 
-    assert asked == ["sudo password of ann"]
+    assert asked == ["sudo password for ann"]
     assert "s3cret" not in log.read_text()
 
 
@@ -104,7 +104,7 @@ def test_a_wrong_password_is_asked_for_three_times_and_not_again_for_each_host(s
     secrets, asked = asking("wrong")
 
     for _ in range(3):
-        with pytest.raises(HostAuthFailed, match="sudo refuses ann"):
+        with pytest.raises(HostAuthFailed, match="sudo failed.*ann"):
             machine(Ann(), secrets=secrets).sudo()
 
     assert len(asked) == 3
@@ -112,7 +112,7 @@ def test_a_wrong_password_is_asked_for_three_times_and_not_again_for_each_host(s
 
 def test_a_host_with_a_password_of_its_own_is_asked_about_by_name(sudo, monkeypatch):
     sudo("password")
-    asked, answers = [], {"sudo password of ann": "s3cret", "sudo password of ann on worker-2": "another"}
+    asked, answers = [], {"sudo password for ann": "s3cret", "sudo password for ann on worker-2": "another"}
     secrets = Secrets(lambda prompt: asked.append(prompt) or answers[prompt])
     first, second = machine(Ann(), secrets=secrets), machine(Ann(), name="worker-2", secrets=secrets)
 
@@ -132,7 +132,7 @@ def test_a_password_of_one_host_is_asked_for_three_times(sudo, monkeypatch):
     assert machine(Ann(), secrets=secrets).sudo() is Sudo.PASSWORD
     monkeypatch.setenv("PASSWORD", "another")
 
-    with pytest.raises(HostAuthFailed, match="sudo refuses ann"):
+    with pytest.raises(HostAuthFailed, match="sudo failed.*ann"):
         machine(Ann(), name="worker-2", secrets=secrets).sudo()
 
     assert len(asked) == 1 + 3
@@ -151,7 +151,7 @@ def test_a_wrong_password_gets_no_input_to_read(sudo):
 def test_where_nobody_can_be_asked_it_says_so(sudo):
     sudo("password")
 
-    with pytest.raises(HostAuthFailed, match="nobody to ask"):
+    with pytest.raises(HostAuthFailed, match="password.*terminal"):
         machine(Ann()).run(["true"], timeout_s=LONG_S)
     assert not machine(Ann()).has_sudo()
 
@@ -159,7 +159,7 @@ def test_where_nobody_can_be_asked_it_says_so(sudo):
 def test_a_sudo_that_wants_a_terminal_is_named_with_the_line_that_allows_us(sudo):
     sudo("tty")
 
-    with pytest.raises(HostAuthFailed, match="without a terminal") as caught:
+    with pytest.raises(HostAuthFailed, match="requiretty") as caught:
         machine(Ann()).run(["true"], timeout_s=LONG_S)
 
     assert "Defaults:ann !requiretty" in caught.value.remedy
@@ -182,7 +182,7 @@ def test_without_sudo_there_is_no_way(sudo, tmp_path, monkeypatch):
     (tmp_path / "sudo").unlink()
     monkeypatch.setenv("PATH", str(tmp_path))
 
-    with pytest.raises(HostAuthFailed, match="there is no sudo"):
+    with pytest.raises(HostAuthFailed, match="sudo.*installed"):
         machine(Ann()).run(["true"], timeout_s=LONG_S)
 
 

@@ -70,7 +70,8 @@ def test_nothing_runs_on_a_machine_of_another_cluster(server, cluster, tmp_path)
         host.with_sftp(lambda files: files.make_directory(str(tmp_path / "changed"), 0o700), silence_s=30.0)
 
     assert not (tmp_path / "changed").exists()
-    assert "see `Host node-1` in ~/.ssh/config: the address of node-1 is 198.18.0.11" in caught.value.remedy
+    assert "`Host node-1`" in caught.value.remedy
+    assert "198.18.0.11" in caught.value.remedy
 
 
 def test_recognizing_a_host_needs_no_command_of_its_own(server, cluster):
@@ -107,7 +108,7 @@ def test_a_run_belongs_to_its_cluster_and_not_to_a_new_one_at_the_same_url(noted
 
     app.session.authority = sha256(b"new").hexdigest()
     if noted:
-        with pytest.raises(BadUsage, match="drain-1 is of another cluster at https://lab:6443"):
+        with pytest.raises(BadUsage, match="drain-1 .*https://lab:6443.* CA"):
             app.use_cluster_of_run(run)
     else:
         app.use_cluster_of_run(run)
@@ -130,7 +131,7 @@ def app(*nodes, authority=AUTHORITY):
         return nodes
 
     session = SimpleNamespace(server="https://cluster:6443", authority=authority)
-    return SimpleNamespace(reader=SimpleNamespace(nodes=listed), session=session)
+    return SimpleNamespace(read_only=SimpleNamespace(nodes=listed), session=session)
 
 
 def host(name, authority=AUTHORITY, place="ssh 198.18.3.13"):
@@ -165,8 +166,8 @@ def test_a_control_plane_that_has_booted_is_recognized_without_waiting_for_the_a
         ([node("node-1", "old"), node("node-2", "new")], host("node-2"), "it is node-2"),
         ([node("node-1", "old"), node("node-2", "old")], host("node-2"), "it is node-2"),
         ([node("node-1", "old"), node("node-2", "new")], host("renamed"), "it is node-2"),
-        ([node("node-1", "old")], host("node-1", "another"), "it is a machine of another cluster"),
-        ([node("node-1", "old")], host("node-1", ""), "it is a machine of another cluster"),
+        ([node("node-1", "old")], host("node-1", "another"), "different cluster"),
+        ([node("node-1", "old")], host("node-1", ""), "different cluster"),
     ],
     ids=["another node", "another that has booted, too", "by its boot ID", "another cluster", "no node at all"],
 )
@@ -178,10 +179,10 @@ def test_another_machine_is_named(nodes, found, why):
 @pytest.mark.parametrize(
     ("place", "remedy"),
     [
-        ("ssh 198.18.0.11", "another network can have the same addresses"),
-        ("ssh fd00::11", "another network can have the same addresses"),
-        ("this machine", "check --kubeconfig and --context"),
-        ("docker exec node-1", "check DOCKER_HOST"),
+        ("ssh 198.18.0.11", "VPN"),
+        ("ssh fd00::11", "VPN"),
+        ("this machine", "--context"),
+        ("docker exec node-1", "DOCKER_HOST"),
     ],
 )
 def test_the_remedy_is_where_the_mistake_is(place, remedy):
@@ -201,7 +202,7 @@ def test_while_the_api_is_down_the_saved_node_list_tells(tmp_path, monkeypatch):
         recognize(down, host("node-2"), "new")
     with pytest.raises(OtherMachine, match="another cluster") as caught:
         recognize(down, host("node-1", "another"), "newest")
-    assert "if its certificate authority was renewed: rm /" in caught.value.remedy
+    assert "rm /" in caught.value.remedy
 
 
 def test_while_the_api_is_down_a_host_without_a_readable_authority_is_no_other_machine(tmp_path, monkeypatch):

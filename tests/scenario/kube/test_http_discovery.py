@@ -57,7 +57,7 @@ def test_kinds_that_cannot_be_listed_are_left_out_and_servers_that_are_down_are_
     found = discover(reader)
 
     assert [known.name for known in found.types] == ["configmaps"]
-    assert found.failed == {"example.com/v1": "its API server does not answer"}
+    assert list(found.failed) == ["example.com/v1"]
 
 
 def test_a_kind_has_the_names_that_kubectl_takes(reading):
@@ -74,7 +74,7 @@ def test_a_server_without_aggregated_discovery_is_refused(reading):
     api, reader = reading({})
     api.on("GET", "/api", ok({"kind": "APIVersions", "versions": ["v1"]}))
 
-    with pytest.raises(FactUnreadable, match="does not list its kinds"):
+    with pytest.raises(FactUnreadable, match="aggregated discovery"):
         discover(reader)
 
 

@@ -118,14 +118,14 @@ def test_a_refusal_of_a_server_that_is_loading_its_permissions_passes(server, le
     server.on("PUT", LEASE, said(403, "no"))
     server.on("GET", "/readyz", said(403, "no"))
 
-    with pytest.raises(ApiUnreachable, match="has not loaded its permissions"):
+    with pytest.raises(ApiUnreachable, match="starting"):
         leases.replace(RECORD)
 
 
 def test_something_that_is_no_lease_is_no_answer_of_the_api_server(server, leases):
     server.on("GET", LEASE, page(200, "<html>"))
 
-    with pytest.raises(ApiUnreachable, match="cannot read the run lock"):
+    with pytest.raises(ApiUnreachable, match="run lock"):
         leases.read()
 
 

@@ -120,7 +120,7 @@ def test_a_plugin_that_fails_later_on_is_a_failure_that_may_pass(asking, front, 
     front.refused.add("Bearer t1")
     (tmp_path / "plugin.sh").write_text("echo no network >&2; exit 3")
 
-    with pytest.raises(ApiUnreachable, match="ended with exit code 3: no network"):
+    with pytest.raises(ApiUnreachable, match="code 3: no network"):
         ask(session)
 
 
@@ -209,12 +209,12 @@ def test_a_plugin_is_told_the_cluster_if_it_wants_to_know(asking, front, tmp_pat
             ApiUnauthorized,
             "no-such-login: No such file",
         ),
-        ({"interactiveMode": "Always"}, ApiUnauthorized, "needs a terminal, and this is not one"),
-        ({"interactiveMode": None}, BadUsage, "the interactiveMode none"),
-        ({"apiVersion": "client.authentication.k8s.io/v1alpha1"}, BadUsage, "has the apiVersion .*v1alpha1"),
-        ({"apiVersion": "client.authentication.k8s.io/v1beta1"}, ApiUnauthorized, "answers in version .*/v1, not"),
+        ({"interactiveMode": "Always"}, ApiUnauthorized, "terminal"),
+        ({"interactiveMode": None}, BadUsage, "interactiveMode is not set"),
+        ({"apiVersion": "client.authentication.k8s.io/v1alpha1"}, BadUsage, "apiVersion .*v1alpha1"),
+        ({"apiVersion": "client.authentication.k8s.io/v1beta1"}, ApiUnauthorized, "/v1, .*/v1beta1"),
         ({"args": ["-c", "echo $SECRET >&2; exit 1"]}, ApiUnauthorized, r"exit code 1: \.\.\.$"),
-        ({"args": ["a\0b"]}, ApiUnauthorized, "characters that are not valid in a command"),
+        ({"args": ["a\0b"]}, ApiUnauthorized, "invalid characters"),
     ],
 )
 def test_a_plugin_that_cannot_be_run_is_named(asking, entry, error, why):
@@ -230,8 +230,8 @@ def test_a_plugin_that_cannot_be_run_is_named(asking, entry, error, why):
 @pytest.mark.parametrize(
     ("status", "why"),
     [
-        ("{}", "neither a token nor"),
-        ('{"clientKeyData": "hunter2"}', "a key, not both"),
+        ("{}", "neither"),
+        ('{"clientKeyData": "hunter2"}', "not both"),
         ('"hunter2"', "no valid credentials"),
     ],
 )
@@ -248,22 +248,22 @@ def test_a_plugin_that_gives_nothing_of_use_is_named_and_what_it_gave_is_not(ask
 @pytest.mark.parametrize(
     ("user", "cluster", "why"),
     [
-        ({"token": "hunter2", "username": "jo"}, {}, "a token and a password"),
+        ({"token": "hunter2", "username": "jo"}, {}, "password"),
         ({"client-certificate": "jo.pem"}, {}, "needs both"),
-        ({"as-groups": ["a"]}, {}, "no `as`"),
-        ({}, {"insecure-skip-tls-verify": True}, "only one of them is valid"),
-        ({}, {"proxy-url": "jo:hunter2@proxy"}, "its proxy-url is not a URL"),
+        ({"as-groups": ["a"]}, {}, "`as`"),
+        ({}, {"insecure-skip-tls-verify": True}, "insecure-skip-tls-verify"),
+        ({}, {"proxy-url": "jo:hunter2@proxy"}, "proxy-url"),
         (
             {"auth-provider": {"name": "gcp", "config": {"access-token": "hunter2"}}},
             {},
             "auth-provider gcp was removed",
         ),
         ({"auth-provider": {"name": "oidc", "config": {"refresh-token": "hunter2"}}}, {}, "id-token .* has ended"),
-        ({"token": "hunter2\nx"}, {}, "characters that cannot be sent"),
-        ({"token": "hunter2\u20ac"}, {}, "characters that cannot be sent"),
-        ({"tokenFile": "t"}, {}, "/t: it is empty"),
+        ({"token": "hunter2\nx"}, {}, "characters"),
+        ({"token": "hunter2\u20ac"}, {}, "characters"),
+        ({"tokenFile": "t"}, {}, "/t: .*empty"),
         ({"tokenFile": "missing"}, {}, "/missing: No such file"),
-        ({"client-certificate": "jo.pem", "client-key-data": "RU5DUllQVEVE"}, {}, "the key is encrypted"),
+        ({"client-certificate": "jo.pem", "client-key-data": "RU5DUllQVEVE"}, {}, "encrypted"),
     ],
 )
 def test_an_entry_that_cannot_be_meant_is_named_without_its_secrets(asking, user, cluster, why):

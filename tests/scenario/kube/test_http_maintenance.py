@@ -55,12 +55,12 @@ PROXY = "/api/v1/nodes/n1/proxy"
 @pytest.mark.parametrize(
     ("answer", "alive", "text"),
     [
-        (page(200, "ok"), True, "its kubelet answers the API server"),
-        (page(403, "Forbidden (user=apiserver)"), True, "its kubelet answers the API server"),
+        (page(200, "ok"), True, "responds"),
+        (page(403, "Forbidden (user=apiserver)"), True, "responds"),
         (said(503, "error trying to reach service: dial tcp 10.0.0.1:10250: i/o timeout"), False, "i/o timeout"),
         (said(503, "dial tcp 10.0.0.1:10250: connect: no route to host"), False, "no route to host"),
         (said(503, "dial tcp 10.0.0.1:10250: connect: connection refused"), True, "connection refused"),
-        (HangUp(), False, "does not answer the API server within 10 s"),
+        (HangUp(), False, "10s"),
         (said(503, "proxy error from 127.0.0.1:6443 while dialing 10.0.0.1:10250, code 502"), False, "code 502"),
     ],
     ids=["well", "refuses", "timeout", "no route", "no kubelet on a machine that runs", "no answer", "no tunnel"],
@@ -98,14 +98,14 @@ def test_a_server_that_has_just_started_does_not_ask_kubelets_yet(server, reader
     server.on("GET", f"{PROXY}/healthz", said(403, "nodes is forbidden", reason="Forbidden"))
     server.on("GET", "/readyz", said(403, "forbidden", reason="Forbidden"))
 
-    assert "has just started" in reader.kubelet_failure("n1")
+    assert "starting" in reader.kubelet_failure("n1")
 
 
 def test_who_may_not_ask_a_kubelet_is_told_so(server, reader):
     server.on("GET", f"{PROXY}/healthz", said(403, "nodes is forbidden", reason="Forbidden"))
     server.on("GET", "/readyz", page(200, "ok", "text/plain"))
 
-    with pytest.raises(ApiForbidden, match="ask the kubelet of n1"):
+    with pytest.raises(ApiForbidden, match="kubelet of n1"):
         reader.ask_kubelet("n1")
 
 

@@ -141,7 +141,7 @@ def test_a_403_of_a_server_that_has_just_started_is_tried_again(server, reader, 
 
     assert found.name == "n1"
     assert server.order() == [f"GET {NODE}", "GET /readyz", f"GET {NODE}", "GET /readyz", f"GET {NODE}"]
-    assert "has not loaded its permissions yet" in sink.events[0].fields["why"]
+    assert "starting" in sink.events[0].fields["why"]
 
 
 def test_a_403_of_a_server_whose_readyz_does_not_answer_is_tried_again(server, reader):
@@ -188,10 +188,10 @@ def test_a_server_that_takes_requests_and_never_answers_does_not_hang_it(server,
     server.on("GET", NODE, Silence())
     reader = ApiReader(server.session(tmp_path), clock, sink, patience_s=0.15)
 
-    with pytest.raises(ApiUnreachable, match="does not answer") as caught:
+    with pytest.raises(ApiUnreachable, match=server.url) as caught:
         reader.node("n1")
 
-    assert "no answer within" in str(caught.value)
+    assert "no response" in str(caught.value)
 
 
 def test_one_of_several_servers_that_never_answers_leaves_time_to_ask_another(server, sink, tmp_path):
@@ -205,7 +205,7 @@ def test_one_of_several_servers_that_never_answers_leaves_time_to_ask_another(se
 def test_a_200_that_is_no_node_is_not_taken_for_one(server, reader):
     server.on("GET", NODE, page(200, "<html>please log in: token=hunter2</html>"))
 
-    with pytest.raises(FactUnreadable, match="cannot read node n1: the response is not") as caught:
+    with pytest.raises(FactUnreadable, match="node n1") as caught:
         reader.node("n1")
 
     assert "hunter2" not in str(caught.value)

@@ -228,7 +228,7 @@ def test_a_member_that_does_not_tell_is_not_taken_for_one_elsewhere():
     [
         ("", ""),
         ("@@broken https://lb:6443\n Unable to connect\n", "https://lb:6443: Unable to connect"),
-        ("@@broken https://lb:6443\n", "https://lb:6443: no answer"),
+        ("@@broken https://lb:6443\n", "https://lb:6443: no response"),
     ],
 )
 def test_an_endpoint_that_breaks_says_where_and_why(answer, why):
@@ -274,9 +274,9 @@ def test_an_api_server_that_answers_tells_its_version():
     [
         ("@@broken readyz\n failed\n@@failing\n etcd log\n", "not ready (failing: etcd, log)"),
         ("@@broken readyz\n [-]etcd failed: reason withheld\n", "readyz: [-]etcd failed: reason withheld"),
-        ("@@broken read\n", "read: no answer"),
-        ("@@version\n", "no answer to /version"),
-        ("", "no answer to /version"),
+        ("@@broken read\n", "read: no response"),
+        ("@@version\n", "no response to /version"),
+        ("", "no response to /version"),
     ],
 )
 def test_an_api_server_that_does_not_has_a_reason(answer, why):
@@ -331,8 +331,8 @@ def test_what_a_repository_offers_comes_with_what_apt_complains_of(update, error
     ("update", "error"),
     [
         ("@@update 137\n Reading package lists...\n", "Reading package lists..."),
-        ("@@update 137\n", "the update of the package lists ended with 137"),
-        ("@@update\n", "the update of the package lists ended with no code"),
+        ("@@update 137\n", "updating the package lists failed with exit code 137"),
+        ("@@update\n", "updating the package lists failed with exit code ?"),
     ],
 )
 def test_an_update_that_fails_without_a_word_has_failed_all_the_same(update, error):
@@ -361,7 +361,7 @@ def test_a_version_that_is_offered_is_one_without_the_packages_revision():
     ("answer", "why"),
     [
         ("@@certificates 1\n \n@@unread\n error: no such file\n", "error: no such file"),
-        ("@@certificates 1\n@@unread\n", "kubeadm failed without a message"),
+        ("@@certificates 1\n@@unread\n", kubeadm.NO_MESSAGE),
         ("@@certificates 0\n", ""),
         ("", ""),
     ],
@@ -399,8 +399,8 @@ def test_a_version_is_offered_only_with_all_of_its_packages():
     ("named", "line", "why"),
     [
         ("", "1.37", ""),
-        ("", "1.38", "/etc/apt/a.list names no minor, and has nothing of 1.38: deb http://x/all ./"),
-        (" 1.36", "1.38", "/etc/apt/a.list has nothing of 1.38: deb http://x/all ./"),
+        ("", "1.38", "/etc/apt/a.list names no minor version, and has no packages for 1.38: deb http://x/all ./"),
+        (" 1.36", "1.38", "/etc/apt/a.list has no packages for 1.38: deb http://x/all ./"),
     ],
 )
 def test_a_repository_that_has_nothing_of_a_minor_is_named(named, line, why):
@@ -439,7 +439,7 @@ def test_a_repository_that_is_not_there_is_no_repository_that_does_not_answer(sa
 
 @pytest.mark.parametrize("answer", ["", "@@update 0\n", MADISON])
 def test_an_answer_of_half_is_no_answer(answer):
-    with pytest.raises(FactUnreadable, match="nothing was said"):
+    with pytest.raises(FactUnreadable, match="repository"):
         packages.parse_available(answer)
 
 
@@ -466,8 +466,8 @@ def test_kubeadms_complaints_come_with_why_it_ended_otherwise():
     [
         ("@@failed\n E: Unable to locate package kubeadm\n", "E: Unable to locate package kubeadm"),
         ("@@preflight 1\n@@end\n error: no such config map\n", "error: no such config map"),
-        ("@@preflight 1\n", "kubeadm failed without a message"),
-        ("", "no answer"),
+        ("@@preflight 1\n", kubeadm.NO_MESSAGE),
+        ("", "no response"),
     ],
 )
 def test_checks_that_could_not_be_made_are_not_checks_that_passed(answer, why):
@@ -506,8 +506,8 @@ def test_the_difference_of_etcds_manifest_is_left_out(order):
     ("answer", "why"),
     [
         ("@@diff 1\n@@why\n error: no configuration\n", "error: no configuration"),
-        ("@@diff 1\n@@why\n", "kubeadm failed without a message"),
-        ("", "kubeadm failed without a message"),
+        ("@@diff 1\n@@why\n", kubeadm.NO_MESSAGE),
+        ("", kubeadm.NO_MESSAGE),
     ],
 )
 def test_a_comparison_that_failed_is_not_one_that_found_nothing(answer, why):
@@ -521,4 +521,4 @@ def test_images_that_a_new_version_wants_are_those_that_its_kubeadm_names():
     assert kubeadm.parse_wanted("@@preflight 0\n") == ()
     assert kubeadm.parse_unlisted(answer) == kubeadm.parse_unlisted("@@wanted 0\n@@unlisted\n W1 x\n") == ""
     assert kubeadm.parse_unlisted("@@wanted 1\n@@unlisted\n no such config map\n") == "no such config map"
-    assert kubeadm.parse_unlisted("@@wanted 1\n@@unlisted\n") == "kubeadm failed without a message"
+    assert kubeadm.parse_unlisted("@@wanted 1\n@@unlisted\n") == kubeadm.NO_MESSAGE

@@ -126,7 +126,7 @@ def test_without_any_kubeconfig_the_gate_says_so_and_a_host_with_etcd_alone_pass
     host.unit("api", "/bin/kube-apiserver")
 
     assert alone == "@@none\n"
-    assert "no kubeconfig to ask with" in host.run(scripts.whole("cluster/facts/api.sh"))
+    assert "no kubeconfig" in host.run(scripts.whole("cluster/facts/api.sh"))
 
 
 @pytest.mark.parametrize("kind", ["k3s", "named", "within"])

@@ -274,7 +274,7 @@ def test_an_agent_s_path_may_have_spaces(home):
     ],
 )
 def test_a_person_is_told_the_command_that_goes_the_same_way(text, command):
-    assert hop(text, address=ADDRESS).by_hand == command
+    assert hop(text, address=ADDRESS).debug_command == command
 
 
 # ---- ways -------------------------------------------------------------------------------------------------------

@@ -176,7 +176,7 @@ def test_a_revoked_key_is_never_accepted_by_a_command():
 
 
 def test_a_certificate_authority_is_said_to_be_of_no_use():
-    with pytest.raises(HostKeyUnknown, match="host certificates are not supported"):
+    with pytest.raises(HostKeyUnknown, match="host certificates"):
         check_known(entries(line("*", RSA, "@cert-authority")), "node-1", "node-1", OLD)
 
 
@@ -271,7 +271,7 @@ def test_a_file_that_cannot_be_replaced_stays_as_it_is(tmp_path):
     path = tmp_path / ("k" * 250)  # what is written first has a longer name, which no file system takes
     path.write_text("# mine\n")
 
-    with pytest.raises(BadUsage, match=r"keys cannot be kept in .*: File name too long"):
+    with pytest.raises(BadUsage, match=r"File name too long"):
         known_hosts.trust(path, "node-1", [OLD], replace=False)
 
     assert path.read_text() == "# mine\n"
@@ -299,7 +299,7 @@ def test_only_a_regular_file_of_the_user_s_takes_new_keys(tmp_path, monkeypatch,
             path /= "below"
     before = path.lstat() if os.path.lexists(path) else None
 
-    with pytest.raises(BadUsage, match=f"node-1: keys cannot be kept in {path}") as caught:
+    with pytest.raises(BadUsage, match=f"node-1: .*{path}") as caught:
         known_hosts.trust(path, "node-1", [OLD], replace=True)
 
     assert "UserKnownHostsFile" in caught.value.remedy
@@ -312,7 +312,7 @@ def test_a_file_in_utf_16_is_named_and_not_taken_for_an_empty_one(tmp_path):
     path = tmp_path / "known_hosts"
     path.write_text(line("node-1"), encoding="utf-16")
 
-    with pytest.raises(BadUsage, match="is in UTF-16") as caught:
+    with pytest.raises(BadUsage, match="UTF-16") as caught:
         known_hosts.load([path])
 
     assert f"iconv -f utf-16 -t utf-8 {path}" in caught.value.remedy

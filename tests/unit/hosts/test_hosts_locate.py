@@ -44,7 +44,7 @@ def test_a_node_is_where_its_kind_of_cluster_has_it(what, expected):
 
 @pytest.mark.parametrize("provider_id", ["kind://docker/kind", "kind://rm -rf/kind/x"])
 def test_a_provider_id_that_only_begins_as_kind_s_is_not_guessed_at(provider_id):
-    with pytest.raises(FactUnreadable, match="provider id"):
+    with pytest.raises(FactUnreadable, match="provider ID"):
         locate(node(provider_id=provider_id))
 
 

@@ -137,7 +137,7 @@ def _waits(reason, message="", **last):
                 ]
             },
             "CrashLoopBackOff",
-            "its container ended with exit code 1",
+            "its container exited with code 1",
         ),
         (
             {
@@ -147,7 +147,7 @@ def _waits(reason, message="", **last):
                 ],
             },
             "CrashLoopBackOff",
-            "its container ended with exit code 137 (OOMKilled)",
+            "its container exited with code 137 (OOMKilled)",
         ),
         ({"containerStatuses": [_waits("PodInitializing")]}, "PodInitializing", ""),
         (

@@ -32,7 +32,7 @@ def test_a_selector_holds_as_in_the_api_and_reads_the_same_when_it_is_written(te
 
 @pytest.mark.parametrize("text", ["=web", "app=web,", "app in web", "!app=web", "app=a b"])
 def test_other_texts_are_refused(text):
-    with pytest.raises(BadUsage, match="is not a label selector"):
+    with pytest.raises(BadUsage, match="label selector"):
         parse_selector("-l", text)
 
 

@@ -143,7 +143,7 @@ def test_api_servers_two_minors_apart_are_named_with_what_would_be_allowed():
 
     assert found.part.node == "cp1"
     assert str(found) == (
-        "kube-apiserver of cp1 (v1.35.3): API servers of one cluster are within one minor version;"
+        "kube-apiserver of cp1 (v1.35.3): API servers must be within one minor version of each other;"
         " allowed: 1.36 to 1.37"
     )
 
@@ -158,7 +158,7 @@ def test_a_kube_proxy_may_be_so_far_from_the_kubelet_beside_it(kubelet, proxy, f
 def test_a_kube_proxy_too_far_from_the_kubelet_beside_it_is_named():
     found = violations([*servers("v1.25.0"), part("kubelet", "v1.25.0"), part("kube-proxy", "v1.22.0")])
 
-    assert "kube-proxy is within 2 minors of the kubelet beside it" in [v.rule for v in found]
+    assert any("2 minor" in v.rule and "kubelet" in v.rule for v in found if v.part.component == "kube-proxy")
 
 
 def test_without_an_api_server_nothing_is_said():
@@ -179,7 +179,7 @@ def test_a_minor_means_its_newest_release_and_a_patch_itself(wanted, found):
 
 
 @pytest.mark.parametrize(
-    ("wanted", "why"), [("1.39", "offers Kubernetes 1.39"), ("1.37.9", "1.37.9"), ("new", "no version")]
+    ("wanted", "why"), [("1.39", "1.39"), ("1.37.9", "1.37.9"), ("new", "'new'")]
 )
 def test_what_is_not_offered_is_refused_with_what_is(wanted, why):
     with pytest.raises(Refused, match=why) as caught:
@@ -206,14 +206,14 @@ def test_nothing_is_left_to_do_at_the_goal_unless_workers_are_behind():
 
 
 def test_a_minor_that_nobody_offers_is_not_jumped_over():
-    with pytest.raises(Refused, match=r"leads over 1\.36, which no package repository") as caught:
+    with pytest.raises(Refused, match=r"requires 1\.36") as caught:
         way("v1.35.1", "v1.37.2", offered=[parse("1.37.2")])
 
     assert "1.36" in caught.value.remedy
 
 
 @pytest.mark.parametrize(
-    ("current", "to", "why"), [("v1.37.2", "v1.36.3", "does not downgrade"), ("v1.37.2", "v2.0.0", "major")]
+    ("current", "to", "why"), [("v1.37.2", "v1.36.3", "downgrade"), ("v1.37.2", "v2.0.0", "major")]
 )
 def test_there_is_no_way_back_and_none_to_another_major(current, to, why):
     with pytest.raises(Refused, match=why):
