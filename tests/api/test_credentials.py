@@ -44,7 +44,7 @@ def test_a_certificate_of_an_administrator_is_enough(plane, command_as):
     assert found["certificates"]["credentials"]["ends"] is not None
 
 
-def test_a_certificate_whose_time_is_over_is_named_with_its_end(plane, command_as):
+def test_expired_certificate_is_reported_with_its_expiry(plane, command_as):
     pair = plane.clients.client("late", ["system:masters"], valid=timedelta(hours=-1))
 
     said = problem(command_as("late", with_certificate(pair))("status", code=12))
@@ -53,13 +53,13 @@ def test_a_certificate_whose_time_is_over_is_named_with_its_end(plane, command_a
     assert "the client certificate ended 20" in said
 
 
-def test_a_token_that_nobody_knows_is_refused(command_as):
+def test_unknown_token_is_rejected(command_as):
     said = problem(command_as("stranger", {"token": "no-such-token"})("drain", "n1", code=12))
 
     assert "context lab-api" in said
 
 
-def test_somebody_without_permissions_is_told_which_is_missing(plane, command_as):
+def test_missing_permission_is_reported(plane, command_as):
     command = command_as("visitor", with_certificate(plane.clients.client("visitor")))
 
     said = problem(command("drain", "n1", code=12))
@@ -68,7 +68,7 @@ def test_somebody_without_permissions_is_told_which_is_missing(plane, command_as
     assert "orchestrator help rbac" in said
 
 
-def test_a_server_with_another_certificate_is_not_talked_to(plane, tmp_path):
+def test_server_with_an_untrusted_certificate_is_not_contacted(plane, tmp_path):
     (tmp_path / "other").mkdir()
     other = keys.Authority(tmp_path / "other").certificate
     mine = plane.kubeconfig.read_text().replace(str(plane.certificate_authority), str(other))
@@ -79,13 +79,13 @@ def test_a_server_with_another_certificate_is_not_talked_to(plane, tmp_path):
     assert "cannot be trusted" in said
 
 
-def test_the_static_token_of_a_kubeconfig_is_not_said_to_renew_itself(orchestrator):
+def test_static_token_is_not_reported_as_self_renewing(orchestrator):
     found = orchestrator.json("status")
 
     assert found["certificates"]["credentials"]["renews"] is False
 
 
-def test_who_acts_as_somebody_else_has_their_permissions_and_not_the_own_ones(plane, command_as):
+def test_impersonation_uses_the_other_users_permissions(plane, command_as):
     administrator = with_certificate(plane.clients.client("admin", ["system:masters"]))
 
     said = problem(command_as("jo", {**administrator, "as": "nobody"})("cordon", "n1", code=12))
@@ -93,7 +93,7 @@ def test_who_acts_as_somebody_else_has_their_permissions_and_not_the_own_ones(pl
     assert 'User "nobody" cannot' in said
 
 
-def test_a_token_in_a_file_with_a_line_end_is_as_good_as_one_in_the_kubeconfig(plane, command_as, tmp_path):
+def test_token_file_may_end_with_a_newline(plane, command_as, tmp_path):
     known = yaml.safe_load(plane.kubeconfig.read_text())["users"][0]["user"]["token"]
     (tmp_path / "token").write_text(f"{known}\n")
 

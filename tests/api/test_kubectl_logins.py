@@ -42,7 +42,7 @@ def asking(kubectl, tmp_path):
 
 
 @pytest.mark.parametrize("login", LOGINS.values(), ids=LOGINS)
-def test_kubectl_shows_itself_as_this_tool_does(asking, login):
+def test_kubectl_authenticates_as_the_same_user(asking, login):
     done, front, proxy = asking(login, "get", "--raw=/version")
 
     assert (done.returncode, done.stderr) == (0, "")
@@ -50,7 +50,7 @@ def test_kubectl_shows_itself_as_this_tool_does(asking, login):
     assert proxy.asked == [each.replace("PORT", str(front.port)) for each in login.asks]
 
 
-def test_kubectl_asks_a_plugin_again_that_was_refused(asking, tmp_path):
+def test_kubectl_reruns_a_plugin_after_a_401(asking, tmp_path):
     login = Login(plugin(), {}, files={**GIVEN, "status": '{"token": "tN+1"}'})
 
     _, front, _ = asking(login, "get", "nodes", refused=["Bearer t1"])
@@ -61,7 +61,7 @@ def test_kubectl_asks_a_plugin_again_that_was_refused(asking, tmp_path):
 
 @pytest.mark.parametrize("version", ["v1", "v1beta1"])
 @pytest.mark.parametrize("wants", [True, False], ids=["with the cluster", "without it"])
-def test_kubectl_tells_a_plugin_the_same(asking, tmp_path, version, wants):
+def test_kubectl_passes_the_same_info_to_a_plugin(asking, tmp_path, version, wants):
     extension = {"name": "client.authentication.k8s.io/exec", "extension": {"audience": "x"}}
     cluster = {"tls-server-name": "127.0.0.1", "proxy-url": "http://PROXY", "extensions": [extension] if wants else []}
     entry = plugin(apiVersion=f"client.authentication.k8s.io/{version}", provideClusterInfo=wants)
@@ -94,7 +94,7 @@ FORMS = {
 
 
 @pytest.mark.parametrize("saved", FORMS.values(), ids=FORMS)
-def test_kubectl_takes_and_refuses_the_same_files(kubectl, tmp_path, saved):
+def test_kubectl_accepts_and_rejects_the_same_files(kubectl, tmp_path, saved):
     path = tmp_path / "kubeconfig"
     path.write_bytes(saved)
 

@@ -91,7 +91,7 @@ def test_a_long_run_and_its_resume_work_with_the_documented_roles(world, user):
 
 
 @pytest.mark.parametrize("lacks", [("pods",), ("pods", "services", "deployments", "persistentvolumeclaims")])
-def test_with_a_role_of_an_older_version_pods_are_evicted_at_once_and_one_warning_says_so(world, user, lacks):
+def test_role_without_patch_on_pods_evicts_directly_with_one_warning(world, user, lacks):
     world.deploy("web", 2, moves=True)
     older = _without("drain", lambda rule: rule.optional and rule.resource in lacks)
 
@@ -101,7 +101,7 @@ def test_with_a_role_of_an_older_version_pods_are_evicted_at_once_and_one_warnin
     assert said.stderr.count("without new pods that serve before the old ones end") == 1
 
 
-def test_a_pod_that_gets_through_only_by_moving_first_stops_the_drain_of_a_user_who_may_not_patch_it(world, user):
+def test_pod_that_must_move_first_blocks_the_drain_without_patch_permission(world, user):
     world.deploy("web", 1, budget={"minAvailable": 1}, moves=True)
     roles = permissions.manifests("drain")
     for rule in roles[0]["rules"]:
@@ -114,7 +114,7 @@ def test_a_pod_that_gets_through_only_by_moving_first_stops_the_drain_of_a_user_
 
 
 @pytest.mark.lab_full
-def test_a_release_works_with_its_documented_role(world, user):
+def test_undo_works_with_its_documented_role(world, user):
     world.deploy("db", 1, budget={"minAvailable": 1})
     command = user(permissions.manifests("drain"))
     command("drain", "n1", "--despite=never", "--timeout", "1s", code=30)
@@ -127,7 +127,7 @@ def test_a_release_works_with_its_documented_role(world, user):
 
 
 @pytest.mark.lab_full
-def test_pods_may_be_deleted_only_with_what_that_flag_needs(world, user):
+def test_deleting_pods_needs_the_role_of_that_flag(world, user):
     world.deploy("web", 1)
 
     said = user(permissions.manifests("drain"))("drain", "n1", "--disable-eviction", code=20)
@@ -218,7 +218,7 @@ def test_a_command_that_lacks_a_permission_names_it(world, user, command, rule):
         assert world.names("n1") == before
 
 
-def test_a_lock_that_cannot_be_given_back_is_said(world, user):
+def test_failure_to_release_the_lock_is_reported(world, user):
     said = user(_without("cordon", lambda rule: rule.verb == "delete"))("cordon", "n1")
 
     assert 'cannot delete resource "leases"' in said.stderr

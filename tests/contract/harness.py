@@ -1,4 +1,4 @@
-"""What a contract needs around the thing that it is about: a world to fill, and somebody else who acts in it.
+"""What a contract needs around the thing that it is about: a world to fill, and someone else who acts in it.
 
 A further thing is held to the contracts by one more line in HARNESSES.
 """
@@ -27,7 +27,7 @@ class Harness(Protocol):
     Attributes:
         hands: The Hands under test.
         leases: The LeaseStore under test; there is no lease when a test begins.
-        namespace: Where the pods and budgets of this test are.
+        namespace: Where the pods and PDBs of this test are.
     """
 
     @property
@@ -40,7 +40,7 @@ class Harness(Protocol):
         ...
 
     def touch_node(self, name):
-        """Somebody changes the node, but nothing about its scheduling: its version is another one."""
+        """Someone changes the node, but nothing about its scheduling: its version is another one."""
         ...
 
     def cordon_by_hand(self, name, *, unschedulable=True):
@@ -106,7 +106,7 @@ class Harness(Protocol):
         ...
 
     def budget(self, name, *, min_available=None, max_unavailable=None, **labels):
-        """A budget that its controller has counted."""
+        """A PDB that its controller has counted."""
         ...
 
     def remove_budget(self, name):

@@ -24,15 +24,15 @@ def run(host, *argv, **how):
 
 
 @pytest.mark.parametrize("code", [0, 7, 124, 255])
-def test_a_commands_status_comes_back(host, code):
+def test_exit_status_is_returned(host, code):
     assert run(host, "sh", "-c", f"exit {code}").rc == code
 
 
-def test_a_command_that_a_signal_ended_has_128_and_its_number(host):
+def test_command_killed_by_a_signal_exits_with_128_plus_its_number(host):
     assert run(host, "sh", "-c", "kill -9 $$").rc == 128 + 9
 
 
-def test_a_program_that_is_not_there_ends_with_127(host):
+def test_missing_binary_exits_with_127(host):
     done = run(host, "no-such-program")
 
     assert done.rc == 127
@@ -56,11 +56,11 @@ def test_a_file_is_streamed_in_as_it_is(host, tmp_path):
     assert run(host, "sha256sum", stdin=source).text.split()[0] == hashlib.sha256(BINARY * 20).hexdigest()
 
 
-def test_a_command_without_input_sees_its_end(host):
+def test_command_without_input_sees_eof(host):
     assert run(host, "cat").stdout == b""
 
 
-def test_input_that_nobody_reads_is_no_failure(host):
+def test_unread_input_is_not_a_failure(host):
     assert run(host, "true", stdin=b"x" * 5_000_000).rc == 0
 
 
@@ -76,7 +76,7 @@ def test_the_locale_is_the_same_everywhere(host):
     assert b"No such file" in done.stderr
 
 
-def test_lines_are_told_as_they_come(host):
+def test_lines_are_streamed_as_they_arrive(host):
     told = []
 
     done = run(host, "sh", "-c", "printf 'a\\nb\\n'; printf 'last'; printf '\\377\\n' >&2", on_line=told.append)
@@ -94,7 +94,7 @@ def test_output_of_any_size_goes_to_a_file_that_only_its_owner_reads(host, tmp_p
     assert (out.stat().st_size, out.stat().st_mode & 0o777) == (50_000_000, 0o600)
 
 
-def test_a_command_that_takes_too_long_is_ended_there_with_all_that_it_started(host, there):
+def test_timed_out_command_is_killed_with_its_children(host, there):
     mark = f"{there}/still-running"
 
     with pytest.raises(CommandTimedOut, match=r"0\.3s") as caught:
@@ -104,14 +104,14 @@ def test_a_command_that_takes_too_long_is_ended_there_with_all_that_it_started(h
     assert run(host, "sh", "-c", f"sleep 0.9; ls {mark}").rc != 0
 
 
-def test_a_command_that_leaves_something_running_does_not_hold_its_caller_up(host):
+def test_background_process_does_not_block_the_caller(host):
     done = run(host, "sh", "-c", "sleep 20 & echo started")
 
     assert done.text == "started"
     assert done.took_s < 10
 
 
-def test_a_failure_that_is_demanded_away_says_what_the_command_said(host):
+def test_checked_failure_quotes_the_commands_output(host):
     done = run(host, "sh", "-c", "echo the disk is on fire >&2; exit 5")
 
     with pytest.raises(CommandFailed, match=r"ended with 5: the disk is on fire") as caught:
@@ -160,12 +160,12 @@ def test_a_file_may_have_any_name(host, there, name):
     assert run(host, "ls", "-A", there).text == name.strip()
 
 
-def test_a_file_that_is_not_there_is_missing_and_not_empty(host, there):
+def test_missing_file_is_an_error_and_not_empty(host, there):
     with pytest.raises(HostFileMissing, match="no-such-file"):
         host.read(f"{there}/no-such-file", timeout_s=LONG_S)
 
 
-def test_a_file_cannot_be_put_where_there_is_no_directory_or_where_one_is(host, there):
+def test_write_fails_without_a_parent_directory_or_onto_a_directory(host, there):
     with pytest.raises(HostError, match="no-such-directory"):
         write(host, f"{there}/no-such-directory/file", b"x")
     with pytest.raises(HostError, match="is a directory"):
@@ -189,7 +189,7 @@ def test_large_files_go_both_ways_and_are_counted_on_both_sides(host, there, tmp
     assert sorted(p.name for p in here.iterdir()) == ["back", "source"]
 
 
-def test_a_file_with_a_sum_of_its_own_is_fetched_without_one(host, there, tmp_path):
+def test_file_can_be_fetched_without_comparing_checksums(host, there, tmp_path):
     here = tmp_path / "here"
     here.mkdir()
     host.write(f"{there}/file", BINARY, mode=0o600, owner="", timeout_s=LONG_S)
@@ -202,14 +202,14 @@ def test_a_file_with_a_sum_of_its_own_is_fetched_without_one(host, there, tmp_pa
 
 
 @pytest.mark.parametrize("compared", [False, True])
-def test_a_fetch_of_nothing_leaves_nothing(host, there, tmp_path, compared):
+def test_failed_fetch_leaves_no_file(host, there, tmp_path, compared):
     with pytest.raises(HostFileMissing):
         host.fetch(f"{there}/no-such-file", tmp_path / "copy", timeout_s=LONG_S, compared=compared)
 
     assert not [p for p in tmp_path.iterdir() if "copy" in p.name]
 
 
-def test_a_host_that_was_let_go_of_is_reached_again(host):
+def test_closed_host_reconnects(host):
     run(host, "true")
     host.close()
 

@@ -1,4 +1,4 @@
-"""What a detached command does on a host, whatever carries it. Imported whole, as `hosts.py` beside it.
+"""What a detached command does on a host, whatever carries it. Imported whole, as `hosts.py` next to it.
 
 `host` is a Host; `unit` makes units whose files are the test's own; `cut` breaks the connection to the host now.
 """
@@ -31,7 +31,7 @@ def stop(host, unit):
 
 
 def count(host, unit, name):
-    """How many lines the command wrote into a file beside its directory."""
+    """How many lines the command wrote into a file next to its directory."""
     return host.run(["cat", f"{unit.root}/{name}"], timeout_s=LONG_S).stdout.count(b"\n")
 
 
@@ -40,14 +40,14 @@ def noting(unit, then):
     return "sh", "-c", f"echo run >> {unit.root}/runs; {then}"
 
 
-def test_a_detached_command_ends_as_any_other(host, unit):
+def test_detached_command_returns_its_result_like_any_other(host, unit):
     done = detached(host, unit("a/b"), "sh", "-c", "echo out; echo err >&2; exit 3")
 
     assert (done.rc, done.stdout, done.stderr) == (3, b"out\n", b"err\n")
     assert done.argv[0] == "sh"
 
 
-def test_its_files_are_root_s_own(host, unit):
+def test_files_are_readable_only_by_root(host, unit):
     one = unit("files")
     detached(host, one, "echo", "it's done")
 
@@ -67,7 +67,7 @@ def test_the_same_unit_again_gives_the_same_result_without_another_run(host, uni
     assert count(host, one, "runs") == 1
 
 
-def test_two_who_start_it_at_once_see_one_run(host, unit):
+def test_two_concurrent_starts_share_one_run(host, unit):
     one = unit("race")
     seen = []
 
@@ -93,7 +93,7 @@ def test_a_unit_of_another_command_is_refused(host, unit):
         detached(host, one, "echo", "two")
 
 
-def test_a_script_that_another_version_has_written_differently_is_the_same_command(host, unit):
+def test_script_from_another_release_counts_as_the_same_command(host, unit):
     one = unit("version")
     around = ("sh", "-c", '# as a detour does\nexec "$@"', "sh")
     first = detached(host, one, *around, "sh", "-c", "# released\necho $$ $1", "sh", "kubelet=1.37.2-*")
@@ -120,24 +120,24 @@ def test_lines_come_while_it_runs_and_each_byte_once(host, unit):
     assert done.stdout == b"1\n2\n3\n"
 
 
-def test_output_of_several_looks_is_whole(host, unit):
+def test_output_across_several_reads_is_complete(host, unit):
     done = detached(host, unit("large"), "head", "-c", "1500000", "/dev/zero")
 
     assert (done.rc, done.stdout) == (0, bytes(1_500_000))
 
 
-def test_it_is_ended_there_when_its_time_is_up_and_that_stays_known(host, unit):
+def test_timeout_kills_the_command_and_is_remembered(host, unit):
     one = unit("slow")
     for _ in range(2):
         with pytest.raises(CommandTimedOut, match="killed"):
             detached(host, one, "sleep", "30", timeout_s=1.0)
 
 
-def test_a_command_that_ends_with_124_by_itself_was_not_too_slow(host, unit):
+def test_exit_code_124_alone_is_not_a_timeout(host, unit):
     assert detached(host, unit("124"), "sh", "-c", "exit 124").rc == 124
 
 
-def test_a_stopped_command_is_gone_with_what_it_started_and_is_not_taken_for_a_result(host, unit):
+def test_stopped_command_takes_its_children_along_and_has_no_result(host, unit):
     one = unit("stopped")
     begun = threading.Event()
     seen = []
@@ -164,7 +164,7 @@ def test_a_stopped_command_is_gone_with_what_it_started_and_is_not_taken_for_a_r
     assert host.run(["sh", "-c", left], timeout_s=LONG_S).text == "0"
 
 
-def test_what_was_cleaned_can_be_started_anew(host, unit):
+def test_cleaned_unit_can_be_started_again(host, unit):
     one = unit("cleaned")
     detached(host, one, *noting(one, "true"))
 
@@ -175,7 +175,7 @@ def test_what_was_cleaned_can_be_started_anew(host, unit):
     assert count(host, one, "runs") == 2
 
 
-def test_a_command_that_a_reboot_ended_is_not_repeated(host, unit):
+def test_command_interrupted_by_a_reboot_is_not_repeated(host, unit):
     one = unit("reboot")
     with suppress(CommandTimedOut):
         detached(host, one, *noting(one, "true"))
@@ -197,14 +197,14 @@ def test_a_result_outlives_a_reboot(host, unit):
     assert (again.rc, again.stdout) == (5, b"kept\n")
 
 
-def test_a_start_that_was_cut_short_is_taken_up(host, unit):
+def test_interrupted_start_is_completed(host, unit):
     one = unit("half")
     host.run(["sh", "-c", f"mkdir -p {one.directory}; printf 'echo hello' > {one.directory}/argv"], timeout_s=LONG_S)
 
     assert detached(host, one, "echo", "hello").text == "hello"
 
 
-def test_who_looks_at_a_host_sees_what_is_at_work_there(host, unit):
+def test_running_commands_show_up_in_the_host_query(host, unit):
     one, seen = unit("a/b"), []
     script = queries.KEPT.script.replace(STATE, one.root)
 
@@ -223,7 +223,7 @@ def test_who_looks_at_a_host_sees_what_is_at_work_there(host, unit):
     assert at_work() == []
 
 
-def test_a_connection_that_is_cut_in_the_middle_neither_ends_nor_repeats_it(host, unit, cut):
+def test_lost_connection_neither_stops_nor_repeats_the_command(host, unit, cut):
     one = unit("cut")
     told, waited = [], []
 

@@ -31,7 +31,7 @@ def finish(place, errand=STEP, argv=None, **how):
 # ---- questions --------------------------------------------------------------------------------------------------
 
 
-def test_a_host_is_asked_nothing_but_the_questions_that_there_are(place):
+def test_only_defined_queries_are_run(place):
     another = replace(queries.LOOK, script="reboot")
 
     with pytest.raises(ValueError, match="is not a defined query"):
@@ -40,11 +40,11 @@ def test_a_host_is_asked_nothing_but_the_questions_that_there_are(place):
     assert place.looks() == 0
 
 
-def test_an_answer_is_in_the_frame_that_is_read(place):
+def test_answer_uses_the_section_format(place):
     assert parse_look("node-1", place.writer.ask("node-1", queries.LOOK)).boot
 
 
-def test_an_answer_serves_again_while_it_is_fresh(place):
+def test_fresh_answer_is_reused(place):
     first = place.writer.ask("node-1", queries.LOOK)
     place.clock.pass_to(place.clock.now() + FRESH_S * 0.9)
 
@@ -52,7 +52,7 @@ def test_an_answer_serves_again_while_it_is_fresh(place):
     assert place.looks() == 1
 
 
-def test_an_answer_that_is_no_longer_fresh_is_asked_for_again(place):
+def test_stale_answer_is_fetched_again(place):
     place.writer.ask("node-1", queries.LOOK)
     place.clock.pass_to(place.clock.now() + FRESH_S * 1.1)
 
@@ -61,7 +61,7 @@ def test_an_answer_that_is_no_longer_fresh_is_asked_for_again(place):
     assert place.looks() == 2
 
 
-def test_many_who_ask_the_same_at_once_are_told_by_one_answer(place):
+def test_concurrent_identical_queries_share_one_answer(place):
     with ThreadPoolExecutor(8) as crew:
         answers = set(crew.map(lambda _: place.writer.ask("node-1", queries.LOOK), range(8)))
 
@@ -70,7 +70,7 @@ def test_many_who_ask_the_same_at_once_are_told_by_one_answer(place):
 
 
 @pytest.mark.parametrize(("touched", "looks"), [("node-1", 2), ("node-2", 1)])
-def test_who_may_do_something_to_a_host_has_its_answers_forgotten_and_no_others(place, touched, looks):
+def test_write_access_drops_only_that_hosts_cached_answers(place, touched, looks):
     place.writer.ask("node-1", queries.LOOK)
     place.writer.host(touched)
 
@@ -79,7 +79,7 @@ def test_who_may_do_something_to_a_host_has_its_answers_forgotten_and_no_others(
     assert place.looks() == looks
 
 
-def test_after_a_command_nothing_counts_that_was_said_before(place):
+def test_command_invalidates_earlier_answers(place):
     place.writer.ask("node-1", queries.LOOK)
     finish(place)
 
@@ -87,7 +87,7 @@ def test_after_a_command_nothing_counts_that_was_said_before(place):
     assert place.looks() == 2
 
 
-def test_a_connection_succeeds_or_its_error_is_told(place):
+def test_connection_check_reports_success_or_the_error(place):
     with place.endpoints() as (there, not_there):
         answer = place.writer.ask("node-1", queries.CONNECT, *map(str, (*there, *not_there)))
 
@@ -102,7 +102,7 @@ def test_a_command_that_was_never_started_has_left_nothing(place):
 
 
 @pytest.mark.parametrize("rc", [0, 7])
-def test_a_command_is_carried_out_to_its_end_and_its_end_stays_known(place, rc):
+def test_command_runs_to_completion_and_its_result_is_kept(place, rc):
     place.rc = rc
 
     done = finish(place)
@@ -111,7 +111,7 @@ def test_a_command_is_carried_out_to_its_end_and_its_end_stays_known(place, rc):
     assert place.writer.job_status("node-1", STEP) == JobStatus("ended", rc)
 
 
-def test_one_that_ended_well_is_found_again_and_not_run_again(place):
+def test_successful_command_is_not_run_again(place):
     first = finish(place)
 
     again = finish(place)
@@ -120,7 +120,7 @@ def test_one_that_ended_well_is_found_again_and_not_run_again(place):
     assert place.runs() == 1
 
 
-def test_one_that_ended_well_is_run_again_when_that_counts_no_more(place):
+def test_successful_command_is_run_again_on_restart(place):
     finish(place)
 
     finish(place, restart=True)
@@ -128,7 +128,7 @@ def test_one_that_ended_well_is_run_again_when_that_counts_no_more(place):
     assert place.runs() == 2
 
 
-def test_one_that_failed_is_run_again(place):
+def test_failed_command_is_run_again(place):
     place.rc = 100
     finish(place)
     place.rc = 0
@@ -137,7 +137,7 @@ def test_one_that_failed_is_run_again(place):
     assert place.runs() == 2
 
 
-def test_two_who_start_it_at_once_see_one_run(place):
+def test_two_concurrent_starts_share_one_run(place):
     seen = []
     threads = [threading.Thread(target=lambda: seen.append(finish(place).rc)) for _ in range(3)]
 
@@ -150,21 +150,21 @@ def test_two_who_start_it_at_once_see_one_run(place):
     assert place.runs() == 1
 
 
-def test_commands_of_other_steps_and_plans_are_others(place):
+def test_commands_of_other_steps_and_plans_are_separate(place):
     for errand in (STEP, JobId("plan-1", "2/node-1/packages.install"), JobId("plan-2", STEP.step)):
         finish(place, errand)
 
     assert place.runs() == 3
 
 
-def test_a_result_of_another_command_is_not_taken_for_ones_own(place):
+def test_result_of_a_different_command_is_not_reused(place):
     finish(place)
 
     with pytest.raises(Refused, match="belongs to"):
         finish(place, argv=place.another)
 
 
-def test_its_lines_are_told(place):
+def test_output_lines_are_streamed(place):
     told = []
 
     finish(place, on_line=told.append)
@@ -172,7 +172,7 @@ def test_its_lines_are_told(place):
     assert sorted(told) == ["err", "out"]
 
 
-def test_one_that_takes_too_long_is_ended_and_that_stays_known_until_it_is_run_again(place):
+def test_timeout_is_remembered_until_the_command_is_run_again(place):
     place.hangs = True
     with pytest.raises(CommandTimedOut):
         finish(place, timeout_s=1.0)
@@ -183,7 +183,7 @@ def test_one_that_takes_too_long_is_ended_and_that_stays_known_until_it_is_run_a
     assert place.runs() == 2
 
 
-def test_one_that_its_host_lost_is_run_again(place):
+def test_vanished_command_is_run_again(place):
     finish(place)
     place.lose(STEP)
     assert place.writer.job_status("node-1", STEP).state == "vanished"
@@ -206,7 +206,7 @@ def test_a_file_that_was_fetched_is_found_by_its_name(place):
     assert local.stat().st_mode & 0o777 == 0o600
 
 
-def test_a_file_that_is_not_there_is_not_kept(place):
+def test_a_file_that_does_not_exist_is_not_kept(place):
     missing = f"{place.file(b'x')}.missing"
 
     with pytest.raises(HostFileMissing):
@@ -215,7 +215,7 @@ def test_a_file_that_is_not_there_is_not_kept(place):
     assert place.writer.local_file("cluster.db") is None
 
 
-def test_a_file_that_was_fetched_may_be_in_a_directory_that_nobody_else_enters(place):
+def test_fetched_file_can_go_into_a_private_directory(place):
     path = place.file(b"snapshot")
 
     local = place.writer.download("node-1", path, "staging/plan-1.db", timeout_s=LONG_S)
@@ -225,7 +225,7 @@ def test_a_file_that_was_fetched_may_be_in_a_directory_that_nobody_else_enters(p
     assert [each.stat().st_mode & 0o777 for each in (local.parent, local.parent.parent)] == [0o700, 0o700]
 
 
-def test_the_place_of_a_file_is_told_before_it_is_there_and_nothing_is_made(place):
+def test_local_path_is_returned_without_creating_anything(place):
     before = place.writer.local_path("staging/plan-1.db")
     assert not before.parent.parent.exists()
     assert place.writer.local_file("staging/plan-1.db") is None
@@ -244,7 +244,7 @@ def test_a_directory_is_not_a_file_that_was_fetched(place):
 # ---- destinations of backups ------------------------------------------------------------------------------------
 
 
-def test_what_is_stored_is_on_the_shelf(place, tmp_path):
+def test_stored_file_is_visible_in_the_read_only_store(place, tmp_path):
     (tmp_path / "local").write_bytes(b"snapshot")
     where = str(tmp_path / "new" / "backups")
     store = place.writer.store(where, "node-1", open_store)
@@ -260,7 +260,7 @@ def test_what_is_stored_is_on_the_shelf(place, tmp_path):
     assert (tmp_path / "back").read_bytes() == b"snapshot"
 
 
-def test_a_store_takes_nothing_that_is_not_what_it_should_be_and_removes(place, tmp_path):
+def test_store_rejects_a_wrong_checksum_and_can_remove_files(place, tmp_path):
     (tmp_path / "local").write_bytes(b"snapshot")
     store = place.writer.store(str(tmp_path / "backups"), "node-1", open_store)
 
@@ -273,7 +273,7 @@ def test_a_store_takes_nothing_that_is_not_what_it_should_be_and_removes(place, 
     assert list((tmp_path / "backups").iterdir()) == []
 
 
-def test_a_shelf_has_nothing_to_change_it_with(place, tmp_path):
+def test_read_only_store_has_no_write_methods(place, tmp_path):
     shelf = place.writer.read_store(str(tmp_path / "backups"), "node-1", open_store)
 
     assert [name for name in ("put", "put_bytes", "remove", "tidy") if hasattr(shelf, name)] == []
@@ -293,7 +293,7 @@ def test_a_destination_that_cannot_be_used_says_so(place, tmp_path):
         place.writer.read_store(str(tmp_path), "node-1", open_store).get_bytes("a")
 
 
-def test_a_destination_on_the_node_is_the_one_of_its_host(place, tmp_path):
+def test_node_destination_is_on_that_nodes_host(place, tmp_path):
     directory = tmp_path / "on-node"
 
     place.writer.store(f"node:{directory}", "node-1", open_store).put_bytes(b"{}", "a.json")
@@ -309,7 +309,7 @@ def test_a_destination_on_the_node_is_the_one_of_its_host(place, tmp_path):
 
 
 @pytest.mark.parametrize("url", ["ftp://host/dir", "s3://user:secret@bucket/x"])
-def test_what_is_no_destination_is_refused(place, url):
+def test_invalid_destination_is_rejected(place, url):
     with pytest.raises(BadUsage):
         place.writer.read_store(url, "node-1", open_store)
     with pytest.raises(BadUsage):

@@ -56,7 +56,7 @@ def test_a_node_is_read_by_its_name(harness):
     assert node.resource_version
 
 
-def test_a_node_that_is_not_there_is_not_found_and_named(harness):
+def test_a_node_that_does_not_exist_is_not_found_and_named(harness):
     with pytest.raises(ApiNotFound, match="no-such-node"):
         harness.reader.node("no-such-node")
 
@@ -68,7 +68,7 @@ def test_nodes_come_by_name_and_by_selector(harness):
     assert [n.name for n in harness.reader.nodes("shelf=b")] == [names[1]]
 
 
-def test_schedulable_nodes_are_those_without_a_cordon_and_no_more_than_wanted(harness):
+def test_schedulable_nodes_are_uncordoned_and_limited_in_number(harness):
     cordoned, other = harness.node(), harness.node()
     harness.cordon_by_hand(cordoned)
 
@@ -100,7 +100,7 @@ def test_an_uncordon_removes_the_cordon_and_its_record(harness):
     assert (seen.unschedulable, seen.cordon) == (False, None)
 
 
-def test_a_taint_is_added_and_removed_beside_others(harness):
+def test_a_taint_is_added_and_removed_next_to_others(harness):
     name, kept = harness.node(), Taint("lab/kept", "yes", "NoSchedule")
     harness.writer.add_taint(harness.writer.node(name), kept)
 
@@ -113,7 +113,7 @@ def test_a_taint_is_added_and_removed_beside_others(harness):
     assert [str(taint) for taint in harness.reader.node(name).taints] == ["lab/kept=yes:NoSchedule"]
 
 
-def test_conditions_are_set_beside_others(harness):
+def test_conditions_are_set_next_to_others(harness):
     name, busy, idle = harness.node(), NodeCondition("True", "Begun", "busy"), NodeCondition("False", "Ended", "idle")
 
     for condition in (busy, idle):
@@ -132,7 +132,7 @@ def test_every_change_of_a_node_gives_it_another_version(harness):
     assert cordoned.resource_version != node.resource_version
 
 
-def test_a_cordon_goes_through_though_something_else_of_the_node_has_changed(harness):
+def test_cordon_succeeds_after_an_unrelated_change_to_the_node(harness):
     node = harness.writer.node(harness.node())
     harness.touch_node(node.name)
 
@@ -140,7 +140,7 @@ def test_a_cordon_goes_through_though_something_else_of_the_node_has_changed(har
     assert harness.reader.node(node.name).cordon == RECORD
 
 
-def test_a_cordon_is_a_conflict_when_somebody_cordoned_the_node_meanwhile(harness):
+def test_a_cordon_is_a_conflict_when_someone_cordoned_the_node_in_the_meantime(harness):
     node = harness.writer.node(harness.node())
     harness.cordon_by_hand(node.name)
 
@@ -150,7 +150,7 @@ def test_a_cordon_is_a_conflict_when_somebody_cordoned_the_node_meanwhile(harnes
     assert harness.reader.node(node.name).cordon is None
 
 
-def test_an_uncordon_is_a_conflict_when_somebody_uncordoned_the_node_meanwhile(harness):
+def test_an_uncordon_is_a_conflict_when_someone_uncordoned_the_node_in_the_meantime(harness):
     node = harness.writer.cordon(harness.writer.node(harness.node()), RECORD)
     harness.cordon_by_hand(node.name, unschedulable=False)
 
@@ -158,7 +158,7 @@ def test_an_uncordon_is_a_conflict_when_somebody_uncordoned_the_node_meanwhile(h
         harness.writer.uncordon(node)
 
 
-def test_a_node_that_is_removed_meanwhile_cannot_be_cordoned(harness):
+def test_a_node_that_is_removed_in_the_meantime_cannot_be_cordoned(harness):
     node = harness.writer.node(harness.node())
     harness.remove_node(node.name)
 
@@ -248,7 +248,7 @@ def test_an_object_without_events_has_no_warning(harness):
 # ---- evictions --------------------------------------------------------------------------------------------------
 
 
-def test_an_evicted_pod_has_its_grace_period_and_goes(harness):
+def test_evicted_pod_terminates_after_its_grace_period(harness):
     pod = harness.pod(harness.node(), grace_s=20, goes_after_s=2.0)
 
     assert evict(harness, pod) == Evicted()
@@ -259,7 +259,7 @@ def test_an_evicted_pod_has_its_grace_period_and_goes(harness):
     gone(harness, pod)
 
 
-def test_the_grace_period_can_be_another_than_the_pods_own(harness):
+def test_grace_period_can_be_overridden(harness):
     pod = harness.pod(harness.node(), grace_s=600, stuck=True)
 
     assert evict(harness, pod, grace_s=3) == Evicted()
@@ -267,7 +267,7 @@ def test_the_grace_period_can_be_another_than_the_pods_own(harness):
     assert there(harness, pod).deletion_grace_s == 3
 
 
-def test_a_pod_that_is_leaving_can_be_asked_again_with_a_shorter_grace(harness):
+def test_terminating_pod_can_be_given_a_shorter_grace_period(harness):
     pod = harness.pod(harness.node(), grace_s=600, stuck=True)
     evict(harness, pod)
     since = there(harness, pod).deleting_since
@@ -279,7 +279,7 @@ def test_a_pod_that_is_leaving_can_be_asked_again_with_a_shorter_grace(harness):
     assert abs(again.deleting_since - since) <= 2
 
 
-def test_a_pod_that_is_leaving_is_not_given_more_time_by_asking_again(harness):
+def test_terminating_pod_cannot_be_given_a_longer_grace_period(harness):
     pod = harness.pod(harness.node(), grace_s=5, stuck=True)
     evict(harness, pod)
 
@@ -288,7 +288,7 @@ def test_a_pod_that_is_leaving_is_not_given_more_time_by_asking_again(harness):
     assert there(harness, pod).deletion_grace_s == 5
 
 
-def test_a_pod_that_is_not_there_is_gone(harness):
+def test_a_pod_that_does_not_exist_is_gone(harness):
     pod = harness.pod(harness.node())
     harness.remove_pod(pod)
 
@@ -308,7 +308,7 @@ def test_a_pod_is_gone_when_another_one_has_its_name_and_that_one_stays(harness)
     assert there(harness, other).deleting_since is None
 
 
-def test_a_deleted_pod_goes_as_an_evicted_one_does(harness):
+def test_deleted_pod_terminates_like_an_evicted_one(harness):
     pod = harness.pod(harness.node(), grace_s=20, goes_after_s=2.0)
 
     assert delete(harness, pod) == Evicted()
@@ -317,10 +317,10 @@ def test_a_deleted_pod_goes_as_an_evicted_one_does(harness):
     gone(harness, pod)
 
 
-# ---- budgets ----------------------------------------------------------------------------------------------------
+# ---- PDBs ----------------------------------------------------------------------------------------------------
 
 
-def test_a_budget_is_read_with_its_numbers_and_its_rule(harness):
+def test_a_pdb_is_read_with_its_numbers_and_its_rule(harness):
     node = harness.node()
     for _ in range(3):
         harness.pod(node, app="web")
@@ -332,7 +332,7 @@ def test_a_budget_is_read_with_its_numbers_and_its_rule(harness):
     assert (found.observed, found.rule) == (True, "minAvailable: 2")
 
 
-def test_a_budget_of_so_many_unavailable_counts_what_its_controller_wants(harness):
+def test_max_unavailable_pdb_counts_the_controllers_desired_replicas(harness):
     harness.controller("ReplicaSet", "web", 3, harness.node())
     harness.budget("web", max_unavailable=1, app="web")
 
@@ -342,7 +342,7 @@ def test_a_budget_of_so_many_unavailable_counts_what_its_controller_wants(harnes
     assert found.rule == "maxUnavailable: 1"
 
 
-def test_a_budget_lets_as_many_pods_go_as_it_allows_and_no_more(harness):
+def test_pdb_allows_exactly_its_number_of_evictions(harness):
     node = harness.node()
     pods = [harness.pod(node, goes_after_s=60.0, grace_s=60, app="web") for _ in range(3)]
     harness.budget("web", min_available=2, app="web")
@@ -355,7 +355,7 @@ def test_a_budget_lets_as_many_pods_go_as_it_allows_and_no_more(harness):
     assert there(harness, pods[1]).deleting_since is None
 
 
-def test_an_exhausted_budget_says_what_it_needs_and_has(harness):
+def test_an_exhausted_pdb_says_what_it_needs_and_has(harness):
     node = harness.node()
     pods = [harness.pod(node, app="web") for _ in range(2)]
     harness.budget("web", min_available=2, app="web")
@@ -366,7 +366,7 @@ def test_an_exhausted_budget_says_what_it_needs_and_has(harness):
     assert answer.budget == "web"
 
 
-def test_an_eviction_is_seen_in_the_budget_at_once(harness):
+def test_an_eviction_is_seen_in_the_pdb_at_once(harness):
     node = harness.node()
     pods = [harness.pod(node, stuck=True, app="web") for _ in range(3)]
     harness.budget("web", min_available=2, app="web")
@@ -378,7 +378,7 @@ def test_an_eviction_is_seen_in_the_budget_at_once(harness):
     assert pods[0].name in found.disrupted or found.healthy == 2
 
 
-def test_a_budget_has_room_again_when_the_pod_was_brought_back(harness):
+def test_pdb_allows_evictions_again_once_the_pod_is_replaced(harness):
     harness.controller("ReplicaSet", "web", 2, harness.node())
     harness.budget("web", max_unavailable=1, app="web")
     before = harness.until("two pods", lambda: len(found := ready_of(harness, "web")) == 2 and found)
@@ -392,7 +392,7 @@ def test_a_budget_has_room_again_when_the_pod_was_brought_back(harness):
     assert before[0].name not in {p.name for p in after}
 
 
-def test_a_deletion_asks_no_budget(harness):
+def test_deletion_ignores_pdbs(harness):
     pod = harness.pod(harness.node(), app="web")
     harness.budget("web", max_unavailable=0, app="web")
 
@@ -400,7 +400,7 @@ def test_a_deletion_asks_no_budget(harness):
     gone(harness, pod)
 
 
-def test_a_pod_that_two_budgets_cover_is_put_off_for_as_long_as_they_do(harness):
+def test_pod_with_two_pdbs_is_retried_while_both_cover_it(harness):
     pod = harness.pod(harness.node(), app="web")
     harness.budget("web", max_unavailable=1, app="web")
     harness.budget("all", max_unavailable=1)
@@ -412,7 +412,7 @@ def test_a_pod_that_two_budgets_cover_is_put_off_for_as_long_as_they_do(harness)
     assert answer.overlapping
 
 
-def test_a_pod_that_is_not_ready_goes_while_the_budget_is_met_without_it(harness):
+def test_unready_pod_is_evicted_while_the_pdb_is_met_without_it(harness):
     node = harness.node()
     harness.pod(node, app="web")
     broken = harness.pod(node, ready=False, app="web")
@@ -421,7 +421,7 @@ def test_a_pod_that_is_not_ready_goes_while_the_budget_is_met_without_it(harness
     assert evict(harness, broken) == Evicted()
 
 
-def test_a_pod_that_is_not_ready_is_held_while_the_budget_is_not_met(harness):
+def test_unready_pod_is_blocked_while_the_pdb_is_not_met(harness):
     node = harness.node()
     harness.pod(node, app="web")
     broken = harness.pod(node, ready=False, app="web")
@@ -433,7 +433,7 @@ def test_a_pod_that_is_not_ready_is_held_while_the_budget_is_not_met(harness):
 
 
 @pytest.mark.parametrize("phase", ["Succeeded", "Pending"])
-def test_pods_that_are_finished_or_not_started_go_whatever_the_budget_says(harness, phase):
+def test_finished_and_pending_pods_are_evicted_regardless_of_the_pdb(harness, phase):
     pod = harness.pod(harness.node(), phase=phase, ready=False, app="web")
     harness.budget("web", max_unavailable=0, app="web")
 
@@ -441,7 +441,7 @@ def test_pods_that_are_finished_or_not_started_go_whatever_the_budget_says(harne
     gone(harness, pod)
 
 
-def test_the_pods_of_a_budget_are_those_that_it_covers_on_any_node(harness):
+def test_the_pods_of_a_pdb_are_those_that_it_covers_on_any_node(harness):
     covered = [harness.pod(harness.node(), app="web"), harness.pod(harness.node(), app="web")]
     harness.pod(harness.node(), app="api")
     harness.budget("web", max_unavailable=1, app="web")
@@ -488,7 +488,7 @@ def test_a_workload_is_read_with_how_many_pods_it_wants_and_has_ready(harness, k
     assert harness.until("two ready pods", found).wanted == 2
 
 
-def test_a_daemon_set_is_missing_in_the_words_of_the_api_or_not_missing(harness):
+def test_missing_daemon_set_is_reported_with_the_api_error(harness):
     harness.controller("DaemonSet", "proxy", 1, harness.node())
 
     assert harness.reader.daemon_set_missing(harness.namespace, "proxy") == ""
@@ -508,7 +508,7 @@ def leave(harness, pod):
     return record
 
 
-def test_a_pod_without_its_hash_has_no_controller_and_serves_beside_a_new_one(harness):
+def test_a_pod_without_its_hash_has_no_controller_and_serves_next_to_a_new_one(harness):
     harness.deployment("web", 1, harness.node())
     (pod,) = ready_of(harness, "web")
 
@@ -519,7 +519,7 @@ def test_a_pod_without_its_hash_has_no_controller_and_serves_beside_a_new_one(ha
     assert (old.controller, old.move, old.labels, old.ready) == (None, record, {"app": "web"}, True)
 
 
-def test_a_pod_that_gets_its_hash_back_has_its_controller_again_and_is_not_one_too_many(harness):
+def test_pod_that_gets_its_hash_back_is_adopted_without_exceeding_the_replicas(harness):
     harness.deployment("web", 1, harness.node())
     (pod,) = ready_of(harness, "web")
     record = leave(harness, pod)
@@ -532,7 +532,7 @@ def test_a_pod_that_gets_its_hash_back_has_its_controller_again_and_is_not_one_t
     harness.until("one pod, which it has", lambda: [p.controller for p in pods_of(harness, "web")] == [pod.controller])
 
 
-def test_a_budget_counts_anew_when_another_pod_is_noted_as_the_replacement(harness):
+def test_noting_a_replacement_recalculates_the_pdb(harness):
     harness.deployment("web", 2, harness.node())
     harness.budget("web", min_available=1, app="web")
     pod, other = ready_of(harness, "web")
@@ -549,7 +549,7 @@ def test_a_budget_counts_anew_when_another_pod_is_noted_as_the_replacement(harne
     assert not harness.writer.note_replacement(replace(other, name="missing"), pod)
 
 
-def test_a_pod_that_left_goes_with_its_deployment(harness):
+def test_orphaned_pod_is_deleted_with_its_deployment(harness):
     harness.deployment("web", 1, harness.node())
     (pod,) = ready_of(harness, "web")
     leave(harness, pod)
@@ -583,7 +583,7 @@ def test_labels_are_given_to_no_other_pod_of_the_same_name(harness):
     assert "shelf" not in there(harness, other).labels
 
 
-def test_the_server_says_whether_it_would_evict_a_pod_and_does_not(harness):
+def test_dry_run_eviction_does_not_evict(harness):
     free, kept = harness.pod(harness.node()), harness.pod(harness.node(), app="web")
     harness.budget("web", min_available=1, app="web")
 
@@ -646,7 +646,7 @@ def test_a_pod_that_is_not_admitted_is_refused_in_a_dry_run_and_to_its_replica_s
 # ---- watches ----------------------------------------------------------------------------------------------------
 
 
-def test_a_watch_of_pods_tells_that_a_pod_is_leaving_and_that_it_is_gone(harness):
+def test_pod_watch_reports_termination_and_deletion(harness):
     node = harness.node()
     pod = harness.pod(node, goes_after_s=1.0)
 
@@ -671,7 +671,7 @@ def test_a_watch_of_pods_misses_nothing_since_the_list(harness):
     assert end.pod.uid == pod.uid
 
 
-def test_a_watch_of_pods_tells_nothing_of_other_nodes_or_other_labels(harness):
+def test_pod_watch_ignores_other_nodes_and_labels(harness):
     node = harness.node()
     others = [harness.pod(harness.node(), app="web"), harness.pod(node, app="api")]
     wanted = harness.pod(node, app="web")
@@ -686,7 +686,7 @@ def test_a_watch_of_pods_tells_nothing_of_other_nodes_or_other_labels(harness):
     assert set(seen) == {wanted.uid}
 
 
-def test_a_watch_without_a_node_tells_of_the_pods_of_all(harness):
+def test_pod_watch_without_a_node_covers_all_nodes(harness):
     node = harness.node()
 
     with harness.reader.watch_pods("", harness.reader.pods_on(node)) as changes:
@@ -697,7 +697,7 @@ def test_a_watch_without_a_node_tells_of_the_pods_of_all(harness):
     assert pods <= seen
 
 
-def test_a_watch_of_pods_tells_of_new_ones(harness):
+def test_a_watch_of_pods_reports_new_ones(harness):
     node = harness.node()
 
     with harness.reader.watch_pods(node, harness.reader.pods_on(node)) as changes:
@@ -707,7 +707,7 @@ def test_a_watch_of_pods_tells_of_new_ones(harness):
     assert not change.gone
 
 
-def test_a_watch_of_budgets_begins_with_all_of_them_as_they_are(harness):
+def test_a_watch_of_pdbs_begins_with_all_of_them_as_they_are(harness):
     harness.pod(harness.node(), app="web")
     harness.budget("web", max_unavailable=0, app="web")
     harness.budget("api", min_available=0, app="api")
@@ -723,7 +723,7 @@ def first_of(harness, name):
         return first(changes, lambda b: b.key == f"{harness.namespace}/{name}")
 
 
-def test_a_watch_of_budgets_tells_that_an_eviction_was_counted(harness):
+def test_a_watch_of_pdbs_reports_that_an_eviction_was_counted(harness):
     node = harness.node()
     pods = [harness.pod(node, stuck=True, app="web") for _ in range(2)]
     harness.budget("web", min_available=1, app="web")
@@ -736,7 +736,7 @@ def test_a_watch_of_budgets_tells_that_an_eviction_was_counted(harness):
     assert after.needed == 1
 
 
-def test_a_watch_of_budgets_tells_of_a_deleted_one_as_one_that_covers_nothing(harness):
+def test_pdb_watch_reports_a_deleted_pdb_without_a_selector(harness):
     pod = harness.pod(harness.node(), app="web")
     harness.budget("web", max_unavailable=0, app="web")
 
@@ -748,7 +748,7 @@ def test_a_watch_of_budgets_tells_of_a_deleted_one_as_one_that_covers_nothing(ha
     assert not last.covers(pod)
 
 
-def test_a_watch_that_was_left_ends(harness):
+def test_leaving_the_context_stops_the_watch(harness):
     node = harness.node()
 
     with harness.reader.watch_pods(node, harness.reader.pods_on(node)) as changes:

@@ -31,7 +31,7 @@ def harness(tmp_path):
     return OnDisk(tmp_path)
 
 
-def test_of_many_who_want_it_at_once_one_has_it(harness):
+def test_only_one_of_many_concurrent_callers_gets_the_lock(harness):
     got, refused = [], []
 
     def take(number):
@@ -57,7 +57,7 @@ def test_it_is_readable_by_nobody_else(harness):
     assert (harness.directory / "run-lock").stat().st_mode & 0o077 == 0
 
 
-def test_a_lock_that_cannot_be_read_is_not_taken_for_none(harness):
+def test_unreadable_lock_is_not_treated_as_absent(harness):
     harness.leases.create(RECORD)
     (harness.directory / "run-lock").write_text("someone/1\nnot a record\n")
 
@@ -65,7 +65,7 @@ def test_a_lock_that_cannot_be_read_is_not_taken_for_none(harness):
         harness.leases.read()
 
 
-def test_a_disk_that_cannot_be_written_is_told(tmp_path):
+def test_a_disk_that_cannot_be_written_is_reported(tmp_path):
     (tmp_path / "file").touch()
 
     with pytest.raises(ApiUnreachable, match="run lock"):

@@ -68,7 +68,7 @@ def test_a_lease_that_is_gone_is_not_replaced(harness):
     assert harness.leases.read() is None
 
 
-def test_a_lease_that_another_one_took_the_place_of_is_not_replaced(harness):
+def test_recreated_lease_is_not_replaced(harness):
     stored = harness.leases.create(RECORD)
     harness.leases.delete(stored)
     other = harness.leases.create(replace(RECORD, holder="bob@desk"))
@@ -95,7 +95,7 @@ def test_a_lease_that_was_changed_since_it_was_read_is_not_deleted(harness):
     assert harness.leases.read() == renewed
 
 
-def test_a_lease_that_another_one_took_the_place_of_is_not_deleted(harness):
+def test_recreated_lease_is_not_deleted(harness):
     stored = harness.leases.create(RECORD)
     harness.leases.delete(stored)
     other = harness.leases.create(replace(RECORD, holder="bob@desk"))
@@ -114,7 +114,7 @@ def test_a_lease_that_is_gone_is_not_found_when_it_is_deleted(harness):
         harness.leases.delete(stored)
 
 
-def test_a_watch_tells_of_a_renewal(harness):
+def test_a_watch_reports_a_renewal(harness):
     stored = harness.leases.create(RECORD)
     harness.soon(lambda: harness.leases.replace(replace(stored, renewed=stored.renewed + 5)))
 
@@ -124,21 +124,21 @@ def test_a_watch_tells_of_a_renewal(harness):
     assert seen.uid == stored.uid
 
 
-def test_a_watch_tells_of_a_deletion(harness):
+def test_a_watch_reports_a_deletion(harness):
     stored = harness.leases.create(RECORD)
     harness.soon(lambda: harness.leases.delete(stored))
 
     assert next(iter(harness.leases.watch(stored, 20.0))) is None
 
 
-def test_a_watch_tells_what_happened_before_it_began(harness):
+def test_watch_reports_changes_since_the_given_version(harness):
     stored = harness.leases.create(RECORD)
     renewed = harness.leases.replace(replace(stored, holder="bob@desk"))
 
     assert next(iter(harness.leases.watch(stored, 20.0))) == renewed
 
 
-def test_a_watch_of_a_lease_that_nobody_changes_ends_in_its_time(harness):
+def test_idle_watch_stops_at_its_timeout(harness):
     stored = harness.leases.create(RECORD)
 
     assert list(harness.leases.watch(stored, 1.0)) == []

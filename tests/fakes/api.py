@@ -1,4 +1,4 @@
-"""A small cluster behind an `ApiServer`: nodes, pods, budgets and the run lock, as far as commands need them."""
+"""A small cluster behind an `ApiServer`: nodes, pods, PDBs and the run lock, as far as commands need them."""
 
 from tests.fakes import wire
 from tests.fakes.server import ApiServer, Stream, ok, page, said
@@ -25,11 +25,11 @@ class Api(ApiServer):
     Args:
         nodes: As `wire.node` makes them.
         pods: As `wire.pod` makes them.
-        budgets: As `wire.budget` makes them.
+        PDBs: As `wire.budget` makes them.
 
     Attributes:
         lease: The run lock, or None.
-        full: Evictions are answered that a budget is exhausted.
+        full: Evictions are answered that a PDB is exhausted.
         denied: Resources of which reviews say that this user may do nothing.
     """
 

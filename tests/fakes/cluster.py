@@ -1,7 +1,7 @@
-"""A cluster in memory: nodes, pods with controllers and kubelets, disruption budgets, watches. On a fake clock.
+"""A cluster in memory: nodes, pods with controllers and kubelets, PDBs, watches. On a fake clock.
 
 What it does is what a real API server, its controllers and kubelets do, as `tests/contract` holds it to; where they
-have a delay, it has one. `reader` gives somebody who reads, `writer` somebody who changes.
+have a delay, it has one. `reader` gives someone who reads, `writer` someone who changes.
 """
 
 import heapq
@@ -57,7 +57,7 @@ class _Controller:
 
 @dataclass
 class _Rule:
-    """A budget's spec."""
+    """A PDB's spec."""
 
     selector: Selector
     min_available: int | None
@@ -115,7 +115,7 @@ class FakeCluster:
         self.autoscaled = False
         self.lifecycle = FakeRequests(self)
         self._endpoints = None
-        self._uncounted = set()  # budgets whose pods have changed without their controller's notice
+        self._uncounted = set()  # PDBs whose pods have changed without their controller's notice
         self._controllers = {}
         self._kubelets = {}
         self._agenda = []
@@ -171,7 +171,7 @@ class FakeCluster:
         return self.nodes[name]
 
     def change_node(self, name, **facts):
-        """Somebody else changes it."""
+        """Someone else changes it."""
         self._put_node(replace(self.nodes[name], **facts))
 
     def remove_node(self, name):
@@ -254,7 +254,7 @@ class FakeCluster:
     def add_budget(
         self, namespace, name, *, min_available=None, max_unavailable=None, processed=True, always=False, **labels
     ):
-        """A budget, which its controller has counted already unless `processed` is false."""
+        """A PDB, which its controller has counted already unless `processed` is false."""
         selector = Selector(labels)
         self._rules[f"{namespace}/{name}"] = _Rule(selector, min_available, max_unavailable, processed, always)
         with self.lock:
@@ -281,7 +281,7 @@ class FakeCluster:
         return read_refusal(why) if (why := self._refusals.get(namespace)) else None
 
     def break_watches(self, *kinds):
-        """The watches of `pods` or `budgets` that are open fail for good."""
+        """The watches of `pods` or `budgets` that are open fail permanently."""
         with self.lock:
             self.log.extend((self._next_version(), f"broken {kind}") for kind in kinds)
 
@@ -345,7 +345,7 @@ class FakeCluster:
         return self.nodes[node.name]
 
     def set_taints(self, name, taints):
-        """Of a node that does not answer, pods and volumes go only by the word that it is out of service."""
+        """Of a node that does not respond, pods and volumes go only by the word that it is out of service."""
         self._put_node(replace(self.nodes[name], taints=tuple(taints)))
         if any(t.key == "node.kubernetes.io/out-of-service" for t in taints) and not self.nodes[name].ready:
             self.after(GIVEN_UP_S, lambda: self._give_up(name))
@@ -566,7 +566,7 @@ class FakeCluster:
             for key, budget in self.budgets.items():
                 if budget.covers(pod):
                     self._uncounted.discard(key)
-                elif budget.covers(before):  # nobody tells the budget's controller
+                elif budget.covers(before):  # nobody tells the PDB's controller
                     self._uncounted.add(key)
             self.pods[pod.key] = pod
             self._record(PodChange(pod, gone=False))

@@ -52,10 +52,10 @@ class Silence:
 
 
 class Stream:
-    """An answer that goes on: events are pushed while it is read, from any thread.
+    """An answer that continues: events are pushed while it is read, from any thread.
 
     Attributes:
-        opened: Somebody reads it.
+        opened: Someone reads it.
     """
 
     def __init__(self, *events):

@@ -1,4 +1,4 @@
-"""A cluster together with its hosts, in memory: `reader` gives somebody who reads, `writer` somebody who changes.
+"""A cluster together with its hosts, in memory: `reader` gives someone who reads, `writer` someone who changes.
 
 What a kubeadm cluster does in an upgrade, it does with the delays that were seen on real ones; what an upgrade may
 never do fails the test at once (`site_rules`).
@@ -55,7 +55,7 @@ class FakeSite(FakeCluster):
     Args:
         clock: Its time.
         kept: Where files go that were fetched from hosts.
-        planes: How many control planes, `cp-1` and so on.
+        planes: How many control plane nodes, `cp-1` and so on.
         workers: How many workers, `node-1` and so on.
         version: Of everything.
         max_unavailable: How many workers the run may have out of service at once.
@@ -70,7 +70,7 @@ class FakeSite(FakeCluster):
         hook_rc: What they end with.
         last_asked: When a host was last asked for how it stands.
         cluster_name: As kubeadm wrote it into manifests.
-        authority: SHA-256 of the certificate of the cluster's authority.
+        CA: SHA-256 of the certificate of the cluster's CA.
         revision: Of etcd.
         alarms: Of etcd, as etcdctl tells them.
         configured: kubeadm's configuration is in the cluster.
@@ -106,7 +106,7 @@ class FakeSite(FakeCluster):
         self.breaks = {"here": 0, "endpoint": 0}
 
     def _add(self, name, version, *, plane):
-        # Pods of applications prefer workers, as if control planes were tainted softly.
+        # Pods of applications prefer workers, as if control plane nodes were tainted softly.
         roles, labels = (("control-plane",), {}) if plane else ((), {"preferred": ""})
         address = f"198.18.0.{len(self.machines) + 11}"
         self.machines[name] = FakeMachine(self, name, address, version, plane=plane)
@@ -117,7 +117,7 @@ class FakeSite(FakeCluster):
                 self.add_pod("kube-system", f"{each}-{name}", name, mirror=True)
 
     def add_applications(self):
-        """A service with a budget, a stateful set, and a DaemonSet."""
+        """A service with a PDB, a stateful set, and a DaemonSet."""
         workers = [name for name, machine in self.machines.items() if not machine.plane] or list(self.machines)
         self.add_controller("ReplicaSet", "default", "web", 4, on=workers)
         self.add_controller("StatefulSet", "default", "db", 2, on=workers)
@@ -204,7 +204,7 @@ class FakeSite(FakeCluster):
     # ---- etcd, and where its backups go -----------------------------------------------------------------------------
 
     def use_external_etcd(self, servers, clients=()):
-        """It is on other machines; these control planes have a client, and reach it."""
+        """It is on other machines; these control plane nodes have a client, and reach it."""
         self.external, self.clients = servers, clients
         for machine in self.planes():
             machine.manifests.pop("etcd")
@@ -520,7 +520,7 @@ class FakeHost:
 
     @contextmanager
     def _reached(self):
-        """Nothing else happens meanwhile."""
+        """Nothing else happens in the meantime."""
         self._life.check()
         with self._site.lock:
             self._site.wait_for_host(self._machine, self._site.clock.wall() + HOST_PATIENCE_S)
@@ -546,7 +546,7 @@ class FakeStore:
 
     Args:
         directory: What is behind it.
-        url: It, for people.
+        url: It, for display.
         machine: The host that it is on, None for this machine.
     """
 

@@ -125,7 +125,7 @@ class FakeMachine:
         ahead_s: How far ahead its clock is.
         lists: Minor -> those that apt knows of, since it read its lists last.
         asks_itself: Its kubelet asks the API server of the same host only.
-        faults: What goes wrong, until somebody mends it: `apt` is `refuses`, `lock`, `disk` or `hangs`, `kubeadm` is
+        faults: What goes wrong, until someone mends it: `apt` is `refuses`, `lock`, `disk` or `hangs`, `kubeadm` is
             `refuses`, `fails` or `hangs`, `snapshot` is `refuses`, `damaged`, `truncated` or `empty`, `collect` is
             `refuses` or the path of what it does not give, `etcd` is `cut short`, `learner`, `unhealthy`, `differs` or
             `mute` (it tells no members, no hash); `hash` is the revision that a hash is said to be of, None where it
@@ -136,7 +136,7 @@ class FakeMachine:
         private: Commands that ran so that nothing of them is recorded.
         data_dir: Of its etcd. `written`: other directory -> when its data of etcd were last written.
         server_flags: Of its API server, more than the usual ones.
-        authority: As of the site, where it is another.
+        CA: As of the site, where it is another.
         taught: Command -> a generator like those here.
         answers: Query -> its answer on a host that kubeadm did not make. `suffix`: of its kubelet's version.
         started: How often each errand was started.
@@ -309,7 +309,7 @@ class FakeMachine:
     # ---- commands ---------------------------------------------------------------------------------------------------
 
     def start(self, key, argv, timeout_s):
-        """Start a command; it goes on by itself."""
+        """Start a command; it continues by itself."""
         errand = self.errands[key] = FakeErrand(tuple(argv))
         self.started[key] += 1
         self.left.add(key[0])

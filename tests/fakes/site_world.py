@@ -195,11 +195,11 @@ class SiteWorld(World):
     # ---- people -----------------------------------------------------------------------------------------------------
 
     def uncordon(self, node):
-        """Somebody does."""
+        """Someone does."""
         self.site.change_node(node, unschedulable=False, cordon=None)
 
     def hand_over(self, node, owner="bob@desk"):
-        """Somebody else takes a node's cordon."""
+        """Someone else takes a node's cordon."""
         there = self.site.nodes[node]
         self.site.change_node(node, cordon=replace(there.cordon, owner=owner, run=""))
 
@@ -320,7 +320,7 @@ class Desk:
             raise
 
     def peers(self, *names):
-        """Members of etcd on these control planes, as a record has them."""
+        """Members of etcd on these control plane nodes, as a record has them."""
         machines = self.site.machines
         return tuple(
             Peer(id=f"{n}", name=name, peer_urls=(f"https://{machines[name].address}:2380",))

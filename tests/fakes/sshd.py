@@ -14,7 +14,7 @@ class FakeSshd:
 
     Args:
         key: Its host key; None for a new one.
-        accepts: Public keys that may log in, as bytes; None lets everybody in.
+        accepts: Public keys that may log in, as bytes; None lets everyone in.
         forwards: Channels to other addresses are allowed.
 
     Attributes:
@@ -22,7 +22,7 @@ class FakeSshd:
         refuses: Commands are not run.
         silent: Requests for a subsystem are not answered.
         ended: It listens no longer.
-        code: What a login needs beside a key, when it is set. Source: sshd_config(5), AuthenticationMethods.
+        code: What a login needs next to a key, when it is set. Source: sshd_config(5), AuthenticationMethods.
         also: By which method that is asked for.
         shell: What a command is handed to, as its last word.
         sessions: How many commands a connection takes at once: sshd's own limit, unless a test sets another.
@@ -177,7 +177,7 @@ def _execute(channel, argv):
             channel.send_exit_status(rc)
         for thread in threads:
             thread.join()
-        with contextlib.suppress(OSError, EOFError):  # the connection was cut meanwhile
+        with contextlib.suppress(OSError, EOFError):  # the connection was cut in the meantime
             channel.close()
 
 

@@ -53,7 +53,7 @@ def pod(name="web-1", *, namespace="shop", on="n1", version="20", owner="Replica
 
 
 def budget(name="web", *, allowed=0, healthy=2, needed=2, expected=3, **spec):
-    """A disruption budget of the pods `app=web`."""
+    """A PDB of the pods `app=web`."""
     return {
         "metadata": {"namespace": "shop", "name": name, "generation": 1, "resourceVersion": "30"},
         "spec": {"selector": {"matchLabels": {"app": "web"}}, "minAvailable": 2, **spec},

@@ -41,14 +41,14 @@ def whoami(host):
 
 
 @pytest.mark.parametrize("kind", ["ed25519", "ecdsa", "rsa"])
-def test_any_kind_of_key_may_be_the_one_that_is_known(server, config, known_hosts, kind):
+def test_known_key_may_be_of_any_type(server, config, known_hosts, kind):
     lines = [line for line in server.known_hosts.splitlines(keepends=True) if kind in line]
     known_hosts.write_text("".join(lines))
 
     assert whoami(as_oneself(config)) == server.user
 
 
-def test_an_unknown_key_stops_and_is_shown_as_ssh_keygen_shows_it(server, config, known_hosts):
+def test_unknown_key_is_rejected_with_the_fingerprint_of_ssh_keygen(server, config, known_hosts):
     known_hosts.write_text("")
 
     with pytest.raises(HostKeyUnknown) as caught:
@@ -60,7 +60,7 @@ def test_an_unknown_key_stops_and_is_shown_as_ssh_keygen_shows_it(server, config
     assert shown.split()[1] in str(caught.value)
 
 
-def test_a_changed_key_stops(server, config, known_hosts, tmp_path):
+def test_changed_key_is_rejected(server, config, known_hosts, tmp_path):
     other = keygen(tmp_path / "other").with_suffix(".pub").read_text().split()[:2]
     known_hosts.write_text(f"[127.0.0.1]:{server.port} {' '.join(other)}\n")
 
@@ -68,7 +68,7 @@ def test_a_changed_key_stops(server, config, known_hosts, tmp_path):
         whoami(as_oneself(config))
 
 
-def test_a_revoked_key_stops_though_it_is_known(server, config, known_hosts):
+def test_revoked_key_is_rejected_even_if_known(server, config, known_hosts):
     (ed25519,) = [line for line in server.known_hosts.splitlines() if "ed25519" in line]
     known_hosts.write_text(f"{ed25519}\n@revoked * {ed25519.split(' ', 1)[1]}\n")
 
@@ -76,7 +76,7 @@ def test_a_revoked_key_stops_though_it_is_known(server, config, known_hosts):
         whoami(as_oneself(config))
 
 
-def test_all_keys_of_a_server_are_shown_to_whoever_is_asked_to_trust_it(server, config):
+def test_trust_shows_all_keys_of_a_server(server, config):
     keys = ConnectionPool(Keyring(Secrets())).keys(SshConfig(config, None).route("node-1"))
 
     lines = {(line.split()[1], line.split()[2]) for line in server.known_hosts.splitlines()}
@@ -114,7 +114,7 @@ def test_a_key_that_is_not_accepted_is_named(config, server, tmp_path):
     assert "ssh -v" in caught.value.remedy
 
 
-def test_without_any_key_it_says_so(config, server, tmp_path):
+def test_login_without_any_key_is_reported(config, server, tmp_path):
     config.write_text(config.read_text().replace(str(server.client_key), str(tmp_path / "none")))
 
     with pytest.raises(HostAuthFailed, match="no agent"):
@@ -165,7 +165,7 @@ def agent(directory, *keys):
 
 
 @pytest.mark.parametrize("kind", ["ed25519", "rsa"])
-def test_an_agent_s_key_opens(config, server, tmp_path, kind):
+def test_agent_key_logs_in(config, server, tmp_path, kind):
     mine, others = keygen(tmp_path / "mine", kind=kind), keygen(tmp_path / "others")
     accept(server, mine)
     with agent(tmp_path, others, mine) as path:
@@ -177,7 +177,7 @@ def test_an_agent_s_key_opens(config, server, tmp_path, kind):
         assert whoami(as_oneself(config)) == server.user
 
 
-def test_of_the_agent_only_named_keys_are_offered_where_that_is_set(config, server, tmp_path):
+def test_identities_only_limits_the_agents_keys(config, server, tmp_path):
     mine = keygen(tmp_path / "mine")
     accept(server, mine)
     with agent(tmp_path, mine) as path:
@@ -189,7 +189,7 @@ def test_of_the_agent_only_named_keys_are_offered_where_that_is_set(config, serv
 
 
 @pytest.mark.parametrize("here", ["the public half", "the public half, by its name", "a locked file"])
-def test_a_key_of_the_agent_is_known_by_what_is_here_of_it(config, server, tmp_path, here):
+def test_agent_key_is_matched_by_its_local_file(config, server, tmp_path, here):
     mine, others = keygen(tmp_path / "mine"), keygen(tmp_path / "others")
     accept(server, mine)
     with agent(tmp_path, others, mine) as path:
@@ -206,7 +206,7 @@ def test_a_key_of_the_agent_is_known_by_what_is_here_of_it(config, server, tmp_p
 
 
 @pytest.mark.parametrize("where", ["beside the key", "by CertificateFile", "for a key of the agent", "in the agent"])
-def test_a_certificate_opens_where_only_its_authority_is_known(config, server, tmp_path, where):
+def test_certificate_logs_in_where_only_its_ca_is_known(config, server, tmp_path, where):
     authority, mine = keygen(tmp_path / "authority"), keygen(tmp_path / "mine")
     sign = ["ssh-keygen", "-q", "-s", authority, "-I", "me", "-n", server.user, mine.with_suffix(".pub")]
     subprocess.run(sign, check=True)
@@ -229,7 +229,7 @@ def test_a_certificate_opens_where_only_its_authority_is_known(config, server, t
         assert whoami(as_oneself(config)) == server.user
 
 
-def test_a_certificate_that_nobody_knows_does_not_keep_its_key_from_opening(config, server, tmp_path):
+def test_unknown_certificate_does_not_prevent_login_with_its_key(config, server, tmp_path):
     authority, mine = keygen(tmp_path / "authority"), keygen(tmp_path / "mine")
     subprocess.run(["ssh-keygen", "-q", "-s", authority, "-I", "me", mine.with_suffix(".pub")], check=True)
     accept(server, mine)
@@ -238,7 +238,7 @@ def test_a_certificate_that_nobody_knows_does_not_keep_its_key_from_opening(conf
     assert whoami(as_oneself(config)) == server.user
 
 
-def test_more_keys_than_sshd_takes_are_said_to_be_the_cause(config, server, tmp_path):
+def test_too_many_keys_are_reported_as_the_cause(config, server, tmp_path):
     with agent(tmp_path, *(keygen(tmp_path / f"k{n}") for n in range(7))) as path:
         text = config.read_text().replace("IdentityAgent none", f"IdentityAgent {path}")
         config.write_text(text.replace("IdentitiesOnly yes", "IdentitiesOnly no"))
@@ -252,7 +252,7 @@ def test_more_keys_than_sshd_takes_are_said_to_be_the_cause(config, server, tmp_
 # ---- ways -------------------------------------------------------------------------------------------------------
 
 
-def test_a_way_over_two_hosts_checks_each_of_them(server, other_server, tmp_path, known_hosts):
+def test_each_jump_host_key_is_checked(server, other_server, tmp_path, known_hosts):
     config = tmp_path / "jumps"
     config.write_text(
         server.ssh_config(known_hosts, alias="first second")
@@ -271,7 +271,7 @@ def test_a_way_over_two_hosts_checks_each_of_them(server, other_server, tmp_path
         whoami(as_oneself(config))
 
 
-def test_a_command_may_make_the_connection(server, tmp_path, known_hosts):
+def test_proxy_command_can_make_the_connection(server, tmp_path, known_hosts):
     config = tmp_path / "proxied"
     relay = f"ssh -F {tmp_path}/relay -W %h:%p relay"
     (tmp_path / "relay").write_text(server.ssh_config(known_hosts))
@@ -283,7 +283,7 @@ def test_a_command_may_make_the_connection(server, tmp_path, known_hosts):
     host.close()
 
 
-def test_a_connection_over_a_command_is_closed_by_several_threads_at_once():
+def test_proxy_command_socket_can_be_closed_by_several_threads():
     with ThreadPoolExecutor(4) as threads:
         for _ in range(100):
             sock, together = ProxyCommandSocket("cat"), threading.Barrier(4)
@@ -292,7 +292,7 @@ def test_a_connection_over_a_command_is_closed_by_several_threads_at_once():
                 future.result()
 
 
-def test_a_command_that_makes_no_connection_is_quoted(server, tmp_path, known_hosts):
+def test_failing_proxy_command_is_quoted(server, tmp_path, known_hosts):
     config = tmp_path / "proxied"
     config.write_text(
         server.ssh_config(known_hosts, alias="node-1") + "  ProxyCommand sh -c 'echo no way to %h >&2; exit 1'\n"
@@ -305,7 +305,7 @@ def test_a_command_that_makes_no_connection_is_quoted(server, tmp_path, known_ho
 # ---- connections that break -------------------------------------------------------------------------------------
 
 
-def test_a_connection_that_breaks_under_a_command_is_not_taken_for_its_end(server, host):
+def test_lost_connection_is_not_mistaken_for_the_commands_exit(server, host):
     started = threading.Event()
     cutter = threading.Thread(target=lambda: started.wait(LONG_S) and server.cut())
     cutter.start()
@@ -317,7 +317,7 @@ def test_a_connection_that_breaks_under_a_command_is_not_taken_for_its_end(serve
     assert whoami(host) == server.user
 
 
-def test_a_connection_that_broke_meanwhile_is_made_anew(server, host):
+def test_broken_idle_connection_is_reopened(server, host):
     before = set(server.sessions())  # of tests before, which have not ended yet
     whoami(host)
     ours = set(server.sessions()) - before
@@ -328,7 +328,7 @@ def test_a_connection_that_broke_meanwhile_is_made_anew(server, host):
     assert set(server.sessions()) - before - ours
 
 
-def test_an_end_of_input_that_comes_after_the_end_of_its_command_does_not_end_the_connection(server, host):
+def test_eof_after_the_command_exited_does_not_close_the_connection(server, host):
     before = set(server.sessions())
     with host.transport._channel(time.monotonic() + LONG_S) as channel:
         channel.exec_command("true")

@@ -42,7 +42,7 @@ def unit(tmp_path):
 
 
 @pytest.mark.lab_full
-def test_a_network_that_is_away_is_waited_for(server, config, known_hosts, unit):
+def test_network_outage_is_waited_out(server, config, known_hosts, unit):
     one = unit("away")
     with Wire(server.port) as wire:
         known_hosts.write_text(server.known_hosts.replace(f":{server.port} ", f":{wire.port} "))

@@ -17,7 +17,7 @@ LONG_S = 60.0
 BINARY = bytes(range(256)) * 300
 WORDS = ["two  words", "it's", '"', "$HOME", "`id`", "a\nb", "*", "", "-n", "ä", "\\", "\\\\'", "; exit 7", "!x", "%s"]
 NOISE = "echo '*** production ***'; echo 'cannot change locale (de_DE.UTF-8)' >&2\n"
-#: Shell -> the file of its settings that it reads for every command.
+#: Shell -> the file of its settings that it reads forevery command.
 SETTINGS = {
     "bash": ".bashrc",
     "zsh": ".zshenv",
@@ -63,7 +63,7 @@ def noisy(request, login, tmp_path):
     return login(request.param)
 
 
-def test_what_a_login_shell_prints_is_no_output_and_no_file(noisy, tmp_path):
+def test_login_shell_noise_is_kept_out_of_output_and_files(noisy, tmp_path):
     done = noisy.run(["sh", "-c", 'printf "<%s>" "$@"; exit 7', "sh", *WORDS], timeout_s=LONG_S)
 
     assert (done.rc, done.stderr) == (7, b"")
@@ -84,7 +84,7 @@ def test_a_detached_command_has_its_own_output_only(noisy, tmp_path):
     clean(noisy, unit)
 
 
-def test_an_account_without_a_shell_is_told_as_that(login):
+def test_account_without_a_shell_is_reported(login):
     with pytest.raises(HostLacks, match="This account is currently not available") as caught:
         login("/usr/sbin/nologin").run(["true"], timeout_s=LONG_S)
 

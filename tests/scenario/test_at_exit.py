@@ -8,7 +8,7 @@ from orchestrator.hosts.commands import write_file
 from tests.fakes import scripts
 
 AT_EXIT = scripts.whole("at_exit.sh")
-#: Fails a test that would wait for ever.
+#: Fails a test that would wait forever.
 PATIENCE_S = 60
 
 
@@ -17,7 +17,7 @@ def started(*argv):
     return subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
 
 
-def test_a_second_request_to_end_leaves_the_cleanup_alone():
+def test_second_signal_does_not_interrupt_the_cleanup():
     script = "at_exit 'echo cleaning; cat'; echo begun; while :; do :; done"
     with started("sh", "-c", AT_EXIT + script) as shell:
         said = []

@@ -7,7 +7,7 @@ import pytest
 
 from orchestrator.child_process import ChildProcess, run
 
-#: Fails a test that would wait for ever.
+#: Fails a test that would wait forever.
 PATIENCE_S = 60
 PARENT = "import sys; from orchestrator.child_process import ChildProcess; ChildProcess(sys.argv[1:]).wait()"
 
@@ -22,7 +22,7 @@ def killed(script):
     return first + rest
 
 
-def test_a_program_ends_with_all_that_it_has_started():
+def test_program_is_terminated_with_its_descendants():
     """A line such as `./one.sh && ./two.sh`, and what runs in its background."""
     assert killed("(sleep 600; echo late) & (echo begun; sleep 600) && echo late") == "begun\n"
 
@@ -51,7 +51,7 @@ def test_a_service_that_the_program_has_started_stays(tmp_path):
     assert (ended, out) == ("", "still here\n")
 
 
-def test_a_program_that_is_missing_is_told_as_by_subprocess():
+def test_missing_program_raises_like_subprocess():
     with pytest.raises(FileNotFoundError):
         run(["no-such-program"])
 
@@ -67,7 +67,7 @@ def test_input_and_output_are_those_of_subprocess():
     assert (done.returncode, done.stdout, done.stderr) == (3, "text", None)
 
 
-def test_a_shell_that_somebody_killed_changes_nothing_for_the_program():
+def test_killed_watcher_does_not_affect_the_program():
     with ChildProcess(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
         program._watcher.kill()
 

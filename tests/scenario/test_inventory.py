@@ -29,7 +29,7 @@ def session(tmp_path, monkeypatch):
 
 @pytest.fixture
 def desk(tmp_path, session):
-    """Three control planes, whose API servers are down."""
+    """Three control plane nodes, whose API servers are down."""
     made = Desk(tmp_path, planes=3, workers=1)
     made.app.session = SimpleNamespace(server=SERVER, authority=made.site.authority)
     made.app.machines = made.app.reader.machines
@@ -47,7 +47,7 @@ def save(desk, *names, planes=("cp-1", "cp-2", "cp-3")):
 # ---- the file --------------------------------------------------------------------------------------------------------
 
 
-def test_the_saved_list_is_found_again_by_server_and_authority(session):
+def test_the_saved_list_is_found_again_by_server_and_ca(session):
     inventory.save_nodes(session, [PLANE, WORKER])
 
     assert inventory.saved_nodes(session) == (PLANE, WORKER)
@@ -55,7 +55,7 @@ def test_the_saved_list_is_found_again_by_server_and_authority(session):
     assert inventory.saved_nodes(SimpleNamespace(server="https://other:6443", authority=session.authority)) == ()
 
 
-def test_the_file_has_name_address_role_and_provider_id_and_is_the_users_alone(session, tmp_path):
+def test_file_is_private_and_has_name_address_role_and_provider_id(session, tmp_path):
     inventory.save_nodes(session, [PLANE, WORKER])
 
     [path] = (tmp_path / "state/orchestrator/clusters").iterdir()
@@ -94,7 +94,7 @@ def test_a_directory_that_cannot_be_written_does_not_fail_the_command(session, t
 
 
 @pytest.mark.parametrize("content", [b"", b"{", b'{"server": 1}', b'{"server": "a", "nodes": [{}]}'])
-def test_a_damaged_file_is_no_list_and_is_replaced(session, content):
+def test_damaged_file_is_ignored_and_replaced(session, content):
     inventory.save_nodes(session, [PLANE])
     inventory.path_of(session).write_bytes(content)
 
@@ -103,7 +103,7 @@ def test_a_damaged_file_is_no_list_and_is_replaced(session, content):
     assert inventory.saved_nodes(session) == (PLANE,)
 
 
-def test_without_a_kubeconfig_no_cluster_is_meant(session):
+def test_nothing_is_saved_without_a_kubeconfig(session):
     assert inventory.saved_nodes(SimpleNamespace(server="", authority="")) == ()
 
 
@@ -123,7 +123,7 @@ def test_each_reading_of_the_whole_node_list_saves_it(tmp_path, monkeypatch, clo
 # ---- etcd, while the API server is down ------------------------------------------------------------------------------
 
 
-def test_control_planes_are_those_of_the_saved_list_and_the_snapshot_tells_the_clusters_name(desk):
+def test_control_plane_nodes_are_those_of_the_saved_list_and_the_snapshot_reports_the_clusters_name(desk):
     save(desk, "cp-1", "cp-2", "cp-3", "node-1")
     desk.world.hold(desk.world.destination("a"), 60.0, members=desk.peers("cp-1"))
 

@@ -53,7 +53,7 @@ def host(tmp_path):
 
 
 @pytest.mark.parametrize("group", GROUPS.values(), ids=GROUPS)
-def test_a_static_pod_is_found_by_its_control_group_and_an_application_s_is_not(host, group):
+def test_a_static_pod_is_found_by_its_control_group_and_an_applications_is_not(host, group):
     own = host.pod("etcd", HASH, "kube-system_etcd-cp-1", group=group)
     uid = UUID.replace("-", "_") if "slice" in group else UUID
     host.pod("etcd", uid, "default_app-etcd", group=group)
@@ -74,7 +74,7 @@ def test_neither_a_service_nor_another_static_pod_is_kubeadm_s(host):
 
 @pytest.mark.parametrize("group", [GROUPS["v2, cgroupfs"], GROUPS["v2, systemd, CRI-O"]])
 def test_one_whose_manifest_states_a_uid_has_that(host, group):
-    """As where somebody made the manifest of what `kubectl get pod -o yaml` told."""
+    """As where someone made the manifest of what `kubectl get pod -o yaml` told."""
     (host.manifests / "etcd.yaml").write_text(f"metadata:\n  name: etcd\n  uid: {UUID}\n")
     own = host.pod("etcd", UUID.replace("-", "_") if "slice" in group else UUID, group=group)
     host.pod("etcd", f"{UUID[:-1]}2")

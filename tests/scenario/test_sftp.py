@@ -70,30 +70,30 @@ def test_answers_may_come_in_any_order():
     assert read(data(3, second), data(2, first), status(4), size=PIECE_BYTES + 10) == first + second
 
 
-def test_a_server_may_give_less_than_it_was_asked_for():
+def test_server_may_return_less_than_requested():
     assert read(data(2, b"ab"), data(3, b"c"), status(4), size=3) == b"abc"
 
 
-def test_a_file_that_ends_before_its_size_is_not_taken_for_whole():
+def test_truncated_file_is_an_error():
     with pytest.raises(ProtocolError, match="shorter"):
         read(data(2, b"ab"), status(3, 1), status(4), size=3)
 
 
-def test_the_answer_to_the_last_write_counts():
+def test_error_in_the_last_write_is_raised():
     answers = HANDLE_1, status(2), status(3), status(4, 4, b"disk on\nfire"), status(5)
 
     with pytest.raises(FileRefused, match=r"failure \(disk on fire\)$"):
         files(*answers).write("a", [b"x", b"y"])
 
 
-def test_the_answer_to_an_earlier_write_counts():
+def test_error_in_an_earlier_write_is_raised():
     answers = HANDLE_1, status(2), status(3, 4, b"Failure"), status(4), status(5)
 
     with pytest.raises(FileRefused, match=r"failure$"):
         files(*answers).write("a", [b"x", b"y"])
 
 
-def test_what_cannot_be_replaced_is_not_taken_away():
+def test_file_that_cannot_be_replaced_is_not_removed():
     stream = Scripted(version(b"posix-rename@openssh.com"), status(1, 4, b"Failure"))
 
     with pytest.raises(FileRefused):
@@ -112,7 +112,7 @@ def test_a_connection_that_breaks_at_any_request_is_the_hosts_error(request_numb
         list(talking.read("a", 10 * PIECE_BYTES))
 
 
-def test_who_interrupts_waits_for_nothing():
+def test_interrupt_does_not_wait_for_responses():
     stream = Scripted(version(), HANDLE_1, status(2), status(3))
     talking = SftpFiles(stream, "vault")
 
@@ -130,20 +130,20 @@ def test_who_interrupts_waits_for_nothing():
 
 @pytest.mark.parametrize(
     ("said", "why"),
-    [(b"Welcome to vault!\n", "not SFTP"), (b"", "ended"), (status(1), "not SFTP"), (packet(2), "not SFTP")],
+    [(b"Welcome to vault!\n", "not SFTP"), (b"", "exited"), (status(1), "not SFTP"), (packet(2), "not SFTP")],
 )
-def test_what_is_no_sftp_is_recognized(said, why):
+def test_non_sftp_response_is_recognized(said, why):
     with pytest.raises(ProtocolError, match=why):
         SftpFiles(Scripted(said), "vault")
 
 
-def test_what_a_login_shell_prints_first_is_passed_over():
+def test_login_shell_noise_is_skipped():
     stream = Scripted(b"*** production ***\n", version(), packet(ATTRS, 1, 1, 0, 5))
 
     assert SftpFiles(stream, "vault").stat("a").size_bytes == 5
 
 
-def test_what_an_attribute_leaves_out_is_not_known():
+def test_missing_attributes_are_unknown():
     found = files(packet(ATTRS, 1, 0)).stat("a")
 
     assert (found.size_bytes, found.mode, found.modified) == (None, None, None)
@@ -168,14 +168,14 @@ def store(*answers):
     return SftpStore(Talking(*answers), "/srv", "sftp://me@vault:2222/srv")
 
 
-def test_an_account_that_is_not_given_sftp_is_told_so_with_what_to_try():
+def test_account_without_sftp_gets_a_hint():
     with pytest.raises(StoreError, match=r"^sftp://me@vault:2222/srv: vault .*SFTP") as caught:
         store(b"This account is not available.\n").names()
 
     assert "`sftp sftp://me@vault:2222`" in caught.value.remedy
 
 
-def test_a_server_that_ends_in_the_middle_is_tried_again():
+def test_server_that_exits_midway_is_retried():
     with pytest.raises(HostUnreachable, match="exited"):
         store(version()).names()
 
@@ -185,7 +185,7 @@ def test_a_server_that_answers_nonsense_is_an_error_of_the_store():
         store(version(), data(1, b"x")).names()
 
 
-def test_a_kind_of_file_that_is_not_told_is_not_guessed():
+def test_missing_file_type_is_not_guessed():
     listed = packet(NAME, 2, 1, string(b"a.db"), string(b""), 0)
 
     with pytest.raises(StoreError, match=r"size.* a\.db"):
@@ -230,7 +230,7 @@ def test_an_account_that_echoes_has_a_shell():
         Account(HostLacks("it runs no commands", remedy="use another")),
     ],
 )
-def test_any_other_account_is_taken_for_one_with_sftp_only(account):
+def test_any_other_account_is_mistaken_for_one_with_sftp_only(account):
     assert isinstance(chosen(account), SftpStore)
 
 
@@ -239,7 +239,7 @@ def test_an_account_that_cannot_be_asked_is_not_guessed():
         chosen(Account(HostUnreachable("away", remedy="wait")))
 
 
-def test_it_is_asked_at_the_first_use_and_once():
+def test_account_type_is_checked_once_on_first_use():
     account = Account(b"shell\n")
     store = AccountStore(account, "/srv", "sftp://vault/srv")
     before = list(account.asked)

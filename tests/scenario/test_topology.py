@@ -69,7 +69,7 @@ def test_named_hosts_come_first_then_those_of_the_first_source(app, sources, fou
     assert not cluster.api_answers
 
 
-def test_saved_hosts_that_are_not_nodes_count_as_control_planes(app):
+def test_saved_hosts_that_are_not_nodes_count_as_control_plane_nodes(app):
     inventory.save_nodes(app.session, [inventory.node_at("worker", "198.18.0.21", control_plane=False)])
     inventory.save_other_hosts(app.session, [node_at_destination("etcd-1", "root@198.18.0.31")])
 
@@ -87,7 +87,7 @@ def test_chosen_snapshot_is_not_mixed_with_the_saved_hosts(app):
 
 
 @pytest.mark.parametrize("text", ["-oProxyCommand=x", "a b", "a:b", ""])
-def test_invalid_node_flag_is_refused_before_the_api_is_asked(app, text):
+def test_invalid_via_flag_is_refused_before_the_api_is_asked(app, text):
     with pytest.raises(BadUsage):
         topology.discover(app, [text])
 

@@ -124,7 +124,7 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("command", "state"), REFUSED)
-def test_dry_run_is_refused_with_the_command_that_ends_the_state(cli, tmp_path, monkeypatch, command, state):
+def test_dry_run_is_refused_with_the_command_that_resolves_the_state(cli, tmp_path, monkeypatch, command, state):
     monkeypatch.chdir(tmp_path)
     healthy = cluster_for(command, tmp_path)
 
@@ -172,7 +172,7 @@ def test_host_that_cannot_be_read_shows_no_state():
     assert [(each.state, each.nodes) for each in found] == [(UnfinishedState.STOPPED, ("cp-2",))]
 
 
-def test_interrupted_release_of_a_restore_is_the_run_to_resume():
+def test_interrupted_undo_of_a_restore_is_the_run_to_resume():
     release, build = "release-20270114-0300-1c2d", PlanBuilder(plan=RUN, of_run=RUN)
     build.add("cp-1", TidyParams(), 60.0)
     Journal.create(runs.directory(release), release, build.plan("release", "release"), meta={}).close()
@@ -183,7 +183,7 @@ def test_interrupted_release_of_a_restore_is_the_run_to_resume():
 # ---- the printed commands -------------------------------------------------------------------------------------------
 
 
-def test_printed_start_ends_a_stop(cli):
+def test_printed_start_resolves_a_stop(cli):
     cluster = PowerCluster(FakeClock(time.time()))
     make_app = partial(PowerApp, cluster, None)
 
@@ -197,7 +197,7 @@ def test_printed_start_ends_a_stop(cli):
     assert facts.states_of_nodes(cluster.nodes.values()) == ()
 
 
-def test_printed_start_ends_a_stop_that_only_tainted_the_nodes(cli):
+def test_printed_start_resolves_a_stop_that_only_tainted_the_nodes(cli):
     cluster = PowerCluster(FakeClock(time.time()))
     cluster.change_node("worker-1", taints=(STOPPED,))
     make_app = partial(PowerApp, cluster, None)
@@ -208,7 +208,7 @@ def test_printed_start_ends_a_stop_that_only_tainted_the_nodes(cli):
     assert facts.states_of_nodes(cluster.nodes.values()) == ()
 
 
-def test_printed_command_ends_a_paused_ca_replacement(cli, kubeconfig):
+def test_printed_command_resolves_a_paused_ca_replacement(cli, kubeconfig):
     cluster, apps = PkiCluster(planes=1), []
     kubeconfig.write_bytes(cluster.hosts["cp-1"].files[ADMIN_CONF])
 
@@ -224,7 +224,7 @@ def test_printed_command_ends_a_paused_ca_replacement(cli, kubeconfig):
 
 
 @pytest.mark.parametrize("way", [0, 1], ids=["finish", "rollback"])
-def test_each_printed_command_ends_a_trial(cli, tmp_path, way):
+def test_each_printed_command_resolves_a_trial(cli, tmp_path, way):
     world = SiteWorld(tmp_path / "world", workers=1)
 
     def carry_out(run, *words):
@@ -267,7 +267,7 @@ def host(tmp_path):
 @pytest.mark.parametrize(
     ("plan", "state"), [("cluster-stop", UnfinishedState.STOPPED), (RUN, UnfinishedState.RESTORING)]
 )
-def test_unit_that_is_held_down_is_a_state_until_it_is_let_go(host, plan, state):
+def test_held_unit_is_a_state_until_the_hold_is_removed(host, plan, state):
     units = f"plan={plan} units=kubelet=kubelet\n{scripts.whole('steps/static_pod_units.sh')}"
 
     host.run(f"{units}hold kubelet")
@@ -300,7 +300,7 @@ def test_stage_of_a_ca_replacement_is_a_state_until_it_is_removed(host):
         ("kube-apiserver.yml", "metadata:\n  name: kube-apiserver\n"),
     ],
 )
-def test_printed_move_ends_a_stray_manifest_and_keeps_every_component(host, name, text):
+def test_printed_move_resolves_a_stray_manifest_and_keeps_every_component(host, name, text):
     host.write(f"{MANIFESTS}/{name}", text)
     host.write(f"{MANIFESTS}/.etcd.yaml.swp", "metadata:\n  name: etcd\n")
     host.write(f"{MANIFESTS}/backup.yaml", "metadata:\n  name: etcd-backup\n")

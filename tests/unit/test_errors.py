@@ -50,7 +50,7 @@ def test_passwords_in_urls_are_not_shown_even_if_the_output_is_long():
     assert "https://me:***@x" in str(OrchestratorError("see https://me:secret@x", remedy="look"))
 
 
-def test_what_the_api_answered_survives_it_too():
+def test_api_error_fields_survive_pickling():
     known = ApiConflict("changed", remedy="again", status=409, reason="Conflict", retry_after_s=2.0)
 
     again = pickle.loads(pickle.dumps(known))
@@ -58,7 +58,7 @@ def test_what_the_api_answered_survives_it_too():
     assert (again.status, again.reason, again.retry_after_s) == (409, "Conflict", 2.0)
 
 
-def test_no_error_can_be_raised_without_saying_what_to_do():
+def test_every_error_needs_a_hint():
     with pytest.raises(TypeError, match="remedy"):
         Refused("no")
 
@@ -81,11 +81,11 @@ def test_every_code_is_explained_to_operators():
     }
 
 
-def test_no_failure_ends_as_success_or_as_a_bug():
+def test_no_error_exits_with_0_or_1():
     assert {0, 1}.isdisjoint(kind.exit_code for kind in RAISED)
 
 
-def test_only_failures_of_api_and_network_are_tried_again_and_refusals_never_are():
+def test_only_failures_of_api_and_network_are_retried_and_refusals_never_are():
     retryable = {kind for kind in RAISED if kind.retryable}
 
     assert retryable
@@ -93,7 +93,7 @@ def test_only_failures_of_api_and_network_are_tried_again_and_refusals_never_are
     assert retryable.isdisjoint({errors.ApiForbidden, errors.ApiUnauthorized, errors.ApiNotFound, ApiError, BadUsage})
 
 
-def test_the_tree_at_the_top_of_the_module_is_the_tree_in_it():
+def test_tree_in_the_docstring_matches_the_classes():
     lines = re.findall(r"^([│├└─ ]*)(\w+) +(\d+)  \S", errors.__doc__, re.MULTILINE)
 
     above, drawn = {}, set()

@@ -1,4 +1,4 @@
-"""Label selectors, and what a budget covers by them."""
+"""Label selectors, and what a PDB covers by them."""
 
 import pytest
 from hypothesis import given
@@ -38,7 +38,7 @@ def budget(selector):
         (Requirement("app", "Matches", ("web",)), {"app": "web"}, False),
     ],
 )
-def test_an_expression_holds_as_the_api_has_it(requirement, labels, holds):
+def test_expression_matches_as_in_the_api(requirement, labels, holds):
     assert requirement.holds(labels) is holds
     assert Selector({}, (requirement,)).holds(labels) is holds
 
@@ -70,7 +70,7 @@ def test_a_selector_holds_when_all_of_it_does(selector, labels, holds):
         (Selector({"tier": "front"}, (EXISTS, MISSING)), "tier=front,app,!app"),
     ],
 )
-def test_a_selector_is_written_as_the_api_takes_it(selector, text):
+def test_selector_is_formatted_for_the_api(selector, text):
     assert str(selector) == text
 
 
@@ -86,7 +86,7 @@ def test_a_selector_of_labels_holds_exactly_where_all_of_them_are_there(wanted, 
     assert Selector(wanted).holds(labels) is (wanted.items() <= labels.items())
 
 
-def test_a_budget_with_an_empty_selector_covers_its_whole_namespace_and_nothing_else():
+def test_a_pdb_with_an_empty_selector_covers_its_whole_namespace_and_nothing_else():
     everything = budget(Selector())
 
     assert everything.covers(pod())
@@ -94,5 +94,5 @@ def test_a_budget_with_an_empty_selector_covers_its_whole_namespace_and_nothing_
     assert not everything.covers(pod("other", app="web"))
 
 
-def test_a_budget_without_a_selector_covers_nothing():
+def test_a_pdb_without_a_selector_covers_nothing():
     assert not budget(None).covers(pod(app="web"))

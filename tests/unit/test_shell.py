@@ -4,7 +4,7 @@ from orchestrator.shell import script
 from tests.fakes import scripts
 
 
-def test_a_file_that_several_need_stands_once_where_it_is_named_first(tmp_path):
+def test_sourced_file_is_inlined_once_at_its_first_use(tmp_path):
     (tmp_path / "run.sh").write_text("plan=$1\n. ./at_exit.sh; . ./steps/kubelet.sh\nhalt\n. ./at_exit.sh\n")
 
     text = script(str(tmp_path / "module.py"), "run.sh")

@@ -42,7 +42,7 @@ def test_a_command_runs_in_the_container_as_root(runtime, tmp_path):
         "Cannot connect to the Docker daemon at unix:///dev/null. Is the docker daemon running?",
     ],
 )
-def test_a_container_that_is_not_there_is_an_unreachable_host_and_no_failed_command(runtime, complaint):
+def test_missing_container_is_an_unreachable_host(runtime, complaint):
     host = machine(ContainerTransport("kind-worker", runtime(f"echo '{complaint}' >&2; exit 1")))
 
     with pytest.raises(HostUnreachable, match="kind-worker") as caught:
@@ -51,7 +51,7 @@ def test_a_container_that_is_not_there_is_an_unreachable_host_and_no_failed_comm
     assert caught.value.retryable
 
 
-def test_a_runtime_that_is_not_installed_is_named_and_asked_for_once():
+def test_missing_runtime_is_reported_without_retries():
     clock = FakeClock()
     host = machine(ContainerTransport("kind-worker", "no-such-runtime"), patience_s=30, clock=clock)
 
@@ -70,7 +70,7 @@ def test_a_runtime_that_is_not_installed_is_named_and_asked_for_once():
         "permission denied while trying to connect to the Docker daemon socket at unix:///dev/null",
     ],
 )
-def test_a_daemon_that_cannot_be_had_from_here_is_asked_for_once(runtime, complaint):
+def test_unavailable_daemon_is_reported_without_retries(runtime, complaint):
     clock = FakeClock()
     transport = ContainerTransport("kind-worker", runtime(f"echo '{complaint}' >&2; exit 1"))
 

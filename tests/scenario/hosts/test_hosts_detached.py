@@ -17,15 +17,15 @@ from tests.fakes.sshd import FakeSshd
 pytest.register_assert_rewrite("tests.contract.hosts_detached")
 from tests.contract.hosts_detached import (  # noqa: E402, F401  the others take long, and are in tests/hosts
     stop,
-    test_a_command_that_a_reboot_ended_is_not_repeated,
-    test_a_connection_that_is_cut_in_the_middle_neither_ends_nor_repeats_it,
-    test_a_detached_command_ends_as_any_other,
-    test_a_script_that_another_version_has_written_differently_is_the_same_command,
-    test_a_stopped_command_is_gone_with_what_it_started_and_is_not_taken_for_a_result,
     test_a_unit_of_another_command_is_refused,
-    test_it_is_ended_there_when_its_time_is_up_and_that_stays_known,
+    test_command_interrupted_by_a_reboot_is_not_repeated,
+    test_detached_command_returns_its_result_like_any_other,
+    test_lost_connection_neither_stops_nor_repeats_the_command,
+    test_running_commands_show_up_in_the_host_query,
+    test_script_from_another_release_counts_as_the_same_command,
+    test_stopped_command_takes_its_children_along_and_has_no_result,
     test_the_same_unit_again_gives_the_same_result_without_another_run,
-    test_who_looks_at_a_host_sees_what_is_at_work_there,
+    test_timeout_kills_the_command_and_is_remembered,
 )
 
 LONG_S = 60.0
@@ -98,7 +98,7 @@ def test_a_detached_command_has_the_environment_of_a_login_and_leaves_no_copy_of
     assert [path.name for path in left] == ["stdout"]
 
 
-def test_a_slow_host_answers_in_time_though_nothing_is_new(tmp_path):
+def test_slow_host_responds_in_time_without_new_output(tmp_path):
     (tmp_path / "bin").mkdir()
     slow = tmp_path / "bin" / "sleep"
     slow.write_text(f"#!/bin/sh\necho >> {tmp_path}/looks\nexec /bin/sleep 0.5\n")
@@ -115,7 +115,7 @@ def test_a_slow_host_answers_in_time_though_nothing_is_new(tmp_path):
     assert len((tmp_path / "looks").read_text().splitlines()) <= 5
 
 
-def test_units_have_names_that_neither_paths_nor_systemd_misread():
+def test_unit_names_are_safe_for_paths_and_systemd():
     one = Unit("drain-1", "../1/node-1/node.drain; reboot")
 
     assert one.directory == "/var/lib/orchestrator/drain-1/_1_node-1_node.drain__reboot"

@@ -32,7 +32,7 @@ def test_a_node_with_an_address_and_the_boot_of_this_machine_is_this_machine(sys
     assert is_this_machine(node(*addresses), root=system)
 
 
-def test_the_same_address_in_another_cluster_and_a_neighbour_on_the_same_kernel_are_not(system):
+def test_same_address_or_same_kernel_alone_is_not_this_machine(system):
     assert not is_this_machine(node("127.0.0.1", boot_id="another"), root=system)
     assert not is_this_machine(node("198.18.255.250"), root=system)
     assert not is_this_machine(node("cp-1"), root=system)
@@ -45,7 +45,7 @@ def test_a_container_that_shares_the_nodes_network_is_not_the_node(system):
     assert not is_this_machine(node("127.0.0.1"), root=system)
 
 
-def test_while_the_api_is_away_a_node_is_known_by_its_name(system):
+def test_while_the_api_is_down_a_node_is_known_by_its_name(system):
     assert is_this_machine(node("127.0.0.1", name=platform.node().lower(), boot_id=""), root=system)
     assert not is_this_machine(node("127.0.0.1", name="cp-2", boot_id=""), root=system)
 
@@ -64,7 +64,7 @@ def test_after_a_boot_a_node_is_known_by_its_name_until_its_kubelet_reports(syst
         (False, True, True, True, False),
     ],
 )
-def test_who_cannot_become_root_here_logs_in_as_before(root, ssh, attended, sudo, here):
+def test_user_who_cannot_become_root_locally_uses_ssh(root, ssh, attended, sudo, here):
     assert may_work_here(root=root, ssh=ssh, attended=attended, has_sudo=lambda: sudo) is here
 
 

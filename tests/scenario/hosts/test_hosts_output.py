@@ -42,7 +42,7 @@ def test_memory_does_not_grow_with_what_a_detached_command_says(tmp_path):
     assert most_bytes < 30_000_000
 
 
-def test_output_that_has_room_is_kept_as_it_is():
+def test_output_within_the_limit_is_kept():
     with CommandOutput(keep_bytes=10) as output:
         for chunk in (b"abc", b"defg", b"hijk"):
             output.out(chunk)
@@ -50,7 +50,7 @@ def test_output_that_has_room_is_kept_as_it_is():
     assert output.stdout == b"abcdefghijk"
 
 
-def test_of_output_that_has_none_the_beginning_and_the_end_are_kept():
+def test_output_over_the_limit_keeps_its_beginning_and_end():
     with CommandOutput(keep_bytes=10) as output:
         for number in range(10):
             output.out(f"<{number}234567>".encode())
@@ -58,7 +58,7 @@ def test_of_output_that_has_none_the_beginning_and_the_end_are_kept():
     assert output.stdout.decode() == "<0234\n… 80 bytes …\n4567>"
 
 
-def test_all_is_kept_where_nobody_says_how_much():
+def test_all_output_is_kept_without_a_limit():
     with CommandOutput() as output:
         output.out(b"x" * 5_000_000)
 
@@ -69,7 +69,7 @@ MARKS = (b"\x1emark[", b"\x1emark]")
 
 
 @pytest.mark.parametrize("size", [1, 3, 7, 1000])
-def test_only_what_is_between_the_marks_is_output_however_it_is_cut(size):
+def test_only_text_between_the_marks_is_output_however_it_is_chunked(size):
     said = b"*** welcome \x1e ***\n" + MARKS[0] + b"its \x1e own\n\x1emark" + MARKS[1] + b"bye\n" + MARKS[0] + b"x"
     lines = []
 
@@ -83,7 +83,7 @@ def test_only_what_is_between_the_marks_is_output_however_it_is_cut(size):
     assert sorted(lines) == ["\x1emark", "\x1emark", "its \x1e own", "its \x1e own"]
 
 
-def test_what_came_instead_of_a_command_is_told():
+def test_noise_from_a_command_that_never_started_is_reported():
     with CommandOutput(marks=MARKS) as output:
         output.out(b"welcome\n")
         output.err(b"This account is not available.\n")

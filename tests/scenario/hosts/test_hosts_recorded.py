@@ -55,7 +55,7 @@ def test_a_command_is_an_event_and_a_file_that_only_its_owner_reads(host, tmp_pa
     assert path.parent.stat().st_mode & 0o777 == 0o700
 
 
-def test_what_runs_after_a_run_is_no_part_of_it(tmp_path):
+def test_commands_after_a_run_are_not_recorded(tmp_path):
     machines = NodeHosts(lambda node: local(name=node.name), SystemClock(), tmp_path / "kept")
     machines.add_nodes([Node.at("node-1", "198.18.0.11")])
     writer, written = WriteClient(SimpleNamespace(), SystemClock(), Recorder(), machines=machines), []
@@ -69,7 +69,7 @@ def test_what_runs_after_a_run_is_no_part_of_it(tmp_path):
     assert written == [["true"]]
 
 
-def test_a_command_that_failed_to_end_is_recorded_with_why(host, tmp_path, events):
+def test_interrupted_command_is_recorded_with_its_error(host, tmp_path, events):
     with pytest.raises(CommandTimedOut):
         host.run(["sleep", "5"], timeout_s=0.2)
 
@@ -77,7 +77,7 @@ def test_a_command_that_failed_to_end_is_recorded_with_why(host, tmp_path, event
     assert "CommandTimedOut" in record(tmp_path, 1).read_text()
 
 
-def test_lines_are_still_told_to_whoever_watches(host):
+def test_lines_still_reach_the_callback(host):
     told = []
 
     host.run(["echo", "hello"], timeout_s=LONG_S, on_line=told.append)
@@ -85,7 +85,7 @@ def test_lines_are_still_told_to_whoever_watches(host):
     assert told == ["hello"]
 
 
-def test_what_a_private_command_says_is_in_no_record(host, tmp_path):
+def test_output_of_a_private_command_is_not_recorded(host, tmp_path):
     told = []
 
     done = host.run(["echo", "a-join-token"], timeout_s=LONG_S, private=True, on_line=told.append)
@@ -124,7 +124,7 @@ def test_records_of_a_resumed_run_follow_those_before(host, tmp_path, events):
 # ---- many -------------------------------------------------------------------------------------------------------
 
 
-def test_a_pool_gives_the_same_host_to_all_and_lets_go_of_it_at_its_end(tmp_path):
+def test_pool_shares_hosts_and_closes_them_on_exit(tmp_path):
     with HostPool(SshConfig(tmp_path / "none", None), Secrets(), SystemClock(), patience_s=0) as pool:
         one = pool.host(SshLocation("node-1", "10.0.0.1"))
 
@@ -134,7 +134,7 @@ def test_a_pool_gives_the_same_host_to_all_and_lets_go_of_it_at_its_end(tmp_path
             pool.host(SshLocation("node 1", ""))
 
 
-def test_work_on_many_goes_on_when_one_fails_and_keeps_their_order():
+def test_parallel_work_continues_after_a_failure_and_keeps_its_order():
     def work(item):
         if item == 3:
             raise HostError("3 is broken", remedy="mend it")
@@ -148,7 +148,7 @@ def test_work_on_many_goes_on_when_one_fails_and_keeps_their_order():
     assert attempt_all([], work) == ()
 
 
-def test_no_more_than_so_many_are_worked_on_at_once():
+def test_parallelism_is_limited():
     lock, gate = threading.Lock(), threading.Barrier(3, timeout=30)
     now = most = 0
 
@@ -166,6 +166,6 @@ def test_no_more_than_so_many_are_worked_on_at_once():
     assert most == 3
 
 
-def test_a_bug_is_not_taken_for_the_failure_of_a_host():
+def test_a_bug_is_not_mistaken_for_the_failure_of_a_host():
     with pytest.raises(ZeroDivisionError):
         attempt_all([1], lambda n: n // 0)

@@ -56,7 +56,7 @@ def asking(answer):
     return Secrets(lambda prompt: asked.append(prompt) or answer), asked
 
 
-def test_sudo_without_a_password_asks_nobody(sudo):
+def test_passwordless_sudo_does_not_prompt(sudo):
     sudo("free")
     host = machine(Ann())
 
@@ -84,7 +84,7 @@ class Greeted(Ann):
 
 
 @pytest.mark.parametrize("kind", ["free", "password"])
-def test_a_login_shell_that_greets_does_not_hide_sudo(sudo, kind):
+def test_login_banner_does_not_hide_sudo(sudo, kind):
     sudo(kind)
 
     done = machine(Greeted(), secrets=asking("s3cret")[0]).run(["cat"], stdin=b"input", timeout_s=LONG_S)
@@ -104,7 +104,7 @@ def test_a_wrong_password_is_asked_for_three_times_and_not_again_for_each_host(s
     secrets, asked = asking("wrong")
 
     for _ in range(3):
-        with pytest.raises(HostAuthFailed, match="sudo failed.*ann"):
+        with pytest.raises(HostAuthFailed, match=r"sudo failed.*ann"):
             machine(Ann(), secrets=secrets).sudo()
 
     assert len(asked) == 3
@@ -132,31 +132,31 @@ def test_a_password_of_one_host_is_asked_for_three_times(sudo, monkeypatch):
     assert machine(Ann(), secrets=secrets).sudo() is Sudo.PASSWORD
     monkeypatch.setenv("PASSWORD", "another")
 
-    with pytest.raises(HostAuthFailed, match="sudo failed.*ann"):
+    with pytest.raises(HostAuthFailed, match=r"sudo failed.*ann"):
         machine(Ann(), name="worker-2", secrets=secrets).sudo()
 
     assert len(asked) == 1 + 3
 
 
-def test_a_wrong_password_gets_no_input_to_read(sudo):
+def test_wrong_password_does_not_consume_the_commands_input(sudo):
     sudo("password")
     secrets, _ = asking("wrong")
 
-    with pytest.raises(HostAuthFailed, match="sudo refuses ann: sudo: 3 incorrect") as caught:
+    with pytest.raises(HostAuthFailed, match="ann: sudo: 3 incorrect") as caught:
         machine(Ann(), secrets=secrets).run(["cat"], stdin=b"input", timeout_s=LONG_S)
 
     assert "wrong" not in str(caught.value)
 
 
-def test_where_nobody_can_be_asked_it_says_so(sudo):
+def test_sudo_password_without_a_terminal_is_reported(sudo):
     sudo("password")
 
-    with pytest.raises(HostAuthFailed, match="password.*terminal"):
+    with pytest.raises(HostAuthFailed, match=r"password.*terminal"):
         machine(Ann()).run(["true"], timeout_s=LONG_S)
     assert not machine(Ann()).has_sudo()
 
 
-def test_a_sudo_that_wants_a_terminal_is_named_with_the_line_that_allows_us(sudo):
+def test_requiretty_is_reported_with_the_sudoers_line_that_fixes_it(sudo):
     sudo("tty")
 
     with pytest.raises(HostAuthFailed, match="requiretty") as caught:
@@ -165,35 +165,35 @@ def test_a_sudo_that_wants_a_terminal_is_named_with_the_line_that_allows_us(sudo
     assert "Defaults:ann !requiretty" in caught.value.remedy
 
 
-def test_a_sudo_that_refuses_later_on_is_no_failed_command(sudo):
+def test_later_sudo_failure_is_not_a_failed_command(sudo):
     sudo("free")
     host = machine(Ann())
     host.run(["true"], timeout_s=LONG_S)
     sudo("tty")
 
-    with pytest.raises(HostAuthFailed, match="sudo refuses ann: sudo: sorry, you must have a tty"):
+    with pytest.raises(HostAuthFailed, match="ann: sudo: sorry, you must have a tty"):
         host.run(["true"], timeout_s=LONG_S)
 
 
-def test_without_sudo_there_is_no_way(sudo, tmp_path, monkeypatch):
+def test_missing_sudo_is_an_error(sudo, tmp_path, monkeypatch):
     sudo("free")
     for tool in ("sh", "env", "timeout"):
         (tmp_path / tool).symlink_to(shutil.which(tool))
     (tmp_path / "sudo").unlink()
     monkeypatch.setenv("PATH", str(tmp_path))
 
-    with pytest.raises(HostAuthFailed, match="sudo.*installed"):
+    with pytest.raises(HostAuthFailed, match=r"sudo.*installed"):
         machine(Ann()).run(["true"], timeout_s=LONG_S)
 
 
-def test_what_needs_no_root_asks_for_none(sudo):
+def test_command_without_sudo_does_not_prompt(sudo):
     log = sudo("password")
 
     assert machine(Ann()).run(["echo", "mine"], timeout_s=LONG_S, sudo=False).text == "mine"
     assert log.read_text() == ""
 
 
-def test_a_user_who_is_root_after_all_needs_no_sudo(sudo, tmp_path):
+def test_user_with_uid_0_needs_no_sudo(sudo, tmp_path):
     sudo("password")
     (tmp_path / "id").write_text("#!/bin/sh\necho 0\n")
 

@@ -108,7 +108,7 @@ def test_a_run_belongs_to_its_cluster_and_not_to_a_new_one_at_the_same_url(noted
 
     app.session.authority = sha256(b"new").hexdigest()
     if noted:
-        with pytest.raises(BadUsage, match="drain-1 .*https://lab:6443.* CA"):
+        with pytest.raises(BadUsage, match=r"drain-1 .*https://lab:6443.* CA"):
             app.use_cluster_of_run(run)
     else:
         app.use_cluster_of_run(run)
@@ -123,7 +123,7 @@ def node(name, boot_id, address="198.18.0.11"):
 
 
 def app(*nodes, authority=AUTHORITY):
-    """The cluster, whose API server is down if there are no nodes."""
+    """The cluster, whose API server is down if there are not nodes."""
 
     def listed():
         if not nodes:
@@ -135,7 +135,7 @@ def app(*nodes, authority=AUTHORITY):
 
 
 def host(name, authority=AUTHORITY, place="ssh 198.18.3.13"):
-    """The host of node-1, with its own name and its certificate authority."""
+    """The host of node-1, with its own name and its CA."""
     answer = SimpleNamespace(text=f"{name}\n{authority}  /etc/kubernetes/pki/ca.crt")
     return SimpleNamespace(name="node-1", transport=SimpleNamespace(place=place), run=lambda *_, **__: answer)
 
@@ -172,7 +172,7 @@ def test_a_control_plane_that_has_booted_is_recognized_without_waiting_for_the_a
     ids=["another node", "another that has booted, too", "by its boot ID", "another cluster", "no node at all"],
 )
 def test_another_machine_is_named(nodes, found, why):
-    with pytest.raises(OtherMachine, match=f"198.18.3.13 is not node-1 of this cluster: {why}"):
+    with pytest.raises(OtherMachine, match=f"198.18.3.13 is not node-1 .*{why}"):
         recognize(app(*nodes), found, "new")
 
 
@@ -185,14 +185,14 @@ def test_another_machine_is_named(nodes, found, why):
         ("docker exec node-1", "DOCKER_HOST"),
     ],
 )
-def test_the_remedy_is_where_the_mistake_is(place, remedy):
+def test_hint_points_to_the_likely_mistake(place, remedy):
     with pytest.raises(OtherMachine) as caught:
         recognize(app(node("node-1", "old")), host("node-1", "another", place), "new")
 
     assert remedy in caught.value.remedy
 
 
-def test_while_the_api_is_down_the_saved_node_list_tells(tmp_path, monkeypatch):
+def test_saved_node_list_is_used_while_the_api_is_down(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     down = app()
     save_nodes(down.session, [node("node-1", "old"), node("node-2", "new")])
@@ -200,12 +200,12 @@ def test_while_the_api_is_down_the_saved_node_list_tells(tmp_path, monkeypatch):
     recognize(down, host("node-1"), "newest")
     with pytest.raises(OtherMachine, match="it is node-2"):
         recognize(down, host("node-2"), "new")
-    with pytest.raises(OtherMachine, match="another cluster") as caught:
+    with pytest.raises(OtherMachine, match="different cluster") as caught:
         recognize(down, host("node-1", "another"), "newest")
     assert "rm /" in caught.value.remedy
 
 
-def test_while_the_api_is_down_a_host_without_a_readable_authority_is_no_other_machine(tmp_path, monkeypatch):
+def test_host_with_an_unreadable_ca_is_accepted_while_the_api_is_down(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     for down in (app(), app(authority="")):
         save_nodes(down.session, [node("node-1", "old")])

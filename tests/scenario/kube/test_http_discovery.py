@@ -87,7 +87,7 @@ def test_pages_are_small_at_first_and_then_as_large_as_their_objects_allow(readi
     assert counts == [[20, 40], [20, 10, 10, 10, 10]]
 
 
-def test_a_list_that_expires_goes_on_with_the_token_of_the_answer(reading):
+def test_expired_list_continues_with_the_token_of_the_response(reading):
     api, reader = reading({}, {MAPS: [item(f"m{n}", "shop") for n in range(45)]}, expires=True)
 
     names = [each["metadata"]["name"] for page in reader.pages(MAPS, {"labelSelector": "a=b"}) for each in page]

@@ -7,8 +7,8 @@ import pytest
 
 from orchestrator.kube.cluster import ApiDryRun, ApiWriter
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, Gone, TryLater
-from orchestrator.kube.wirepods import PodObject
 from orchestrator.kube.startup import STARTING
+from orchestrator.kube.wirepods import PodObject
 from tests.fakes import wire
 from tests.fakes.certificates import Certificates
 from tests.fakes.server import ApiServer, HangUp, Silence, ok, page, said
@@ -57,7 +57,7 @@ def test_a_deletion_is_asked_for_once_and_carries_the_uid(server, writer):
     assert server.requests[0].body["gracePeriodSeconds"] == 0
 
 
-def test_a_rehearsal_asks_for_both_as_a_dry_run(server, rehearsal):
+def test_server_dry_run_covers_eviction_and_deletion(server, rehearsal):
     server.on("POST", EVICTION, ok())
     server.on("DELETE", POD, ok())
 
@@ -68,14 +68,14 @@ def test_a_rehearsal_asks_for_both_as_a_dry_run(server, rehearsal):
 
 
 @pytest.mark.parametrize("failure", [HangUp(), said(503, "starting"), page(502, "<html>")], ids=["EOF", "503", "502"])
-def test_an_answer_that_passes_is_left_to_the_drain_to_ask_again(server, writer, failure):
+def test_temporary_failure_is_left_to_the_drain_to_retry(server, writer, failure):
     server.on("POST", EVICTION, failure)
 
     assert isinstance(evict(writer), TryLater)
     assert len(server.requests) == 1
 
 
-def test_a_server_that_never_answers_an_eviction_does_not_hang_it(server, writer):
+def test_unanswered_eviction_times_out(server, writer):
     server.on("POST", EVICTION, Silence())
 
     answer = evict(writer, timeout_s=0.15)
@@ -84,7 +84,7 @@ def test_a_server_that_never_answers_an_eviction_does_not_hang_it(server, writer
     assert "no response" in answer.why
 
 
-def test_a_full_budget_and_a_pod_that_is_gone_are_told_apart(server, writer):
+def test_exhausted_pdb_differs_from_a_missing_pod(server, writer):
     full = said(429, "Cannot evict", causes=[("DisruptionBudget", "The disruption budget web needs 2 healthy pods")])
     server.on("POST", EVICTION, full, said(404, 'pods "web-1" not found', kind="pods"))
 
@@ -95,7 +95,7 @@ def test_a_full_budget_and_a_pod_that_is_gone_are_told_apart(server, writer):
     assert second == Gone()
 
 
-def test_a_403_is_denied_where_the_server_knows_its_permissions_and_passes_where_it_does_not(server, writer):
+def test_403_is_final_unless_the_server_is_still_starting(server, writer):
     server.on("POST", EVICTION, said(403, "forbidden"))
     server.on("GET", "/readyz", said(403, "forbidden"), page(200, "ok", "text/plain"))
 
@@ -106,7 +106,7 @@ def test_a_403_is_denied_where_the_server_knows_its_permissions_and_passes_where
     assert "orchestrator help rbac" in second.remedy
 
 
-def test_a_terminating_namespace_is_not_taken_for_a_missing_permission(server, writer):
+def test_a_terminating_namespace_is_not_mistaken_for_a_missing_permission(server, writer):
     causes = [("NamespaceTerminating", "namespace shop is being terminated")]
     server.on("POST", EVICTION, said(403, "forbidden", causes=causes))
 

@@ -48,7 +48,7 @@ def test_a_lease_is_read_with_its_run_and_its_times(server, leases):
     assert (found.resource_version, found.uid) == ("7", "uid-7")
 
 
-def test_a_lease_that_is_not_there_is_none(server, leases):
+def test_a_lease_that_does_not_exist_is_none(server, leases):
     server.on("GET", LEASE, said(404, "not found"))
 
     assert leases.read() is None
@@ -60,7 +60,7 @@ def test_a_lease_of_another_tool_without_times_or_annotation_can_be_read(server,
     assert leases.read() == LeaseRecord("x", "", 0.0, 0.0, 0)
 
 
-def test_a_lease_is_created_with_micro_times_and_the_run_for_people_to_see(server, leases):
+def test_lease_is_created_with_micro_times_and_its_run(server, leases):
     server.on("POST", LEASES, ok(stored()))
 
     leases.create(LeaseRecord("jo@desk", "drain-1", 1_795_000_000.0, 1_795_000_000.0, 15))
@@ -114,7 +114,7 @@ def test_each_refusal_has_its_class_and_is_not_repeated_here(server, leases, met
     assert len(server.asked(method)) == 1
 
 
-def test_a_refusal_of_a_server_that_is_loading_its_permissions_passes(server, leases):
+def test_403_of_a_starting_server_is_temporary(server, leases):
     server.on("PUT", LEASE, said(403, "no"))
     server.on("GET", "/readyz", said(403, "no"))
 
@@ -122,14 +122,14 @@ def test_a_refusal_of_a_server_that_is_loading_its_permissions_passes(server, le
         leases.replace(RECORD)
 
 
-def test_something_that_is_no_lease_is_no_answer_of_the_api_server(server, leases):
+def test_response_that_is_not_a_lease_counts_as_no_response(server, leases):
     server.on("GET", LEASE, page(200, "<html>"))
 
     with pytest.raises(ApiUnreachable, match="run lock"):
         leases.read()
 
 
-def test_a_watch_tells_of_changes_and_of_the_end(server, leases):
+def test_watch_reports_changes_and_deletion(server, leases):
     stream = Stream(("MODIFIED", stored(holder="sam@desk", run="drain-2")), ("DELETED", stored())).end()
     server.on("WATCH", LEASES, stream)
 
@@ -156,7 +156,7 @@ def test_a_watch_tells_of_changes_and_of_the_end(server, leases):
     ],
     ids=["410", "403", "error event", "cut", "html", "no lease"],
 )
-def test_a_watch_that_cannot_go_on_says_so(server, leases, answer):
+def test_broken_watch_raises(server, leases, answer):
     server.on("WATCH", LEASES, answer)
 
     with pytest.raises(ApiError):

@@ -47,7 +47,7 @@ def test_a_chunk_size_of_zero_asks_for_all_at_once(server, reading):
     assert server.requests[0].query == {}
 
 
-def test_a_place_that_the_server_forgot_starts_the_list_again_unpaged(server, reading):
+def test_expired_continue_token_restarts_the_list_without_pages(server, reading):
     server.on(
         "GET",
         NODES,
@@ -88,7 +88,7 @@ def test_a_list_without_items_is_empty(server, reading):
     assert reading().nodes() == ()
 
 
-def test_a_list_that_is_a_page_of_a_proxy_is_unreadable_and_not_empty(server, reading):
+def test_proxy_page_is_unreadable_and_not_an_empty_list(server, reading):
     server.on("GET", NODES, page(200, "<html>sign in</html>"))
 
     with pytest.raises(FactUnreadable, match="cannot list nodes"):
@@ -109,7 +109,7 @@ def test_selectors_are_left_to_the_server(server, reading):
     assert (names(found.pods), found.resource_version) == (["web-1"], "77")
 
 
-def test_the_pods_of_this_second_are_given_again_for_the_same_node_and_selector_only(server, reading, clock):
+def test_fresh_pod_list_is_reused_only_for_the_same_node_and_selector(server, reading, clock):
     server.on("GET", PODS, ok(wire.listed()))
     reader = reading()
 
@@ -130,7 +130,7 @@ def test_all_pods_are_one_list(server, reading):
     assert server.requests[0].query == {"limit": "500"}
 
 
-def test_budgets_are_read_once_in_five_seconds(server, reading, clock):
+def test_pdbs_are_read_once_in_five_seconds(server, reading, clock):
     server.on("GET", BUDGETS, ok(wire.listed(wire.budget())), ok(wire.listed()))
     reader = reading()
 
@@ -144,7 +144,7 @@ def test_budgets_are_read_once_in_five_seconds(server, reading, clock):
     assert later == ()
 
 
-def test_a_cluster_without_budgets_is_asked_once_as_well(server, reading):
+def test_a_cluster_without_pdbs_is_asked_once_as_well(server, reading):
     server.on("GET", BUDGETS, ok(wire.listed()))
     reader = reading()
 
@@ -181,13 +181,13 @@ def test_a_daemon_set_that_is_there_is_not_missing(server, reading):
     assert reading().daemon_set_missing("kube-system", "agent") == ""
 
 
-def test_a_daemon_set_that_is_not_there_is_missing_in_the_servers_words(server, reading):
+def test_missing_daemon_set_is_reported_with_the_servers_message(server, reading):
     server.on("GET", DAEMON_SET, said(404, 'daemonsets.apps "agent" not found', kind="daemonsets"))
 
     assert reading().daemon_set_missing("kube-system", "agent") == 'daemonsets.apps "agent" not found'
 
 
-def test_a_daemon_set_that_may_not_be_read_is_not_taken_for_a_missing_one(server, reading):
+def test_a_daemon_set_that_may_not_be_read_is_not_mistaken_for_a_missing_one(server, reading):
     server.on("GET", DAEMON_SET, said(403, "forbidden"))
     server.on("GET", "/readyz", page(200, "ok", "text/plain"))
 
@@ -195,7 +195,7 @@ def test_a_daemon_set_that_may_not_be_read_is_not_taken_for_a_missing_one(server
         reading().daemon_set_missing("kube-system", "agent")
 
 
-def test_the_pods_of_a_budget_are_selected_by_the_server(server, reading):
+def test_the_pods_of_a_pdb_are_selected_by_the_server(server, reading):
     path = "/api/v1/namespaces/shop/pods"
     server.on("GET", path, ok(wire.listed(wire.pod())))
     budget = Budget("shop", "web", Selector({"app": "web"}), allowed=0, healthy=1, needed=1, expected=1)
@@ -204,7 +204,7 @@ def test_the_pods_of_a_budget_are_selected_by_the_server(server, reading):
     assert server.requests[0].query["labelSelector"] == "app=web"
 
 
-def test_a_budget_without_a_selector_covers_nothing_and_nothing_is_asked(server, reading):
+def test_a_pdb_without_a_selector_covers_nothing_and_nothing_is_asked(server, reading):
     budget = Budget("shop", "web", None, allowed=0, healthy=0, needed=0, expected=0)
 
     assert reading().pods_of(budget) == ()

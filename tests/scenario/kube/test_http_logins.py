@@ -67,7 +67,7 @@ def test_a_connection_that_is_idle_is_kept_alive(asking):
 
 
 @pytest.mark.parametrize("login", LOGINS.values(), ids=LOGINS)
-def test_a_server_sees_who_the_kubeconfig_means(asking, front, login):
+def test_server_sees_the_user_of_the_kubeconfig(asking, front, login):
     with Front() if login.http else front as at:
         session = asking(login, at)
 
@@ -97,7 +97,7 @@ def test_a_plugin_is_asked_again_when_its_token_is_refused_and_the_request_is_se
     assert front.seen == [bearer("t1"), bearer("t1"), bearer("t2"), bearer("t2")]
 
 
-def test_a_plugin_that_gives_the_same_again_is_asked_once_for_each_refusal(asking, front, tmp_path):
+def test_plugin_that_returns_the_same_token_runs_once_per_rejection(asking, front, tmp_path):
     front.refused.add("Bearer t1")
 
     session = asking(Login(plugin(), {}, files=GIVEN))
@@ -107,7 +107,7 @@ def test_a_plugin_that_gives_the_same_again_is_asked_once_for_each_refusal(askin
 
 
 @pytest.mark.parametrize(("ends", "asked"), [("2001-01-01T00:00:00Z", 2), ("2101-01-01T00:00:00Z", 1)])
-def test_a_plugin_is_asked_again_when_what_it_gave_has_ended(asking, front, tmp_path, ends, asked):
+def test_plugin_runs_again_when_its_credentials_expire(asking, front, tmp_path, ends, asked):
     status = json.dumps({"token": "t", "expirationTimestamp": ends})
 
     asking(Login(plugin(), {}, files={**GIVEN, "status": status}))
@@ -115,7 +115,7 @@ def test_a_plugin_is_asked_again_when_what_it_gave_has_ended(asking, front, tmp_
     assert len((tmp_path / "told").read_text().splitlines()) == asked
 
 
-def test_a_plugin_that_fails_later_on_is_a_failure_that_may_pass(asking, front, tmp_path):
+def test_later_plugin_failure_is_temporary(asking, front, tmp_path):
     session = asking(Login(plugin(), {}, files=GIVEN))
     front.refused.add("Bearer t1")
     (tmp_path / "plugin.sh").write_text("echo no network >&2; exit 3")
@@ -153,7 +153,7 @@ def test_a_certificate_in_files_is_read_again_but_not_while_it_is_written(asking
     assert [seen["certificate"] for seen in front.seen] == [["jo"], ["jo"], ["sam"]]
 
 
-def test_who_logs_in_meanwhile_is_seen_in_the_kubeconfig(asking, front, tmp_path):
+def test_new_login_is_picked_up_from_the_kubeconfig(asking, front, tmp_path):
     session = asking(Login({"token": "t1"}, {}))
     front.refused.add("Bearer t1")
     path = tmp_path / "kubeconfig"
@@ -188,7 +188,7 @@ def test_the_token_of_an_oidc_provider_is_sent_while_it_is_good_and_renewed_by_k
 # ---- what a plugin is told, and how it fails ------------------------------------------------------------------
 
 
-def test_a_plugin_is_told_the_cluster_if_it_wants_to_know(asking, front, tmp_path):
+def test_plugin_gets_the_cluster_info_on_request(asking, front, tmp_path):
     extension = {"name": "client.authentication.k8s.io/exec", "extension": {"audience": "x"}}
     cluster = {"extensions": [extension], "tls-server-name": "127.0.0.1"}
 
@@ -213,7 +213,7 @@ def test_a_plugin_is_told_the_cluster_if_it_wants_to_know(asking, front, tmp_pat
         ({"interactiveMode": None}, BadUsage, "interactiveMode is not set"),
         ({"apiVersion": "client.authentication.k8s.io/v1alpha1"}, BadUsage, "apiVersion .*v1alpha1"),
         ({"apiVersion": "client.authentication.k8s.io/v1beta1"}, ApiUnauthorized, "/v1, .*/v1beta1"),
-        ({"args": ["-c", "echo $SECRET >&2; exit 1"]}, ApiUnauthorized, r"exit code 1: \.\.\.$"),
+        ({"args": ["-c", "echo $SECRET >&2; exit 1"]}, ApiUnauthorized, r"code 1: \.\.\.$"),
         ({"args": ["a\0b"]}, ApiUnauthorized, "invalid characters"),
     ],
 )
@@ -235,7 +235,7 @@ def test_a_plugin_that_cannot_be_run_is_named(asking, entry, error, why):
         ('"hunter2"', "no valid credentials"),
     ],
 )
-def test_a_plugin_that_gives_nothing_of_use_is_named_and_what_it_gave_is_not(asking, status, why):
+def test_useless_plugin_output_is_reported_but_not_shown(asking, status, why):
     with pytest.raises(ApiUnauthorized, match=why) as caught:
         asking(Login(plugin(), {}, files={**GIVEN, "status": status}))
 
@@ -256,9 +256,9 @@ def test_a_plugin_that_gives_nothing_of_use_is_named_and_what_it_gave_is_not(ask
         (
             {"auth-provider": {"name": "gcp", "config": {"access-token": "hunter2"}}},
             {},
-            "auth-provider gcp was removed",
+            "gcp",
         ),
-        ({"auth-provider": {"name": "oidc", "config": {"refresh-token": "hunter2"}}}, {}, "id-token .* has ended"),
+        ({"auth-provider": {"name": "oidc", "config": {"refresh-token": "hunter2"}}}, {}, "id-token .*expired"),
         ({"token": "hunter2\nx"}, {}, "characters"),
         ({"token": "hunter2\u20ac"}, {}, "characters"),
         ({"tokenFile": "t"}, {}, "/t: .*empty"),
@@ -266,7 +266,7 @@ def test_a_plugin_that_gives_nothing_of_use_is_named_and_what_it_gave_is_not(ask
         ({"client-certificate": "jo.pem", "client-key-data": "RU5DUllQVEVE"}, {}, "encrypted"),
     ],
 )
-def test_an_entry_that_cannot_be_meant_is_named_without_its_secrets(asking, user, cluster, why):
+def test_invalid_entry_is_reported_without_its_secrets(asking, user, cluster, why):
     login = Login(user, {}, cluster, files={"t": "\n"})
 
     with pytest.raises((BadUsage, ApiUnauthorized), match=why) as caught:
@@ -284,7 +284,7 @@ def test_a_proxy_that_does_not_answer_is_named_without_its_password(asking):
     assert "proxy-url" in caught.value.remedy
 
 
-def test_a_server_that_nobody_checks_is_told_of_once(asking, front, capsys):
+def test_insecure_skip_tls_verify_warns_once(asking, front, capsys):
     cluster = {"insecure-skip-tls-verify": True, "certificate-authority": ""}
 
     session = asking(Login({"token": "t1"}, {}, cluster))

@@ -42,7 +42,7 @@ def test_a_heartbeat_is_the_renewal_of_the_nodes_lease(server, reader, at, found
 
 
 @pytest.mark.parametrize("headers", [{"Date": ""}, {"Date": "yesterday"}])
-def test_a_server_that_does_not_tell_the_time_is_taken_to_have_ours(server, reader, clock, headers):
+def test_local_time_is_used_without_a_date_header(server, reader, clock, headers):
     answer = replace(lease("2026-11-24T10:00:00Z"), headers=headers)
     server.on("GET", f"{LEASES}/kube-node-lease/leases/n1", answer)
 
@@ -101,7 +101,7 @@ def test_a_server_that_has_just_started_does_not_ask_kubelets_yet(server, reader
     assert "starting" in reader.kubelet_failure("n1")
 
 
-def test_who_may_not_ask_a_kubelet_is_told_so(server, reader):
+def test_missing_permission_for_kubelets_is_reported(server, reader):
     server.on("GET", f"{PROXY}/healthz", said(403, "nodes is forbidden", reason="Forbidden"))
     server.on("GET", "/readyz", page(200, "ok", "text/plain"))
 
@@ -126,7 +126,7 @@ def test_a_leader_is_who_renews_the_lease_of_a_component(server, reader):
     )
 
 
-def test_a_glance_is_one_read(server, reader):
+def test_ping_is_one_read(server, reader):
     server.on("GET", "/api/v1/nodes", ok({"items": []}))
 
     reader.ping_api()
@@ -134,7 +134,7 @@ def test_a_glance_is_one_read(server, reader):
     assert [str(request) for request in server.requests] == ["GET /api/v1/nodes"]
 
 
-def test_a_glance_that_meets_a_connection_that_has_ended_is_made_again_at_once(server, reader, clock):
+def test_ping_is_repeated_after_a_closed_connection(server, reader, clock):
     server.on("GET", "/api/v1/nodes", HangUp(), ok({"items": []}))
 
     reader.ping_api()
@@ -143,7 +143,7 @@ def test_a_glance_that_meets_a_connection_that_has_ended_is_made_again_at_once(s
 
 
 @pytest.mark.parametrize("reply", [HangUp(), said(503, "starting")])
-def test_a_glance_has_no_patience(server, reader, clock, reply):
+def test_ping_does_not_retry(server, reader, clock, reply):
     server.on("GET", "/api/v1/nodes", reply)
 
     with pytest.raises(ApiError) as caught:
@@ -153,13 +153,13 @@ def test_a_glance_has_no_patience(server, reader, clock, reply):
     assert clock.now() == 0
 
 
-def test_settings_are_kubeadms_own(server, reader):
+def test_kubeadm_configuration_is_read(server, reader):
     server.on("GET", SETTINGS, ok({"data": {"ClusterConfiguration": "kubernetesVersion: v1.36.3\n"}}))
 
     assert reader.kubeadm_configuration() == "kubernetesVersion: v1.36.3\n"
 
 
-def test_a_cluster_that_kubeadm_did_not_make_has_none(server, reader):
+def test_cluster_without_kubeadm_has_no_configuration(server, reader):
     server.on("GET", SETTINGS, said(404, "not found"))
 
     assert reader.kubeadm_configuration() == ""
@@ -171,14 +171,14 @@ def test_deprecated_apis_are_those_that_were_asked_for(server, reader):
     assert reader.deprecated_apis_in_use() == ("batch/v1/cronjobs@1.40", "v1/endpoints@")
 
 
-def test_metrics_that_nobody_may_read_are_not_taken_for_none(server, reader):
+def test_forbidden_metrics_differ_from_empty_metrics(server, reader):
     server.on("GET", "/readyz", page(200, "[+]etcd ok\n", "text/plain"))
     server.on("GET", "/metrics", said(403, "forbidden", reason="Forbidden"))
 
     assert reader.deprecated_apis_in_use() is None
 
 
-def test_a_server_that_is_not_well_is_not_taken_for_a_missing_object(server, reader):
+def test_server_error_is_not_mistaken_for_a_missing_object(server, reader):
     for path in (SETTINGS, f"{LEASES}/kube-node-lease/leases/n1"):
         server.on("GET", path, said(500, "etcd is away"))
 
@@ -207,7 +207,7 @@ def written(name, *managers, namespace=""):
     return {"metadata": {"name": name, "namespace": namespace, "managedFields": fields}}
 
 
-def test_objects_tell_who_wrote_them_in_a_version_that_goes(server, reader):
+def test_field_managers_of_a_removed_version_are_found(server, reader):
     server.on("GET", "/apis/flow.io", GROUP)
     server.on("GET", "/apis/flow.io/v1", RESOURCES)
     helm, admin = ("helm", "flow.io/v1beta3"), ("kubectl", "flow.io/v1beta3")
@@ -224,7 +224,7 @@ def test_objects_tell_who_wrote_them_in_a_version_that_goes(server, reader):
     )
 
 
-def test_only_the_resource_that_goes_is_listed_and_by_its_metadata(server, reader):
+def test_only_the_removed_resource_is_listed_and_only_its_metadata(server, reader):
     server.on("GET", "/apis/flow.io", GROUP)
     server.on("GET", "/apis/flow.io/v1", RESOURCES)
     server.on("GET", "/apis/flow.io/v1/levels", ok({"items": []}))
@@ -235,13 +235,13 @@ def test_only_the_resource_that_goes_is_listed_and_by_its_metadata(server, reade
     assert "PartialObjectMetadataList" in asked.headers["Accept"]
 
 
-def test_a_group_that_is_not_there_has_nothing_written(server, reader):
+def test_missing_group_has_no_field_managers(server, reader):
     server.on("GET", "/apis/gone.io", said(404, "no such group"))
 
     assert reader.field_manager_uses(["gone.io/v1beta1"]) == ()
 
 
-def test_objects_that_may_not_be_listed_are_not_taken_for_none(server, reader):
+def test_forbidden_list_differs_from_an_empty_list(server, reader):
     server.on("GET", "/readyz", page(200, "[+]etcd ok\n", "text/plain"))
     server.on("GET", "/apis/flow.io", GROUP)
     server.on("GET", "/apis/flow.io/v1", RESOURCES)

@@ -23,7 +23,7 @@ def writer(server, clock, tmp_path):
     return ApiWriter(server.session(tmp_path), clock, Recorder())
 
 
-def test_a_cordon_names_the_version_it_is_meant_for_and_its_owner(server, writer):
+def test_cordon_sends_the_resource_version_and_its_owner(server, writer):
     server.on("GET", NODE, ok(wire.node(version="10")))
     server.on("PATCH", NODE, ok(wire.node(version="11", unschedulable=True, cordon=MINE)))
 
@@ -51,7 +51,7 @@ def test_an_uncordon_takes_the_field_and_the_record_away(server, writer):
     }
 
 
-def test_the_answer_to_a_patch_serves_the_next_reading(server, writer):
+def test_patch_response_is_reused_for_the_next_read(server, writer):
     server.on("GET", NODE, ok(wire.node()))
     server.on("PATCH", NODE, ok(wire.node(version="11", unschedulable=True)))
 
@@ -81,7 +81,7 @@ def test_a_conflict_with_a_kubelet_is_read_again_and_patched_again(server, write
     ],
     ids=["by a colleague", "by kubectl", "another node"],
 )
-def test_a_conflict_with_somebody_who_cordoned_meanwhile_is_left_to_the_caller(server, writer, meanwhile):
+def test_a_conflict_with_someone_who_cordoned_in_the_meantime_is_left_to_the_caller(server, writer, meanwhile):
     server.on("GET", NODE, ok(wire.node(version="10")), ok(meanwhile))
     server.on("PATCH", NODE, CONFLICT)
 
@@ -91,7 +91,7 @@ def test_a_conflict_with_somebody_who_cordoned_meanwhile_is_left_to_the_caller(s
     assert len(server.asked("PATCH")) == 1
 
 
-def test_a_conflict_that_never_ends_is_given_up_with_the_patience(server, writer, clock):
+def test_endless_conflict_times_out(server, writer, clock):
     server.on("GET", NODE, ok(wire.node()))
     server.on("PATCH", NODE, CONFLICT)
 
@@ -134,7 +134,7 @@ def test_an_uncordon_whose_answer_was_lost_is_found_to_have_worked(server, write
     [(said(403, "forbidden"), ApiForbidden), (said(404, "not found"), ApiNotFound), (said(422, "invalid"), ApiError)],
     ids=["403", "404", "422"],
 )
-def test_a_patch_that_is_refused_ends_at_once_and_says_what_was_meant(server, writer, clock, answer, kind):
+def test_rejected_patch_fails_immediately_with_the_action(server, writer, clock, answer, kind):
     server.on("GET", NODE, ok(wire.node(unschedulable=True)))
     server.on("GET", "/readyz", page(200, "ok", "text/plain"))
     server.on("PATCH", NODE, answer)
@@ -146,7 +146,7 @@ def test_a_patch_that_is_refused_ends_at_once_and_says_what_was_meant(server, wr
 
 
 @pytest.mark.parametrize("verb", ["would_cordon", "would_uncordon"])
-def test_a_rehearsed_cordon_and_its_undoing_are_dry_runs(server, clock, tmp_path, verb):
+def test_server_dry_run_covers_cordon_and_uncordon(server, clock, tmp_path, verb):
     server.on("GET", NODE, ok(wire.node()))
     server.on("PATCH", NODE, ok(wire.node(unschedulable=True)))
     rehearsal = ApiDryRun(server.session(tmp_path), clock, Recorder())
@@ -165,7 +165,7 @@ def test_names_are_quoted_in_paths(server, writer):
     assert server.requests[0].query == {}
 
 
-def test_a_taint_is_added_beside_those_that_somebody_else_sets_meanwhile(server, writer):
+def test_a_taint_is_added_next_to_those_that_someone_else_sets_in_the_meantime(server, writer):
     def node(version, *taints):
         return ok({**wire.node(version=version), "spec": {"taints": list(taints)}})
 

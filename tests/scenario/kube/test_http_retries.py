@@ -45,7 +45,7 @@ def reader(server, clock, sink, tmp_path):
     ],
     ids=["409", "429", "500", "502", "503", "504", "EOF"],
 )
-def test_a_failure_that_passes_is_tried_again_and_told(server, reader, sink, passing):
+def test_temporary_failure_is_retried_and_reported(server, reader, sink, passing):
     server.on("GET", NODE, passing, passing, ok(wire.node()))
 
     found = reader.node("n1")
@@ -97,9 +97,7 @@ def test_a_pause_that_the_server_asks_for_is_kept(server, reader, clock, answer,
     ],
     ids=["409", "429", "500", "503", "EOF"],
 )
-def test_a_failure_that_stays_ends_with_the_patience_and_says_how_often_it_was_tried(
-    server, reader, clock, answer, kind
-):
+def test_lasting_failure_times_out_with_the_number_of_attempts(server, reader, clock, answer, kind):
     server.on("GET", NODE, answer)
 
     with pytest.raises(kind) as caught:
@@ -121,7 +119,7 @@ def test_a_failure_that_stays_ends_with_the_patience_and_says_how_often_it_was_t
     ],
     ids=["400", "401", "404", "405", "422"],
 )
-def test_what_will_not_pass_ends_at_once(server, reader, clock, answer, kind):
+def test_permanent_failure_is_not_retried(server, reader, clock, answer, kind):
     server.on("GET", NODE, answer)
 
     with pytest.raises(kind) as caught:
@@ -132,7 +130,7 @@ def test_what_will_not_pass_ends_at_once(server, reader, clock, answer, kind):
     assert caught.value.remedy
 
 
-def test_a_403_of_a_server_that_has_just_started_is_tried_again(server, reader, sink):
+def test_a_403_of_a_server_that_has_just_started_is_retried(server, reader, sink):
     forbidden = said(403, "nodes is forbidden")
     server.on("GET", NODE, forbidden, forbidden, ok(wire.node()))
     server.on("GET", "/readyz", said(403, "/readyz is forbidden"))
@@ -144,14 +142,14 @@ def test_a_403_of_a_server_that_has_just_started_is_tried_again(server, reader, 
     assert "starting" in sink.events[0].fields["why"]
 
 
-def test_a_403_of_a_server_whose_readyz_does_not_answer_is_tried_again(server, reader):
+def test_a_403_of_a_server_whose_readyz_does_not_answer_is_retried(server, reader):
     server.on("GET", NODE, said(403, "nodes is forbidden"), ok(wire.node()))
     server.on("GET", "/readyz", HangUp())
 
     assert reader.node("n1").name == "n1"
 
 
-def test_a_403_that_is_meant_ends_at_once(server, reader, clock):
+def test_real_403_is_not_retried(server, reader, clock):
     server.on("GET", NODE, said(403, 'nodes "n1" is forbidden: User "jo" cannot get resource "nodes"'))
     server.on("GET", "/readyz", page(200, "ok", "text/plain"))
 
@@ -173,7 +171,7 @@ def test_a_cluster_that_hides_readyz_costs_20_seconds_not_a_minute(server, reade
     assert 20 <= clock.now() < 30
 
 
-def test_after_a_success_a_new_start_is_waited_for_as_long_again(server, reader, clock):
+def test_success_resets_the_wait_for_a_starting_server(server, reader, clock):
     forbidden = said(403, "forbidden")
     server.on("GET", NODE, forbidden, ok(wire.node()), forbidden, ok(wire.node(version="11")))
     server.on("GET", "/readyz", said(403, "forbidden"))
@@ -184,7 +182,7 @@ def test_after_a_success_a_new_start_is_waited_for_as_long_again(server, reader,
     assert reader.node("n1").resource_version == "11"
 
 
-def test_a_server_that_takes_requests_and_never_answers_does_not_hang_it(server, clock, sink, tmp_path):
+def test_silent_server_times_out(server, clock, sink, tmp_path):
     server.on("GET", NODE, Silence())
     reader = ApiReader(server.session(tmp_path), clock, sink, patience_s=0.15)
 
@@ -202,7 +200,7 @@ def test_one_of_several_servers_that_never_answers_leaves_time_to_ask_another(se
     assert reader.node("n1").name == "n1"
 
 
-def test_a_200_that_is_no_node_is_not_taken_for_one(server, reader):
+def test_200_that_is_not_a_node_is_rejected(server, reader):
     server.on("GET", NODE, page(200, "<html>please log in: token=hunter2</html>"))
 
     with pytest.raises(FactUnreadable, match="node n1") as caught:
@@ -212,7 +210,7 @@ def test_a_200_that_is_no_node_is_not_taken_for_one(server, reader):
     assert server.url in caught.value.remedy
 
 
-def test_a_reading_of_this_second_is_given_again_and_an_older_one_is_not(server, reader, clock):
+def test_only_a_fresh_result_is_reused(server, reader, clock):
     server.on("GET", NODE, ok(wire.node(version="1")), ok(wire.node(version="2")))
 
     first, again = reader.node("n1"), reader.node("n1")

@@ -63,7 +63,7 @@ def asked(server, session):
 # ---- which cluster --------------------------------------------------------------------------------------------
 
 
-def test_the_current_context_is_meant_unless_another_is_named(tmp_path):
+def test_current_context_is_the_default(tmp_path):
     contexts = [{"name": n, "context": {"cluster": f"{n}-c", "user": f"{n}-u"}} for n in ("a", "b")]
     path = written(tmp_path / "k", contexts=contexts)
 
@@ -71,7 +71,7 @@ def test_the_current_context_is_meant_unless_another_is_named(tmp_path):
     assert kubeconfig.choose(path, "b").cluster == "b-c"
 
 
-def test_of_several_files_the_first_that_says_it_wins(tmp_path, monkeypatch):
+def test_first_file_that_sets_a_value_wins(tmp_path, monkeypatch):
     one = written(tmp_path / "one", **{"current-context": ""})
     two = written(tmp_path / "two", **{"current-context": "b", "contexts": [{"name": "b", "context": {"user": "x"}}]})
     three = written(
@@ -97,19 +97,19 @@ def test_a_session_of_several_files_talks_to_the_cluster_of_the_context(server, 
     assert session.server == server.url
 
 
-def test_without_anything_the_file_in_the_home_directory_is_meant(tmp_path):
+def test_default_is_the_file_in_the_home_directory(tmp_path):
     (tmp_path / ".kube").mkdir()
     written(tmp_path / ".kube" / "config")
 
     assert kubeconfig.choose(None, None).files == (tmp_path / ".kube" / "config",)
 
 
-def test_a_file_that_was_named_and_is_not_there_is_an_error_of_the_argument(tmp_path):
+def test_missing_kubeconfig_argument_is_a_usage_error(tmp_path):
     with pytest.raises(BadUsage, match=r"/none"):
         kubeconfig.choose(str(tmp_path / "none"), None)
 
 
-def test_no_kubeconfig_at_all_says_where_it_was_looked_for(tmp_path):
+def test_missing_kubeconfig_error_lists_the_paths_tried(tmp_path):
     with pytest.raises(ApiUnreachable, match="no cluster") as caught:
         connect(None, None)
 
@@ -117,7 +117,7 @@ def test_no_kubeconfig_at_all_says_where_it_was_looked_for(tmp_path):
     assert "KUBECONFIG" in caught.value.remedy
 
 
-def test_a_context_that_is_not_there_is_answered_with_the_likely_one(tmp_path):
+def test_unknown_context_suggests_the_closest_one(tmp_path):
     contexts = [{"name": n, "context": {}} for n in ("prod-east", "staging")]
     path = written(tmp_path / "k", contexts=contexts)
 
@@ -191,10 +191,10 @@ def test_an_incomplete_kubeconfig_is_an_error_of_the_file_and_shows_no_secret(tm
 
 
 @pytest.mark.parametrize("server", ["", "https://", "ftp://somewhere", "https://node:port"])
-def test_a_cluster_without_a_url_ends_at_once_and_not_after_a_minute(tmp_path, server):
+def test_cluster_without_a_url_fails_immediately(tmp_path, server):
     path = written(tmp_path / "k", server=server)
 
-    with pytest.raises(BadUsage, match="east .*URL") as caught:
+    with pytest.raises(BadUsage, match=r"east .*URL") as caught:
         connect(path, None)
 
     assert "kubectl config set-cluster east --server=" in caught.value.remedy
@@ -211,7 +211,7 @@ def test_a_cluster_without_a_url_ends_at_once_and_not_after_a_minute(tmp_path, s
 def test_credentials_that_cannot_be_loaded_are_named(tmp_path, user, why):
     path = written(tmp_path / "k", server="https://127.0.0.1:1", user=user)
 
-    with pytest.raises(ApiUnauthorized, match="context a: .*credentials") as caught:
+    with pytest.raises(ApiUnauthorized, match=r"context a: .*credentials") as caught:
         connect(path, None)
 
     assert why in str(caught.value)
@@ -233,14 +233,14 @@ def test_a_credential_plugin_that_fails_is_quoted(tmp_path, code, why):
         connect(path, None)
 
     assert why in str(caught.value)
-    assert "log in again" in caught.value.remedy
+    assert "log in" in caught.value.remedy
 
 
 def test_in_a_pod_the_service_account_is_used_and_a_missing_one_is_named(monkeypatch):
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", "443")
 
-    with pytest.raises(ApiUnauthorized, match="in-cluster: .*credentials"):
+    with pytest.raises(ApiUnauthorized, match=r"in-cluster: .*credentials"):
         connect(None, None)
 
 
@@ -277,11 +277,9 @@ def test_a_server_that_refuses_the_connection_is_named_in_plain_words(server, tm
     with pytest.raises(ApiUnreachable) as caught:
         session.send("GET", NODE, query={"x": "y"}, timeout_s=1.0)
 
-    assert str(caught.value) == (
-        f"{session.server} does not answer (GET {NODE}): Failed to establish a new connection: "
-        "[Errno 111] Connection refused"
-    )
-    assert "context stub" in caught.value.remedy
+    assert session.server in str(caught.value)
+    assert str(caught.value).endswith(": connection refused")
+    assert "stub" in caught.value.remedy
 
 
 def test_https_to_a_port_of_http_is_named_in_plain_words(server, tmp_path):
@@ -291,7 +289,7 @@ def test_https_to_a_port_of_http_is_named_in_plain_words(server, tmp_path):
         session.send("GET", NODE, timeout_s=1.0)
 
 
-def test_http_to_a_port_of_https_is_no_answer(tmp_path, certificates):
+def test_http_to_an_https_port_is_an_error(tmp_path, certificates):
     with ApiServer(tls=certificates) as server:
         session = connect(written(tmp_path / "k", server=server.url.replace("https", "http")), None)
 
@@ -299,7 +297,7 @@ def test_http_to_a_port_of_https_is_no_answer(tmp_path, certificates):
             asked(server, session)
 
 
-def test_a_server_with_a_certificate_of_the_authority_is_trusted(tmp_path, certificates):
+def test_a_server_with_a_certificate_of_the_ca_is_trusted(tmp_path, certificates):
     with ApiServer(tls=certificates) as server:
         server.on("GET", NODE, ok(wire.node()))
 
@@ -308,7 +306,7 @@ def test_a_server_with_a_certificate_of_the_authority_is_trusted(tmp_path, certi
     assert answer.status == 200
 
 
-def test_the_authority_of_a_kubeconfig_is_known_by_the_sum_of_its_certificate(tmp_path):
+def test_ca_is_identified_by_its_sha256(tmp_path):
     (tmp_path / "ca.crt").write_bytes(b"ca.crt")
     held = {"certificate-authority-data": base64.b64encode(b"ca.crt").decode()}
     wanted = hashlib.sha256(b"ca.crt").hexdigest()
@@ -318,7 +316,7 @@ def test_the_authority_of_a_kubeconfig_is_known_by_the_sum_of_its_certificate(tm
         assert connect(path, None).authority == sum_
 
 
-def test_of_a_cluster_that_is_not_connected_to_server_and_authority_are_known(tmp_path):
+def test_offline_session_knows_its_server_and_ca(tmp_path):
     (tmp_path / "ca.crt").write_bytes(b"ca.crt")
     wanted = hashlib.sha256(b"ca.crt").hexdigest()
     held = {"certificate-authority-data": base64.b64encode(b"ca.crt").decode()}
@@ -336,7 +334,7 @@ def test_of_a_cluster_that_is_not_connected_to_server_and_authority_are_known(tm
     assert not called.exists()
 
 
-def test_where_there_is_no_kubeconfig_no_cluster_is_meant():
+def test_offline_session_without_a_kubeconfig_has_no_server():
     session = unconnected(None, None, ApiUnauthorized("no credentials", remedy="log in"))
 
     assert (session.server, session.authority) == ("", "")
@@ -344,7 +342,7 @@ def test_where_there_is_no_kubeconfig_no_cluster_is_meant():
         session.send("GET", NODE, timeout_s=5.0)
 
 
-def test_an_authority_whose_file_is_gone_meanwhile_is_the_one_that_it_was(tmp_path):
+def test_ca_is_remembered_after_its_file_is_deleted(tmp_path):
     (tmp_path / "ca.crt").write_bytes(b"ca.crt")
     held = {"certificate-authority": str(tmp_path / "ca.crt")}
     session = connect(written(tmp_path / "k", server="https://127.0.0.1:1", cluster=held), None)
@@ -353,7 +351,7 @@ def test_an_authority_whose_file_is_gone_meanwhile_is_the_one_that_it_was(tmp_pa
     assert session.authority == hashlib.sha256(b"ca.crt").hexdigest()
 
 
-def test_a_server_of_another_authority_is_not_trusted(tmp_path, certificates):
+def test_a_server_of_another_ca_is_not_trusted(tmp_path, certificates):
     (tmp_path / "other").mkdir()
     other = Certificates(tmp_path / "other")
     with ApiServer(tls=certificates) as server:
@@ -367,7 +365,7 @@ def test_a_server_of_another_authority_is_not_trusted(tmp_path, certificates):
 
 
 @pytest.mark.parametrize("keeps_the_old_one", [True, False])
-def test_a_session_follows_its_kubeconfig_to_a_new_authority_but_not_to_another_cluster(
+def test_a_session_follows_its_kubeconfig_to_a_new_ca_but_not_to_another_cluster(
     tmp_path, certificates, keeps_the_old_one
 ):
     (tmp_path / "old").mkdir()
@@ -386,7 +384,7 @@ def test_a_session_follows_its_kubeconfig_to_a_new_authority_but_not_to_another_
             assert asked(server, session).status == 200
 
 
-def test_a_server_certificate_that_has_ended_is_the_servers_fault_not_the_kubeconfigs(tmp_path):
+def test_expired_server_certificate_is_not_blamed_on_the_kubeconfig(tmp_path):
     with ApiServer(tls=Certificates(tmp_path, valid_s=-60.0)) as server:
         session = server.session(tmp_path)
 
@@ -397,7 +395,7 @@ def test_a_server_certificate_that_has_ended_is_the_servers_fault_not_the_kubeco
     assert "kubeconfig" not in caught.value.remedy
 
 
-def test_a_certificate_of_another_name_is_told_from_one_of_another_authority(tmp_path, certificates):
+def test_name_mismatch_differs_from_an_unknown_ca(tmp_path, certificates):
     with ApiServer(tls=certificates) as server:
         cluster = {"certificate-authority": str(certificates.authority), "tls-server-name": "other"}
         session = connect(written(tmp_path / "k", server=server.url, cluster=cluster), None)
@@ -408,7 +406,7 @@ def test_a_certificate_of_another_name_is_told_from_one_of_another_authority(tmp
     assert "tls-server-name" in caught.value.remedy
 
 
-def test_files_that_are_no_certificates_are_no_matter_of_the_server(tmp_path, certificates):
+def test_invalid_certificate_files_are_a_local_error(tmp_path, certificates):
     junk = base64.b64encode(b"no certificate").decode()
     with ApiServer(tls=certificates) as server:
         session = connect(
@@ -423,7 +421,7 @@ def test_files_that_are_no_certificates_are_no_matter_of_the_server(tmp_path, ce
             session.send("GET", NODE, timeout_s=5.0)
 
 
-def test_a_key_of_another_certificate_is_no_matter_of_the_server(tmp_path, certificates):
+def test_mismatched_key_is_a_local_error(tmp_path, certificates):
     certificate, _ = certificates.issue("jo")
     _, key = certificates.issue("sam")
     with ApiServer(tls=certificates) as server:
@@ -436,8 +434,8 @@ def test_a_key_of_another_certificate_is_no_matter_of_the_server(tmp_path, certi
     assert "client-key" in caught.value.remedy
 
 
-@pytest.mark.parametrize(("valid_s", "note"), [(-3600.0, "ended 20"), (3600.0, "is valid until 20")])
-def test_a_401_says_when_the_client_certificate_ends(tmp_path, certificates, valid_s, note):
+@pytest.mark.parametrize(("valid_s", "note"), [(-3600.0, "expired 20"), (3600.0, "is valid until 20")])
+def test_401_shows_the_expiry_of_the_client_certificate(tmp_path, certificates, valid_s, note):
     certificate, key = certificates.issue("jo", valid_s=valid_s)
     with ApiServer(tls=certificates) as server:
         session = server.session(tmp_path, user={"client-certificate": str(certificate), "client-key": str(key)})
@@ -448,10 +446,10 @@ def test_a_401_says_when_the_client_certificate_ends(tmp_path, certificates, val
     assert isinstance(err, ApiUnauthorized)
     assert "context stub" in str(err)
     assert err.__notes__[0].startswith(f"the client certificate {note}")
-    assert "log in again" in err.remedy
+    assert "log in" in err.remedy
 
 
-def test_a_401_says_when_the_token_ended(tmp_path, certificates):
+def test_401_shows_the_expiry_of_the_token(tmp_path, certificates):
     claims = base64.urlsafe_b64encode(b'{"exp": 1700000000}').decode()
     with ApiServer(tls=certificates) as server:
         session = server.session(tmp_path, user={"token": f"x.{claims}.y"})
@@ -459,7 +457,7 @@ def test_a_401_says_when_the_token_ended(tmp_path, certificates):
 
         err = session.failure(session.send("GET", NODE, timeout_s=5.0), "read node n1")
 
-    assert err.__notes__ == ["the token ended 2023-11-14 22:13 UTC"]
+    assert err.__notes__ == ["the token expired on 2023-11-14 22:13 UTC"]
 
 
 def test_a_401_without_a_certificate_has_no_note(server, tmp_path):

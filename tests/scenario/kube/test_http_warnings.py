@@ -40,7 +40,7 @@ def warning(server, clock, tmp_path):
         ((late(FAILED, 9), late(CREATED, 12)), ""),
     ],
 )
-def test_only_the_newest_event_counts_and_a_success_ends_a_failure(warning, events, said):
+def test_only_the_newest_event_counts_and_a_success_clears_a_failure(warning, events, said):
     assert warning(*events) == said
 
 

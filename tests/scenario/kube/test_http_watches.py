@@ -1,4 +1,4 @@
-"""Watches that go on whatever happens to their connection."""
+"""Watches that continue whatever happens to their connection."""
 
 import json
 import threading
@@ -60,7 +60,7 @@ def test_changes_come_as_they_happen_and_the_watch_asks_for_what_it_needs(server
 
 
 @pytest.mark.parametrize("end", ["end", "cut"])
-def test_a_watch_that_ends_or_breaks_goes_on_from_the_last_version_it_saw(server, reader, end):
+def test_closed_or_broken_watch_continues_from_its_last_version(server, reader, end):
     first = Stream(("MODIFIED", wire.pod("a", version="105")))
     getattr(first, end)()
     server.on("WATCH", PODS, first, Stream(("DELETED", wire.pod("a", version="107"))))
@@ -72,7 +72,7 @@ def test_a_watch_that_ends_or_breaks_goes_on_from_the_last_version_it_saw(server
     assert [r.query["resourceVersion"] for r in server.requests] == ["100", "105"]
 
 
-def test_a_bookmark_moves_the_place_and_is_not_shown(server, reader):
+def test_bookmark_advances_the_version_and_is_not_yielded(server, reader):
     first = Stream(("BOOKMARK", wire.bookmark("140"))).end()
     server.on("WATCH", PODS, first, Stream(("DELETED", wire.pod("a"))))
 
@@ -83,7 +83,7 @@ def test_a_bookmark_moves_the_place_and_is_not_shown(server, reader):
     assert [r.query["resourceVersion"] for r in server.requests] == ["100", "140"]
 
 
-def test_an_event_that_comes_in_pieces_is_one_event_and_empty_lines_are_none(server, reader):
+def test_split_event_is_reassembled_and_empty_lines_are_skipped(server, reader):
     whole = b'{"type":"DELETED","object":{"metadata":{"name":"a"}}}\n'
     server.on("WATCH", PODS, Stream().push_raw(whole[:20]).push_raw(whole[20:40]).push_raw(whole[40:] + b"\n\n"))
 
@@ -92,7 +92,7 @@ def test_an_event_that_comes_in_pieces_is_one_event_and_empty_lines_are_none(ser
 
 
 @pytest.mark.parametrize("forgotten", ["status", "event"])
-def test_after_a_410_pods_that_went_meanwhile_are_told_as_gone(server, reader, forgotten):
+def test_pods_deleted_during_a_410_are_reported_as_gone(server, reader, forgotten):
     event = Stream(("ERROR", wire.gone()))
     server.on("WATCH", PODS, said(410, "too old") if forgotten == "status" else event, Stream())
     server.on(
@@ -124,7 +124,7 @@ def test_after_a_410_a_list_that_fails_is_asked_for_again(server, reader):
     [HangUp(), said(503, "starting"), page(502, "<html>"), said(403, "loading")],
     ids=["EOF", "503", "502", "403"],
 )
-def test_a_watch_that_is_not_opened_is_tried_again(server, reader, failure):
+def test_a_watch_that_is_not_opened_is_retried(server, reader, failure):
     server.on("WATCH", PODS, failure, Stream(("DELETED", wire.pod("a"))))
 
     with reader.watch_pods("n1", NOTHING) as changes:
@@ -191,7 +191,7 @@ def test_leaving_the_context_in_a_relist_that_fails_ends_it(server, reader):
 @pytest.mark.parametrize(
     "line", [b"<html>", b'{"type":"ADDED","object":{"metadata":7}}', b'{"type":"ERROR","object":3}']
 )
-def test_what_is_no_event_is_unreadable_and_not_read_as_silence(server, reader, line):
+def test_invalid_event_is_an_error(server, reader, line):
     server.on("WATCH", PODS, Stream().push_raw(line + b"\n"))
 
     with reader.watch_pods("n1", NOTHING) as changes, pytest.raises(FactUnreadable, match="is not from an API server"):
@@ -231,7 +231,7 @@ def test_pauses_grow_while_a_watch_of_pods_cannot_be_opened(server, reader, answ
 
 
 @pytest.mark.parametrize("answer", [said(410, "too old"), said(503, "down")], ids=["410", "503"])
-def test_pauses_grow_while_a_watch_of_budgets_cannot_be_opened(server, reader, answer):
+def test_pauses_grow_while_a_watch_of_pdbs_cannot_be_opened(server, reader, answer):
     server.on("WATCH", BUDGETS, answer)
     server.on("GET", BUDGETS, ok(wire.listed()))
     source = reader.watch_budgets()
@@ -257,7 +257,7 @@ def test_an_event_makes_the_pauses_short_again(server, reader):
 
 
 @pytest.mark.parametrize("path", [PODS, BUDGETS])
-def test_a_refusal_that_stays_is_raised(server, reader, path):
+def test_lasting_rejection_is_raised(server, reader, path):
     server.on("WATCH", path, said(403, "pods is forbidden"))
     server.on("GET", path, ok(wire.listed()))
     source = reader.watch_pods("n1", NOTHING) if path == PODS else reader.watch_budgets()
@@ -269,7 +269,7 @@ def test_a_refusal_that_stays_is_raised(server, reader, path):
     assert len(server.asked("WATCH")) == watch.REFUSALS + 1
 
 
-def test_budgets_are_told_as_they_are_and_one_that_was_deleted_covers_nothing(server, reader):
+def test_pdbs_are_reported_as_they_are_and_one_that_was_deleted_covers_nothing(server, reader):
     changes = [("BOOKMARK", wire.bookmark("9")), ("MODIFIED", wire.budget(allowed=1)), ("DELETED", wire.budget())]
     server.on("GET", BUDGETS, ok(wire.listed(wire.budget(allowed=0), version="5")))
     server.on("WATCH", BUDGETS, Stream(*changes))
@@ -288,7 +288,7 @@ def test_budgets_are_told_as_they_are_and_one_that_was_deleted_covers_nothing(se
     [lambda: Stream().cut(), lambda: said(410, "too old"), HangUp, lambda: said(503, "x")],
     ids=["cut", "410", "EOF", "503"],
 )
-def test_a_budget_that_was_deleted_while_its_watch_was_away_is_told(server, reader, first):
+def test_a_pdb_that_was_deleted_while_its_watch_was_away_is_reported(server, reader, first):
     server.on("GET", BUDGETS, ok(wire.listed(wire.budget("a"), wire.budget("b"))), ok(wire.listed(wire.budget("b"))))
     server.on("WATCH", BUDGETS, first(), Stream())
 
@@ -298,7 +298,7 @@ def test_a_budget_that_was_deleted_while_its_watch_was_away_is_told(server, read
     assert [(b.name, b.selector is None) for b in seen] == [("a", False), ("b", False), ("a", True), ("b", False)]
 
 
-def test_a_watch_of_budgets_that_ends_goes_on_where_it_was(server, reader):
+def test_a_watch_of_pdbs_that_ends_continues_where_it_was(server, reader):
     server.on("GET", BUDGETS, ok(wire.listed(wire.budget(), version="40")))
     server.on("WATCH", BUDGETS, Stream(("BOOKMARK", wire.bookmark("44"))).end(), Stream(("DELETED", wire.budget())))
 

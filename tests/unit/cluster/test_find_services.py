@@ -57,7 +57,7 @@ HARD_WAY = {
 }
 
 
-def test_api_servers_lead_to_etcd_and_a_host_that_is_down_is_no_error():
+def test_api_servers_lead_to_etcd_and_a_host_that_is_down_is_not_an_error():
     found = find_services(Network(["10.0.0.1"], HARD_WAY), [WORKER])
 
     assert {name: each.node for name, each in found.hosts.items()} == {"worker": True, "server": False, "store": False}

@@ -8,7 +8,7 @@ from tests.fakes import scripts
 
 
 @pytest.mark.parametrize(("address", "server"), [("10.0.0.1", "10.0.0.1"), ("fd00::1", "[fd00::1]")])
-def test_a_host_s_own_api_server_is_asked_by_an_address_that_may_be_ipv6(address, server):
+def test_a_hosts_own_api_server_is_asked_by_an_address_that_may_be_ipv6(address, server):
     manifest = f'sed() {{ case "$2" in *advertise*) echo {address} ;; esac; }}\nkubectl() {{ echo "$2"; }}\n'
 
     script = f"{manifest}{scripts.whole('cluster/facts/own_api.sh')}own_api get nodes"

@@ -34,7 +34,7 @@ def worker():
 # ---- the frame --------------------------------------------------------------------------------------------------
 
 
-def test_an_answer_is_taken_apart_at_its_heads():
+def test_answer_is_split_at_its_headings():
     found = sections("noise\n noise\n@@disk /\n a\n b\n@@empty\n@@disk /var lib\n c\n")
 
     assert found == {
@@ -43,7 +43,7 @@ def test_an_answer_is_taken_apart_at_its_heads():
     }
 
 
-def test_a_line_that_looks_like_a_head_inside_of_a_text_is_text():
+def test_heading_like_line_inside_a_text_is_text():
     assert sections("@@file /x\n @@boot\n  two\n@@boot\n id") == {
         "file": [Section(("/x",), "@@boot\n two")],
         "boot": [Section((), "id")],
@@ -55,14 +55,14 @@ def test_an_answer_without_heads_has_no_sections(answer):
     assert sections(answer) == {}
 
 
-def test_a_head_without_a_name_is_none_and_what_follows_it_is_lost():
+def test_heading_without_a_name_is_dropped_with_its_text():
     assert sections("@@boot\n id\n@@\n lost\n") == {"boot": [Section((), "id")]}
 
 
 # ---- a host -----------------------------------------------------------------------------------------------------
 
 
-def test_a_control_plane_tells_what_runs_and_what_is_installed(plane):
+def test_a_control_plane_reports_what_runs_and_what_is_installed(plane):
     assert plane.node == "dev-control-plane"
     assert plane.boot == "7518f623-7d1d-4ddd-a69b-77841a3a400a"
     assert (plane.os, plane.source) == ("Debian GNU/Linux 12 (bookworm)", "apt")
@@ -187,12 +187,12 @@ def test_a_flag_is_found_however_it_is_quoted(line):
     ("answer", "what"),
     [
         ("@@disk /\n df: cannot\n", "df printed 'df: cannot'"),
-        ("@@disk /\n overlay many 1 2 3% /\n", "df reads 'many'"),
-        ("@@sizes\n much\t/var/lib/etcd\n", "du reads 'much'"),
+        ("@@disk /\n overlay many 1 2 3% /\n", "df .*'many'"),
+        ("@@sizes\n much\t/var/lib/etcd\n", "du .*'much'"),
         ("@@certificates\n error\n", "certs check-expiration"),
     ],
 )
-def test_a_part_of_another_form_is_an_error_and_not_a_host_in_order(answer, what):
+def test_malformed_section_is_an_error(answer, what):
     with pytest.raises(FactUnreadable, match=what):
         host.parse_look("n", answer)
 
@@ -218,7 +218,7 @@ def test_a_host_without_etcd_has_no_members():
     assert parse_etcd("@@members\n@@status\n@@health\n@@alarms\n") == EtcdFacts()
 
 
-def test_a_member_that_does_not_tell_is_not_taken_for_one_elsewhere():
+def test_member_without_a_status_is_not_mistaken_for_a_remote_one():
     assert parse_etcd("@@stacked\n@@members\n@@status\n@@health\n@@alarms\n") == EtcdFacts(stacked=True)
     assert parse_etcd("@@stacked\n" + captured("etcd")).stacked
 
@@ -246,7 +246,7 @@ def test_an_endpoint_that_breaks_says_where_and_why(answer, why):
         ("", ()),
     ],
 )
-def test_static_pods_are_those_that_the_kubelet_is_to_run_and_the_api_knows(answer, stale):
+def test_static_pods_are_compared_with_the_kubelet_and_the_api(answer, stale):
     assert host.parse_static_pods(answer) == stale
 
 
@@ -265,7 +265,7 @@ def test_an_answer_without_the_alarms_is_an_error_and_not_a_cluster_without_them
         parse_etcd(captured("etcd").split("@@alarms")[0])
 
 
-def test_an_api_server_that_answers_tells_its_version():
+def test_an_api_server_that_answers_reports_its_version():
     assert host.parse_api(captured("api")) == ("", V136)
 
 
@@ -279,7 +279,7 @@ def test_an_api_server_that_answers_tells_its_version():
         ("", "no response to /version"),
     ],
 )
-def test_an_api_server_that_does_not_has_a_reason(answer, why):
+def test_failing_api_server_has_a_reason(answer, why):
     assert host.parse_api(answer) == (why, None)
 
 
@@ -295,7 +295,7 @@ def test_an_api_server_that_does_not_has_a_reason(answer, why):
         ("", None),
     ],
 )
-def test_how_many_follow_pods_is_a_number_or_not_known(answer, watches):
+def test_watch_count_is_a_number_or_unknown(answer, watches):
     assert host.parse_watches(answer) == watches
 
 
@@ -335,7 +335,7 @@ def test_what_a_repository_offers_comes_with_what_apt_complains_of(update, error
         ("@@update\n", "updating the package lists failed with exit code ?"),
     ],
 )
-def test_an_update_that_fails_without_a_word_has_failed_all_the_same(update, error):
+def test_silent_update_failure_is_still_a_failure(update, error):
     assert packages.parse_available(f"{update}@@madison\n").error == error
 
 
@@ -347,7 +347,7 @@ def test_an_update_that_fails_without_a_word_has_failed_all_the_same(update, err
         "W: Target Packages (Packages) is configured multiple times in a.list:1 and b.list:1",
     ],
 )
-def test_what_will_be_wrong_one_day_is_not_wrong_now(warning):
+def test_warning_about_the_future_is_not_an_error(warning):
     assert packages.parse_available(f"@@update 0\n {warning}\n{MADISON}").error == ""
 
 
@@ -366,20 +366,20 @@ def test_a_version_that_is_offered_is_one_without_the_packages_revision():
         ("", ""),
     ],
 )
-def test_certificates_that_kubeadm_could_not_look_at_come_with_why(answer, why):
+def test_unreadable_certificates_come_with_the_reason(answer, why):
     found = host.parse_look("n1", answer)
 
     assert (found.certificates, found.certificates_unread) == ((), why)
 
 
 @pytest.mark.parametrize(("at", "ahead"), [(99.0, -1.0), (100.0, 0.0), (120.0, 0.0), (130.5, 10.5)])
-def test_a_clock_is_held_against_the_moment_when_it_was_asked(at, ahead):
+def test_clock_is_compared_with_the_time_of_the_query(at, ahead):
     assert host.parse_clock("n1", f"@@clock\n {at}\n", (100.0, 120.0)) == ahead
 
 
 @pytest.mark.parametrize("answer", ["", "@@clock\n \n", "@@clock\n noon\n"])
-def test_a_clock_that_tells_no_time_is_an_error(answer):
-    with pytest.raises(FactUnreadable, match="n1: its clock reads"):
+def test_unreadable_clock_is_an_error(answer):
+    with pytest.raises(FactUnreadable, match="n1: date"):
         host.parse_clock("n1", answer, (0.0, 1.0))
 
 
@@ -411,7 +411,7 @@ def test_a_repository_that_has_nothing_of_a_minor_is_named(named, line, why):
     assert (found.error, found.absent) == (why, bool(why))
 
 
-def test_a_source_that_is_switched_off_is_named():
+def test_a_source_that_is_disabled_is_named():
     found = packages.parse_available("@@update 0\n@@madison\n@@asked 1.37\n@@unused /etc/apt/sources.list.d/k.list\n")
 
     assert found.error == f"/etc/apt/sources.list.d/k.list {SWITCHED_OFF}"
@@ -433,17 +433,17 @@ NOT_THERE = (
         (" Hit:1 http://x\n", False),
     ],
 )
-def test_a_repository_that_is_not_there_is_no_repository_that_does_not_answer(said, absent):
+def test_absent_repository_differs_from_an_unreachable_one(said, absent):
     assert packages.parse_available(f"@@update 100\n{said}@@madison\n").absent is absent
 
 
 @pytest.mark.parametrize("answer", ["", "@@update 0\n", MADISON])
-def test_an_answer_of_half_is_no_answer(answer):
+def test_incomplete_answer_is_an_error(answer):
     with pytest.raises(FactUnreadable, match="repository"):
         packages.parse_available(answer)
 
 
-def test_kubeadms_complaints_come_with_why_it_ended_otherwise():
+def test_preflight_errors_come_with_any_other_failure():
     fatal = " \t[ERROR SystemVerification]: cgroups v1 support is deprecated\n"
     mild = " \t[WARNING ContainerRuntimeVersion]: update it\n"
 
@@ -474,14 +474,14 @@ def test_checks_that_could_not_be_made_are_not_checks_that_passed(answer, why):
     assert kubeadm.parse_preflight(answer) == ((), why)
 
 
-def test_a_long_failure_is_told_by_its_end():
+def test_long_failure_keeps_its_end():
     _, why = kubeadm.parse_preflight("@@failed\n " + "x" * 2000 + " the end\n")
 
     assert len(why) == 512
     assert why.endswith("the end")
 
 
-def test_manifests_that_were_edited_are_a_diff_and_nothing_before_it_counts():
+def test_only_the_diff_counts_in_the_output_for_edited_manifests():
     diff = "--- /etc/kubernetes/manifests/kube-apiserver.yaml\n+++ new manifest\n@@ -1 +1 @@\n-    - --v=4"
     answer = "@@diff 0\n" + "".join(f" {line}\n" for line in ("[upgrade/diff] Reading", *diff.split("\n")))
 
@@ -510,7 +510,7 @@ def test_the_difference_of_etcds_manifest_is_left_out(order):
         ("", kubeadm.NO_MESSAGE),
     ],
 )
-def test_a_comparison_that_failed_is_not_one_that_found_nothing(answer, why):
+def test_failed_comparison_differs_from_an_empty_diff(answer, why):
     assert kubeadm.parse_edited(answer) == ("", why)
 
 

@@ -34,7 +34,7 @@ def test_the_latest_upgrade_comes_first_with_its_copy_of_the_data():
 
 
 @pytest.mark.parametrize(("second", "name"), [(51, "etcd"), (52, "etcd-store"), (53, "etcd"), (54, "")])
-def test_a_copy_of_the_data_has_their_directorys_name_and_may_be_a_second_younger(second, name):
+def test_data_copy_may_be_a_second_newer_than_its_manifests(second, name):
     copy = f"{TMP}/kubeadm-backup-etcd-2026-11-24-10-10-"
 
     latest, _ = parse_kept(ANSWER.replace(f"{copy}51/etcd {copy}51", f"{copy}{second}/{name} {copy}{second}"))
@@ -48,7 +48,7 @@ def test_an_upgrade_that_changed_etcd_only_has_no_version_of_kubernetes():
     assert only.version is None
 
 
-def test_nothing_kept_is_nothing():
+def test_no_backups_give_an_empty_result():
     assert parse_kept("@@end\n") == ()
 
 
@@ -69,13 +69,13 @@ def test_a_kubelet_asks_its_own_api_server_or_the_clusters_endpoint(asks, itself
     assert not HostFacts("worker-1", api_server=asks).uses_own_api_server
 
 
-def test_what_is_at_work_on_a_host_is_named_with_its_process():
+def test_running_commands_are_listed_with_their_process():
     assert parse_at_work("@@work kubeadm 812\n@@work upgrade-1/kubelet 9\n@@end\n") == (
         "kubeadm (process 812)", "upgrade-1/kubelet (process 9)",
     )  # fmt: skip
 
 
-def test_connections_are_told_with_their_errors():
+def test_connections_are_reported_with_their_errors():
     answer = "@@connection 10.0.0.1 6443\n@@connection 10.0.0.2 6443\n Connection refused\n@@end\n"
 
     assert parse_connections(answer) == {("10.0.0.1", 6443): "", ("10.0.0.2", 6443): "Connection refused"}

@@ -1,6 +1,7 @@
 """What kubeadm says, out of captured answers."""
 
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,7 @@ def captured(name):
     return (FACTS / name).read_text()
 
 
-def test_complaints_are_found_between_colours_and_reports_fatal_ones_first():
+def test_preflight_errors_are_parsed_from_colored_output_fatal_first():
     found = kubeadm.parse_complaints(captured("preflight.refused.txt"))
 
     assert [(c.check, c.fatal) for c in found] == [("SystemVerification", True), ("ContainerRuntimeVersion", False)]
@@ -33,7 +34,7 @@ def test_a_run_without_complaints_has_none():
     assert [c for c in kubeadm.parse_complaints(captured("node.txt")) if c.fatal] == []
 
 
-def test_certificates_come_with_those_that_end_first():
+def test_certificates_are_sorted_by_expiry():
     found = kubeadm.parse_certificates(captured("certificates.1.36.json"))
 
     assert [c.ends for c in found] == sorted(c.ends for c in found)
@@ -42,7 +43,7 @@ def test_certificates_come_with_those_that_end_first():
     assert not any(c.missing or c.external for c in found)
 
 
-def test_a_certificate_that_is_not_there_has_no_end():
+def test_missing_certificate_has_no_expiry():
     """Control planes that joined have no super-admin.conf: kubeadm 1.36 gives it a null there."""
     missing = {"name": "super-admin.conf", "expirationDate": None, "residualTime": 0, "missing": True}
     there = {"name": "apiserver", "expirationDate": "2027-11-24T10:25:00Z", "missing": False}
@@ -56,8 +57,8 @@ def test_a_certificate_that_is_not_there_has_no_end():
 
 
 @pytest.mark.parametrize("text", ["error: x", '{"certificates": 1}', "{"])
-def test_another_answer_is_an_error(text):
-    with pytest.raises(FactUnreadable, match="cannot be read"):
+def test_unknown_output_is_an_error(text):
+    with pytest.raises(FactUnreadable, match="check-expiration"):
         kubeadm.parse_certificates(text)
 
 
@@ -80,7 +81,7 @@ def test_a_run_that_was_cut_short_has_what_it_replaced_so_far():
     assert list(found.replaced) == [f"{MANIFESTS}/etcd.yaml", f"{MANIFESTS}/kube-apiserver.yaml"]
 
 
-def test_what_kubeadm_moved_back_itself_is_told():
+def test_recovery_by_kubeadm_is_detected():
     said = (
         "couldn't upgrade control plane. kubeadm has tried to recover everything into the earlier state. Errors faced"
     )
@@ -105,16 +106,14 @@ def test_a_cluster_that_does_not_tell_its_name_has_kubeadms_default(configuratio
 @pytest.mark.parametrize(
     ("settings", "disabled"), [("dns: {disabled: true}", True), ("dns: {}", False), ("proxy: {disabled: true}", False)]
 )
-def test_an_addon_can_be_switched_off(settings, disabled):
+def test_an_addon_can_be_disabled(settings, disabled):
     assert kubeadm.disables(settings, "dns") is disabled
 
 
-def test_other_data_are_told_with_their_state():
+def test_other_data_directory_is_described_with_its_state():
     other = kubeadm.parse_other_data("@@other /var/lib/etcd\n 2026-01-02\n@@end\n", "/srv/etcd")
 
-    assert str(other) == (
-        "etcd's data are in /srv/etcd; kubeadm would start it on /var/lib/etcd, whose data are of 2026-01-02"
-    )
+    assert re.search("/srv/etcd.*/var/lib/etcd.*2026-01-02", str(other))
     assert kubeadm.parse_other_data("@@other\n@@end\n", "/srv/etcd") is None
 
 

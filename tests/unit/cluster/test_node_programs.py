@@ -120,7 +120,7 @@ def test_a_service_is_asked_as_the_controller_manager_by_the_name_that_its_certi
     ]
 
 
-def test_without_any_kubeconfig_the_gate_says_so_and_a_host_with_etcd_alone_passes(host):
+def test_health_check_reports_a_missing_kubeconfig_and_passes_on_an_etcd_only_host(host):
     host.unit("etcd", "/bin/etcd", 7)
     alone = host.run(scripts.whole("cluster/facts/api.sh"))
     host.unit("api", "/bin/kube-apiserver")
@@ -130,7 +130,7 @@ def test_without_any_kubeconfig_the_gate_says_so_and_a_host_with_etcd_alone_pass
 
 
 @pytest.mark.parametrize("kind", ["k3s", "named", "within"])
-def test_the_authority_is_found_before_the_kubelet_runs(host, kind):
+def test_the_ca_is_found_before_the_kubelet_runs(host, kind):
     host.write("var/lib/rancher/k3s/agent/server-ca.crt" if kind == "k3s" else "kubelet/ca.crt", "ours\n")
     data = f"certificate-authority-data: {base64.b64encode(b'ours' + bytes([10])).decode()}"
     config = host.write(

@@ -42,13 +42,13 @@ def test_what_is_offered_has_the_newest_revision_of_each_version():
 
 
 @pytest.mark.parametrize("line", ["kubelet 1.36", "kubelet\t1\tok", "E: no such thing"])
-def test_what_is_not_dpkgs_form_is_an_error(line):
+def test_malformed_dpkg_output_is_an_error(line):
     with pytest.raises(FactUnreadable, match="dpkg-query printed"):
         packages.parse_installed(line)
 
 
 @pytest.mark.parametrize("line", ["N: Unable to locate package", " kubeadm | none | x"])
-def test_what_is_not_apts_form_is_an_error(line):
+def test_malformed_apt_output_is_an_error(line):
     with pytest.raises(FactUnreadable, match="madison printed"):
         packages.parse_offered(line)
 
@@ -58,7 +58,7 @@ def test_a_package_that_was_removed_is_not_there(state):
     assert packages.parse_installed(f"kubernetes-cni\t\t{state}\n") == {}
 
 
-def test_a_pre_release_is_written_apts_way():
+def test_pre_release_uses_apts_notation():
     found = packages.parse_offered("   kubeadm | 1.38.0~rc.1-1.1 | x\n   kubeadm | 1.38.0~beta.0-1.1 | x\n")
 
     assert [str(replace(version, vendor="")) for version in found] == ["v1.38.0-rc.1", "v1.38.0-beta.0"]

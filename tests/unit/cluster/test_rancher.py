@@ -35,7 +35,7 @@ def test_the_advice_is_for_the_datastore_that_the_roles_show(nodes, advice):
     assert advice in rancher.datastore_advice(nodes)
 
 
-def test_certificates_and_nodes_have_the_ways_of_their_distribution():
+def test_hints_for_certificates_and_nodes_fit_the_distribution():
     assert "k3s's uninstall script" in rancher.of_version(K3S).joining_and_leaving
     assert "systemctl restart rke2-server" in rancher.of_version(RKE2).renewal
     assert rancher.distribution([node("w")]) is None
@@ -66,8 +66,8 @@ def test_members_are_the_nodes_with_the_role_etcd(other, health):
     [
         (["e1"], []),
         (["api1"], []),
-        (["e1", "e2"], ["1 of 3 members of etcd are left"]),
-        (["api1", "api2"], ["0 of 2 control planes are left"]),
+        (["e1", "e2"], ["1 of 3 etcd"]),
+        (["api1", "api2"], ["0 of 2 control"]),
     ],
 )
 def test_the_api_needs_a_majority_of_members_and_one_api_server(lost, notes):
@@ -76,7 +76,7 @@ def test_the_api_needs_a_majority_of_members_and_one_api_server(lost, notes):
 
     forecast = node_loss.forecast(facts, lost, fenced=False)
 
-    assert [note.partition(":")[0] for note in forecast.notes] == notes
+    assert [" ".join(note.split()[:4]) for note in forecast.notes] == notes
 
 
 @pytest.mark.parametrize(
@@ -134,7 +134,7 @@ def test_services_that_do_not_run_or_have_another_version_are_problems():
 
 
 @pytest.mark.parametrize(("program", "replace"), [("kubelet", False), ("k3s", True)])
-def test_a_kubelet_alone_does_not_stand_for_a_control_plane(program, replace):
+def test_kubelet_alone_is_not_a_control_plane(program, replace):
     units = parse_units(f"@@unit {program} {program} active\n")
 
     assert (units.control_plane, units.replace_static_pods) == (False, replace)

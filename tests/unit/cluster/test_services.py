@@ -62,7 +62,7 @@ def test_the_file_of_etcd_replaces_its_flags(text, flags):
     assert etcd.flags == {"config-file": "/etc/etcd.yml", **flags}
 
 
-def test_a_stopped_unit_beside_a_manifest_is_a_leftover():
+def test_a_stopped_unit_next_to_a_manifest_is_a_leftover():
     answer = service_answer("etcd", pid="") + section("manifest", "etcd") + section("servers", text="https://x:2379")
 
     found = ClusterServices({"cp": parse_services("cp", answer)})

@@ -45,12 +45,12 @@ def test_host_shows_its_state(host, state):
     assert [(each.state, each.nodes) for each in states(**host)] == [(state, ("cp-1",))]
 
 
-@pytest.mark.parametrize(("run", "commands"), [(RUN, ["resume", "release"]), ("replace-member-1-2-3", ["resume"])])
-def test_restore_can_also_be_ended_by_its_release(run, commands):
+@pytest.mark.parametrize(("run", "commands"), [(RUN, ["resume", "undo"]), ("replace-member-1-2-3", ["resume"])])
+def test_restore_can_also_be_resolved_by_an_undo(run, commands):
     assert [remedy.split()[1] for remedy in facts.restoring(run).remedies] == commands
 
 
-def test_manifest_that_was_copied_back_by_hand_ends_the_restore_state():
+def test_manifest_that_was_copied_back_manually_resolves_the_restore_state():
     assert states(moved=[(RUN, "etcd")]) == ()
 
 
@@ -63,7 +63,7 @@ def test_only_manifest_of_a_component_is_renamed_and_other_copies_are_moved_away
     ]
 
 
-def test_taint_of_a_node_that_never_came_back_is_no_state():
+def test_taint_of_a_node_that_never_came_back_is_not_a_state():
     assert facts.states_of_nodes([replace(TAINTED, ready=False), replace(TAINTED, taints=())]) == ()
 
 
@@ -90,7 +90,7 @@ def test_states_of_several_hosts_are_joined_and_sorted():
 
 
 @pytest.mark.parametrize("command", table.REFUSED_IN)
-def test_remedies_lead_out_of_every_combination_of_states(command):
+def test_hints_lead_out_of_every_combination_of_states(command):
     for present in (
         chosen for size in range(1, len(UnfinishedState) + 1) for chosen in combinations(UnfinishedState, size)
     ):
@@ -108,7 +108,7 @@ def test_remedies_lead_out_of_every_combination_of_states(command):
             found = tuple(each for each in found if each is not first)
 
 
-def test_state_that_blocks_nothing_does_not_have_to_be_ended_first():
+def test_state_that_blocks_nothing_does_not_have_to_be_resolved_first():
     found = facts.merge(EXAMPLES[state] for state in (UnfinishedState.REPLACING_CA, UnfinishedState.PARTLY_STOPPED))
 
     assert table.to_resolve_first(table.blocking("reboot", found)[0], found).state is UnfinishedState.PARTLY_STOPPED

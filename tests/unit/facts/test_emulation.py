@@ -88,7 +88,7 @@ def test_one_api_server_that_emulates_is_a_trial():
     assert (served_trial(servers), served_trial(servers[:1])) == (ON, None)
 
 
-def test_a_start_that_is_no_time_is_not_known():
+def test_invalid_start_time_is_unknown():
     edited = with_emulation(WRITTEN, "1.33", AT).replace("2026-12-", "2026-13-")
 
     assert configured_trial(edited) == Trial(parse("1.33"), None)

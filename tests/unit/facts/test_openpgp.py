@@ -20,7 +20,7 @@ def only(content):
     return key
 
 
-def test_a_keyring_has_its_keys_with_their_ends_in_each_form():
+def test_keyring_yields_keys_and_expiries_in_each_format():
     binary = OURS.key(ENDS) + OTHER.key()
     text = keyring(parse_keys(binary), armored=True)
     blocks = b"".join(keyring([key], armored=True) for key in parse_keys(binary))
@@ -62,7 +62,7 @@ def test_a_key_without_its_own_signature_is_not_genuine():
     assert (bare.ends, is_genuine(bare)) == (math.inf, False)
 
 
-def test_an_end_that_the_key_has_not_signed_is_not_genuine():
+def test_unsigned_expiry_is_not_genuine():
     lifetime = only(OURS.key(ENDS)).newest.lifetime_s
     forged = only(OURS.key(ENDS).replace(lifetime.to_bytes(4), (lifetime + 1000).to_bytes(4)))
 
@@ -89,12 +89,12 @@ def test_a_revoked_key_is_not_genuine_and_vouches_for_nothing():
         (OURS.key(ENDS - 1, signed=ENDS - 100), False),
     ],
 )
-def test_a_later_end_does_not_undo_what_the_owner_has_said_since(copy, extended):
+def test_later_expiry_does_not_override_a_newer_signature(copy, extended):
     assert only(OURS.key(ENDS)).extends(only(copy)) == extended
 
 
 @given(st.integers(0, len(OURS.key(ENDS)) - 1), st.integers(1, 255))
-def test_no_damaged_key_raises_or_gets_a_later_end(at, change):
+def test_damaged_key_never_raises_or_extends_the_expiry(at, change):
     content = bytearray(OURS.key(ENDS))
     content[at] ^= change
 
@@ -112,7 +112,7 @@ def test_no_damaged_key_raises_or_gets_a_later_end(at, change):
         ("/etc/apt/trusted.gpg", b"", None),
     ],
 )
-def test_among_other_keys_the_end_is_that_of_the_published_one(path, published, ends):
+def test_expiry_is_that_of_the_published_key(path, published, ends):
     keys = section(f"key {path}", OURS.key(ENDS) + OTHER.key(ENDS + 5)) + section("published", published)
 
     assert parse_available(f"@@update 0\n@@madison\n{keys}").keys.get(path) == ends

@@ -12,13 +12,13 @@ from orchestrator.hosts.commands import Sudo, with_marks, with_timeout
 MARK = "a-mark"
 
 
-def test_every_command_has_its_locale_and_its_end():
+def test_every_command_has_its_locale_and_timeout():
     words = with_timeout(["ls", "-l"], timeout_s=30)
 
     assert words == ("env", "LC_ALL=C.UTF-8", "LANGUAGE=", "timeout", "-k", "5", "30.000", "ls", "-l")
 
 
-def test_rights_come_before_all_that_root_is_to_do():
+def test_sudo_wraps_the_whole_command():
     free = with_marks(["ls"], timeout_s=1, mark=MARK, sudo=Sudo.FREE)
     password = with_marks(["ls"], timeout_s=1, mark=MARK, sudo=Sudo.PASSWORD)
 
@@ -73,7 +73,7 @@ def test_settings_of_a_login_do_not_reach_a_command():
         (125, 1.0, False),
     ],
 )
-def test_a_status_tells_of_a_timeout_only_when_the_time_was_up(rc, took_s, expected):
+def test_exit_status_means_a_timeout_only_after_the_deadline(rc, took_s, expected):
     assert commands.timed_out(rc, took_s, 5.0) is expected
 
 
@@ -88,6 +88,6 @@ def test_one_line_holds_the_words_for_any_shell():
     assert done.stdout.decode() == "<it's><a\nb><$HOME><!x><\\\\'><ä>"
 
 
-def test_a_command_is_shown_in_one_line_of_a_bearable_length():
+def test_long_command_is_shortened_to_one_line():
     assert format_command(["echo", "a\nb"]) == "echo 'a b'"
     assert len(format_command(["x" * 500])) == 120

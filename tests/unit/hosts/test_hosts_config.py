@@ -138,7 +138,7 @@ def test_a_node_is_reached_as_ssh_reaches_its_name_or_else_its_address(home, ask
         "Include {home}/.ssh/config",
     ],
 )
-def test_what_ssh_refuses_is_refused_in_one_line_with_ssh_s_own_words(home, text):
+def test_what_ssh_refuses_is_refused_in_one_line_with_sshs_own_words(home, text):
     path = saved(text.replace("{home}", str(home)) if isinstance(text, str) else text)
     refused = subprocess.run(["ssh", "-T", "-G", "-F", path, NODE], capture_output=True, check=False)
 
@@ -154,7 +154,7 @@ def test_what_ssh_refuses_is_refused_in_one_line_with_ssh_s_own_words(home, text
 # ---- settings ---------------------------------------------------------------------------------------------------
 
 
-def test_a_path_in_the_accounts_directory_is_meant_as_it_stands_whatever_home_is(home):
+def test_full_path_in_the_accounts_directory_ignores_home(home):
     """Of settings, ssh expands `~` by the account and not by $HOME."""
     with tempfile.NamedTemporaryFile(dir=account_home()) as own:
         found = hop(f"UserKnownHostsFile {own.name} ~/.ssh/known_hosts\n")
@@ -162,7 +162,7 @@ def test_a_path_in_the_accounts_directory_is_meant_as_it_stands_whatever_home_is
     assert found.known_files[:2] == (Path(own.name), home / ".ssh" / "known_hosts")
 
 
-def test_without_settings_openssh_s_defaults_hold(home):
+def test_without_settings_opensshs_defaults_hold(home):
     found = hop("")
 
     assert (found.address, found.port, found.key_name) == (NODE, 22, NODE)
@@ -195,7 +195,7 @@ def test_every_setting_is_read(home, monkeypatch):
     assert (found.revoked_keys, found.certificate_files) == (home / "revoked", (home / f"{ADDRESS}-cert.pub",))
 
 
-def test_where_the_user_has_no_known_hosts_file_new_keys_do_not_go_into_the_machine_s():
+def test_new_keys_never_go_into_the_system_known_hosts_file():
     found = hop("UserKnownHostsFile none\nGlobalKnownHostsFile /etc/ssh/ssh_known_hosts\n")
 
     assert found.new_keys is None
@@ -212,7 +212,7 @@ def test_the_agent_is_the_one_that_is_set(setting, expected, monkeypatch):
     assert hop(f"IdentityAgent {setting}\n" if setting else "").agent == expected
 
 
-def test_who_logs_in_and_where_may_be_said_with_the_host():
+def test_user_and_port_can_be_given_with_the_host():
     found = hop("Match user ann\n Port 7\n IdentityFile /ann\nUser me\n", user="ann")
 
     assert (str(found), found.key_files) == ("ann@cp-1:7", (Path("/ann"),))
@@ -259,7 +259,7 @@ def test_files_that_tools_write_are_understood(tool):
     assert (str(found), found.key_name, str(found.key_files[0]), str(found.new_keys)) == expected
 
 
-def test_an_agent_s_path_may_have_spaces(home):
+def test_an_agents_path_may_have_spaces(home):
     found = hop('IdentityAgent "~/Group Containers/1password/agent.sock"\n')
 
     assert found.agent == f"{home}/Group Containers/1password/agent.sock"
@@ -273,7 +273,7 @@ def test_an_agent_s_path_may_have_spaces(home):
         ("Host cp-1\n HostName n1\n User corp\\\\ann\n", "ssh -v 'corp\\ann@cp-1'"),
     ],
 )
-def test_a_person_is_told_the_command_that_goes_the_same_way(text, command):
+def test_debug_command_uses_the_same_route(text, command):
     assert hop(text, address=ADDRESS).debug_command == command
 
 
@@ -295,8 +295,8 @@ def test_a_jump_may_be_written_as_an_address_or_be_none():
     assert len(route("Host cp-1\n ProxyJump none\nHost 10.*\n ProxyJump first\n", address=ADDRESS)) == 1
 
 
-def test_jumps_in_a_circle_are_refused():
-    with pytest.raises(BadUsage, match="circle"):
+def test_jump_host_loop_is_refused():
+    with pytest.raises(BadUsage, match="ProxyJump"):
         route("Host a\n ProxyJump b\nHost b\n ProxyJump a\nHost cp-1\n ProxyJump a\n")
 
 
@@ -325,7 +325,7 @@ def test_names_that_a_shell_would_read_are_refused(text):
 # ---- where the settings are -------------------------------------------------------------------------------------
 
 
-def test_the_system_s_settings_come_last(home):
+def test_the_systems_settings_come_last(home):
     system = home / "ssh_config"
     system.write_text("User other\nPort 7\nMatch final all\n GSSAPIAuthentication yes\n")
 
@@ -359,7 +359,7 @@ def test_ssh_is_asked_once_for_a_host_and_once_for_the_jump_of_many(home):
     assert started() == 9
 
 
-def test_without_an_ssh_program_a_simpler_parser_reads_them_and_that_is_said_once(home):
+def test_without_an_ssh_program_a_simpler_parser_reads_them_and_that_is_reported_once(home):
     said = []
     text = "Host 10.0.*\n User core\nHost cp-9\n Port 9\nHost cp-2 !cp-1\n Port 7\nMatch host cp-7\n Port 5\n"
     config = SshConfig(saved(text), None, program="no-such-ssh", log=said.append)
@@ -370,7 +370,7 @@ def test_without_an_ssh_program_a_simpler_parser_reads_them_and_that_is_said_onc
     assert config.route("cp-3", "10.0.0.3")[-1].new_keys == home / ".ssh/known_hosts"
     assert str(config.route("x", user="ann", port=8)[-1]) == "ann@x:8"
     (line,) = said
-    assert "no no-such-ssh program" in line
+    assert "no-such-ssh" in line
 
 
 @pytest.mark.parametrize(("text", "message"), [("Match final all\n User x\n", "Match"), ("Port 22 # why", "Port")])

@@ -53,20 +53,20 @@ def entries(*lines):
         ("|1|c2FsdA==|!!", "node-1", False),
     ],
 )
-def test_a_line_speaks_of_the_hosts_that_its_patterns_match(names, name, expected):
+def test_line_covers_the_hosts_that_its_patterns_match(names, name, expected):
     assert covers(names, name) is expected
 
 
-def test_a_host_is_called_with_its_port_unless_that_is_the_usual_one():
+def test_port_is_part_of_the_name_unless_it_is_22():
     assert known_hosts.known_name("Node-1", 22) == "node-1"
     assert known_hosts.known_name("10.0.0.1", 2222) == "[10.0.0.1]:2222"
 
 
-def test_comments_and_lines_that_cannot_be_read_say_nothing():
+def test_comments_and_invalid_lines_are_skipped():
     assert entries("# a comment\n", "\n", "node-1\n", "node-1 ssh-rsa\n", "node-1 ssh-rsa not-base64\n") == ()
 
 
-def test_files_that_are_not_there_or_none_at_all_say_nothing(tmp_path):
+def test_missing_files_have_no_entries(tmp_path):
     os.mkfifo(tmp_path / "pipe")
     (tmp_path / "file").write_text("")
 
@@ -88,7 +88,7 @@ def test_files_that_are_not_there_or_none_at_all_say_nothing(tmp_path):
         ([line("*", RSA, "@cert-authority")], OLD, HostKeyVerdict.UNKNOWN),
     ],
 )
-def test_a_key_is_judged_by_all_lines_that_speak_of_its_host(lines, key, expected):
+def test_key_is_checked_against_all_matching_lines(lines, key, expected):
     assert judge(entries(*lines), "node-1", key)[0] is expected
 
 
@@ -136,7 +136,7 @@ def test_a_list_that_ssh_keygen_made_is_read_by_ssh_keygen(tmp_path, listed):
         ("\ufeff# saved by an editor\r\n", "\r", HostKeyVerdict.KNOWN),
     ],
 )
-def test_files_of_other_systems_say_what_they_say_to_ssh(tmp_path, before, after, expected):
+def test_files_from_other_systems_are_read_as_ssh_reads_them(tmp_path, before, after, expected):
     path = tmp_path / "known_hosts"
     path.write_bytes(f"{before}{line('node-1').rstrip()}{after}\n".encode())
     found = subprocess.run(["ssh-keygen", "-F", "node-1", "-f", path], capture_output=True, check=False)
@@ -149,7 +149,7 @@ def test_a_known_key_passes():
     check_known(entries(line("node-1")), "node-1", "node-1", OLD)
 
 
-def test_an_unknown_key_stops_with_its_fingerprint_and_the_command_that_accepts_it():
+def test_unknown_key_error_has_the_fingerprint_and_the_trust_command():
     with pytest.raises(HostKeyUnknown, match=r"SHA256:") as caught:
         check_known((), "node-1", "[10.0.0.1]:2222", OLD)
 
@@ -159,13 +159,13 @@ def test_an_unknown_key_stops_with_its_fingerprint_and_the_command_that_accepts_
     assert "orchestrator hosts trust node-1" in caught.value.remedy
 
 
-def test_a_changed_key_stops_with_both_fingerprints_and_the_line():
+def test_changed_key_error_has_both_fingerprints_and_the_line():
     with pytest.raises(HostKeyChanged, match="known_hosts:1") as caught:
         check_known(entries(line("node-1")), "node-1", "node-1", NEW)
 
     assert OLD.fingerprint in str(caught.value)
     assert NEW.fingerprint in str(caught.value)
-    assert "--replace" in caught.value.remedy
+    assert "--accept HostKeyChanged" in caught.value.remedy
 
 
 def test_a_revoked_key_is_never_accepted_by_a_command():
@@ -175,7 +175,7 @@ def test_a_revoked_key_is_never_accepted_by_a_command():
     assert "trust" not in caught.value.remedy
 
 
-def test_a_certificate_authority_is_said_to_be_of_no_use():
+def test_cert_authority_line_is_reported_as_unsupported():
     with pytest.raises(HostKeyUnknown, match="host certificates"):
         check_known(entries(line("*", RSA, "@cert-authority")), "node-1", "node-1", OLD)
 
@@ -201,14 +201,14 @@ def changed(text, *keys, replace=False, salt=b""):
     return add_keys(text, "known_hosts", "node-1", keys, replace=replace, salt=salt)
 
 
-def test_new_keys_go_to_the_end_and_known_ones_nowhere():
+def test_new_keys_are_appended_and_known_ones_skipped():
     text = "# mine\n" + line("node-1")
 
     assert changed(text, OLD) == text
     assert changed(text, OLD, RSA) == text + line("node-1", RSA).replace(" a comment", "")
 
 
-def test_a_last_line_without_an_end_is_not_run_into():
+def test_missing_final_newline_is_added_before_appending():
     assert changed("# mine", OLD).splitlines()[0] == "# mine"
 
 
@@ -219,14 +219,14 @@ def test_names_can_be_hashed():
     assert entry.covers("node-1")
 
 
-def test_other_keys_of_the_name_go_only_when_that_is_asked_for():
+def test_other_keys_are_removed_only_with_replace():
     text = line("node-1") + line("node-2")
 
     assert judge(parse(changed(text, NEW), ""), "node-1", OLD)[0] is HostKeyVerdict.KNOWN
     assert changed(text, NEW, replace=True) == line("node-2") + line("node-1", NEW).replace(" a comment", "")
 
 
-def test_other_hosts_keep_a_line_that_one_leaves():
+def test_removing_a_name_keeps_the_line_for_other_hosts():
     text = line("a,node-1,10.0.0.1") + line(hashed("node-1", b"s" * 20))
 
     assert changed(text, NEW, replace=True).splitlines()[0] == line("a,10.0.0.1").rstrip()
@@ -258,7 +258,7 @@ def test_a_file_is_made_private_and_keeps_its_mode_and_its_link_later(tmp_path):
     assert list(path.parent.iterdir()) == [path]
 
 
-def test_line_ends_of_other_systems_stay(tmp_path):
+def test_crlf_line_endings_are_kept(tmp_path):
     path = tmp_path / "known_hosts"
     path.write_bytes(b"# mine\r\n\r\nnode-9 ssh-rsa AAAA\r\n")
 
@@ -278,7 +278,7 @@ def test_a_file_that_cannot_be_replaced_stays_as_it_is(tmp_path):
 
 
 @pytest.mark.parametrize("what", ["pipe", "directory", "link to a device", "link elsewhere", "below a file"])
-def test_only_a_regular_file_of_the_user_s_takes_new_keys(tmp_path, monkeypatch, what):
+def test_only_a_regular_file_of_the_users_takes_new_keys(tmp_path, monkeypatch, what):
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
     path = tmp_path / "home" / "known_hosts"
     path.parent.mkdir()
@@ -308,7 +308,7 @@ def test_only_a_regular_file_of_the_user_s_takes_new_keys(tmp_path, monkeypatch,
     assert Path("/dev/null").is_char_device()
 
 
-def test_a_file_in_utf_16_is_named_and_not_taken_for_an_empty_one(tmp_path):
+def test_a_file_in_utf_16_is_named_and_not_mistaken_for_an_empty_one(tmp_path):
     path = tmp_path / "known_hosts"
     path.write_text(line("node-1"), encoding="utf-16")
 

@@ -38,12 +38,12 @@ def node(name="node-1", **what):
         ({"addresses": (NodeAddress("Hostname", "n1"),), "provider_id": "aws:///eu/i-1"}, SshLocation("node-1", "n1")),
     ],
 )
-def test_a_node_is_where_its_kind_of_cluster_has_it(what, expected):
+def test_location_depends_on_the_kind_of_cluster(what, expected):
     assert locate(node(**what)) == expected
 
 
 @pytest.mark.parametrize("provider_id", ["kind://docker/kind", "kind://rm -rf/kind/x"])
-def test_a_provider_id_that_only_begins_as_kind_s_is_not_guessed_at(provider_id):
+def test_malformed_kind_provider_id_is_an_error(provider_id):
     with pytest.raises(FactUnreadable, match="provider ID"):
         locate(node(provider_id=provider_id))
 

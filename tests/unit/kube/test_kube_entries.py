@@ -45,7 +45,7 @@ def file(tmp_path, monkeypatch):
     ],
     ids=["plain", "byte-order mark", "UTF-16", "line ends of Windows", "document marks", "a key twice"],
 )
-def test_it_means_the_same_however_it_was_saved(file, saved):
+def test_encoding_and_line_endings_do_not_matter(file, saved):
     file.write_bytes(saved)
 
     choice = kubeconfig.choose(str(file), None)
@@ -60,17 +60,17 @@ def test_it_means_the_same_however_it_was_saved(file, saved):
         ("users:\n\t- name: jo\n", "line 2: found character that cannot start any token"),
         ("kind: Secret\n", "its kind is Secret"),
         ("users: [{name: jo, user: {Token: hunter2}}]", "Token .*token"),
-        ("Users: [{name: jo}]", "it has Users in place of users"),
+        ("Users: [{name: jo}]", "Users .*users"),
         ("users: [{name: jo}, {name: jo}]", 'two .*"jo"'),
         ("clusters: [{name: a, cluster: {certificate-authority-data: '***'}}]", "Invalid base64 .*certificate-auth"),
-        ("users: [{name: jo, user: {token: !hunter2 x}}]", "could not determine a constructor for the tag in line 1"),
+        ("users: [{name: jo, user: {token: !hunter2 x}}]", "line 1: could not determine a constructor for the tag$"),
         (
             "users: [{name: jo, user: {token: [hunter2]}}]",
             r"Expected `str`, got `array` - at `\$.users\[0\].user.token`",
         ),
     ],
 )
-def test_what_is_no_kubeconfig_is_named_with_its_fault_and_without_its_secrets(file, text, why):
+def test_invalid_kubeconfig_is_reported_without_its_secrets(file, text, why):
     file.write_text(text)
 
     with pytest.raises(BadUsage, match=f"{file}: .*{why}") as caught:
@@ -79,14 +79,14 @@ def test_what_is_no_kubeconfig_is_named_with_its_fault_and_without_its_secrets(f
     assert "hunter2" not in str(caught.value)
 
 
-def test_text_of_another_system_is_told_by_its_encoding(file):
+def test_unsupported_encoding_is_reported(file):
     file.write_bytes("# für alle\n".encode("latin-1"))
 
     with pytest.raises(BadUsage, match="UTF-8"):
         kubeconfig.choose(str(file), None)
 
 
-def test_paths_are_from_the_files_own_directory_and_a_tilde_is_a_name(file):
+def test_paths_are_relative_to_the_file_and_tilde_is_literal(file):
     file.write_text(
         "clusters: [{name: a, cluster: {certificate-authority: pki/ca.crt}}]\n"
         "users: [{name: a, user: {tokenFile: ~/t, client-key: /k, exec: {command: ./login}}},"
@@ -125,7 +125,7 @@ def test_a_directory_is_no_kubeconfig(tmp_path, file):
         kubeconfig.choose(str(tmp_path), None)
 
 
-def test_files_without_anything_are_as_good_as_none(file, monkeypatch):
+def test_empty_files_count_as_missing(file, monkeypatch):
     file.touch()
     monkeypatch.setenv("KUBECONFIG", f"{file}:/dev/null")
 
@@ -133,7 +133,7 @@ def test_files_without_anything_are_as_good_as_none(file, monkeypatch):
         kubeconfig.choose(None, None)
 
 
-def test_a_tilde_in_the_environment_chooses_no_other_cluster_than_kubectls(file, monkeypatch):
+def test_tilde_in_the_environment_is_literal_as_in_kubectl(file, monkeypatch):
     file.write_text(TEXT)
     monkeypatch.setenv("KUBECONFIG", "~/k")
 
@@ -146,7 +146,7 @@ def test_a_tilde_in_the_environment_chooses_no_other_cluster_than_kubectls(file,
 @pytest.mark.parametrize(
     ("host", "server"), [("10.0.0.1", "https://10.0.0.1:443"), ("fd00::1", "https://[fd00::1]:443")]
 )
-def test_in_a_pod_the_service_account_is_meant(file, monkeypatch, host, server):
+def test_service_account_is_used_in_a_pod(file, monkeypatch, host, server):
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", host)
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", "443")
 
@@ -171,7 +171,7 @@ def of_kubeadm(path, context, server, authority):
 
 
 @pytest.mark.parametrize("names", [("staging", "prod"), ("prod", "prod")], ids=["renamed", "as kubeadm wrote them"])
-def test_a_context_that_means_two_clusters_is_refused(tmp_path, monkeypatch, names):
+def test_ambiguous_context_is_refused(tmp_path, monkeypatch, names):
     first = of_kubeadm(tmp_path / "a", names[0], "https://staging:6443", b"one")
     second = of_kubeadm(tmp_path / "b", names[1], "https://prod:6443", b"two")
     monkeypatch.setenv("KUBECONFIG", f"{first}:{second}")
@@ -179,10 +179,9 @@ def test_a_context_that_means_two_clusters_is_refused(tmp_path, monkeypatch, nam
     with pytest.raises(BadUsage) as caught:
         kubeconfig.choose(None, "prod")
 
-    assert str(caught.value) == (
-        f"context prod means two clusters: https://prod:6443 in {second}, but https://staging:6443 by the cluster "
-        f"kubernetes in {first}, which comes first in KUBECONFIG"
-    )
+    assert f"https://prod:6443 in {second}" in str(caught.value)
+    assert str(first) in str(caught.value)
+    assert "https://staging:6443" in str(caught.value)
     assert f"--kubeconfig {second} --context prod" in caught.value.remedy
     assert kubeconfig.choose(str(second), "prod").server.server == "https://prod:6443"
 

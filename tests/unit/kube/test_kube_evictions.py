@@ -72,7 +72,7 @@ def test_a_dry_run_is_in_the_options_and_not_in_the_query():
 
 
 @pytest.mark.parametrize("status", [200, 201, 202])
-def test_a_success_means_that_it_is_on_its_way(status):
+def test_success_means_evicted(status):
     assert meaning(status) == Evicted()
 
 
@@ -105,8 +105,8 @@ def test_each_answer_has_its_meaning(status, sent, answer):
 @pytest.mark.parametrize(
     ("status", "sent", "why", "remedy"),
     [
-        (404, b"404 page not found", "HTTP 404", "since 1.22"),
-        (404, body("could not find the requested resource", kind=""), "could not find", "since 1.22"),
+        (404, b"404 page not found", "HTTP 404", "1.22"),
+        (404, body("could not find the requested resource", kind=""), "could not find", "1.22"),
         (403, body('pods "web-1" is forbidden'), "is forbidden", "orchestrator help rbac"),
         (401, body("Unauthorized"), "Unauthorized", "log in again"),
         (403, body(f"{HOOK}: frozen until Monday, ask platform"), "frozen until Monday", 'webhook "say.example.com"'),
@@ -116,7 +116,7 @@ def test_each_answer_has_its_meaning(status, sent, answer):
         (302, b"", "HTTP 302", "kubectl get pod"),
     ],
 )  # fmt: skip
-def test_what_will_never_work_is_denied_with_a_remedy(status, sent, why, remedy):
+def test_permanent_failure_is_denied_with_a_hint(status, sent, why, remedy):
     answer = meaning(status, sent)
 
     assert isinstance(answer, Denied)
@@ -129,7 +129,7 @@ def test_the_pause_that_the_server_asks_for_is_kept(status):
     assert meaning(status, body("busy"), Retry_After="4").retry_after_s == 4.0
 
 
-def test_the_header_wins_over_the_details_and_nonsense_counts_for_nothing():
+def test_retry_after_header_wins_and_invalid_values_are_ignored():
     sent = body("busy", after=9)
 
     assert meaning(503, sent, Retry_After="4").retry_after_s == 4.0

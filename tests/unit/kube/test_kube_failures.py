@@ -36,7 +36,7 @@ def failure(status, message="", **headers):
         (401, ApiUnauthorized, "log in again"),
         (403, ApiForbidden, "orchestrator help rbac"),
         (404, ApiNotFound, "context"),
-        (409, ApiConflict, "repeat the command"),
+        (409, ApiConflict, "again"),
         (410, ApiError, "message"),
         (429, ApiThrottled, "overloaded"),
         (500, ApiUnreachable, "control plane"),
@@ -46,7 +46,7 @@ def failure(status, message="", **headers):
         (505, ApiError, "message"),
     ],
 )
-def test_each_status_has_its_class_and_its_remedy(status, kind, remedy):
+def test_each_status_has_its_class_and_its_hint(status, kind, remedy):
     err = failure(status, "what the server said")
 
     assert type(err) is kind
@@ -55,7 +55,7 @@ def test_each_status_has_its_class_and_its_remedy(status, kind, remedy):
     assert status == 401 or str(err) == "cannot read node n1: what the server said"
 
 
-def test_that_etcd_has_no_space_is_no_fault_that_passes():
+def test_full_etcd_is_not_retried():
     err = failure(500, "etcdserver: mvcc: database space exceeded")
 
     assert type(err) is ApiError
@@ -79,11 +79,11 @@ def test_a_pause_is_kept_only_where_trying_again_helps():
         ("certificate is not yet valid", "clock"),
         ("Hostname mismatch, certificate is not valid for 'x'.", "tls-server-name"),
         ("IP address mismatch, certificate is not valid for '10.0.0.1'.", "tls-server-name"),
-        ("self-signed certificate in certificate chain", "certificate-authority"),
-        ("unable to get local issuer certificate", "certificate-authority"),
+        ("self-signed certificate in certificate chain", "CA"),
+        ("unable to get local issuer certificate", "CA"),
     ],
 )
-def test_what_openssl_says_of_a_certificate_has_the_remedy_that_helps(why, remedy):
+def test_each_openssl_reason_has_its_hint(why, remedy):
     assert remedy in distrust_remedy(why)
 
 
@@ -102,7 +102,7 @@ def test_an_answer_that_wants_tls_says_what_to_write_in_the_kubeconfig():
         (Rule("x.io", "leases", "get", "kube-system", "lock"), "get leases.x.io lock in kube-system"),
     ],
 )
-def test_a_permission_is_told_as_people_say_it(rule, text):
+def test_permission_is_described_in_words(rule, text):
     assert str(rule) == text
 
 
@@ -121,7 +121,7 @@ def test_what_several_commands_need_is_named_once():
         ([], "", "run it where the run was started, in a pod of that cluster"),
     ],
 )
-def test_how_a_cluster_is_reached_again_is_told_as_it_was_reached(files, context, remedy):
+def test_hint_repeats_the_kubeconfig_and_context_of_the_run(files, context, remedy):
     assert reaching(files, context) == remedy
 
 

@@ -43,7 +43,7 @@ def test_the_environment_names_a_proxy_as_for_go(url, environ, proxy):
         ("10.0.0.0/99,,", [], ["https://10.0.0.1"]),
     ],
 )
-def test_no_proxy_spares_what_it_spares_for_go(rules, spared, not_spared):
+def test_no_proxy_matches_as_in_go(rules, spared, not_spared):
     def taken(url):
         return bool(proxies.of_environment(url, {"HTTPS_PROXY": PROXY, "NO_PROXY": rules}))
 

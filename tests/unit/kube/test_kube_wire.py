@@ -63,7 +63,7 @@ def test_an_object_with_nothing_but_metadata_can_be_read():
     assert (found.mirror, found.empty_dir, found.waiting_reason, found.tolerations) == (False, False, "", ())
 
 
-def test_fields_that_nobody_needs_and_nulls_are_no_obstacle():
+def test_unknown_fields_and_nulls_are_ignored():
     found = pod(
         metadata={"labels": None, "ownerReferences": None, "annotations": None, "managedFields": [{"x": 1}]},
         spec={"volumes": None, "containers": [{"image": "x"}], "tolerations": None},
@@ -84,7 +84,7 @@ def test_the_controller_is_the_owner_that_says_so():
     assert pod(metadata={"ownerReferences": owners[:1]}).controller is None
 
 
-def test_the_time_of_a_deletion_is_the_begin_of_its_grace_and_not_its_end():
+def test_deletion_time_is_the_start_of_the_grace_period():
     found = pod(metadata={"deletionTimestamp": "2026-01-01T00:01:00Z", "deletionGracePeriodSeconds": 45})
 
     assert found.deleting_since == 1_767_225_660.0 - 45
@@ -109,7 +109,7 @@ def test_a_mirror_and_an_empty_dir_are_seen():
         ({"conditions": [{"type": "Ready", "status": "True", "reason": "x"}], "reason": "Evicted"}, "Evicted"),
     ],
 )
-def test_why_a_pod_is_not_ready_is_told_by_whoever_knows_best(status, why):
+def test_waiting_reason_comes_from_the_best_source(status, why):
     assert pod(**status).waiting_reason == why
 
 
@@ -157,7 +157,7 @@ def _waits(reason, message="", **last):
         ),
     ],
 )
-def test_why_a_pod_is_not_ready_comes_with_a_sentence_unless_that_says_no_more(status, reason, message):
+def test_waiting_message_is_kept_only_if_it_adds_something(status, reason, message):
     assert (pod(**status).waiting_reason, pod(**status).waiting_message) == (reason, message)
 
 
@@ -190,7 +190,7 @@ def test_a_pod_has_the_ids_of_containers_that_run():
     assert pod(containerStatuses=statuses).containers == ("containerd://1",)
 
 
-def test_ready_and_since_when_are_of_the_ready_condition():
+def test_readiness_and_its_time_come_from_the_ready_condition():
     found = pod(conditions=[{"type": "Ready", "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z"}])
 
     assert (found.ready, found.ready_since) == (True, 1_767_225_600.0)
@@ -244,7 +244,7 @@ def test_a_nodes_facts_are_read():
     assert (found.allocatable, found.created) == ({"cpu": 1.5, "memory": 2.0**31}, 1_767_225_600.0)
 
 
-def test_who_cordoned_a_node_is_told_by_who_owns_the_field_and_only_while_it_is_set():
+def test_field_manager_of_a_cordon_is_reported_only_while_cordoned():
     fields = [
         {"manager": "kubelet", "fieldsV1": {"f:status": {}}},
         {"manager": "kubectl-cordon", "time": "2026-01-01T00:00:00Z", "fieldsV1": {"f:spec": {"f:unschedulable": {}}}},
@@ -266,14 +266,14 @@ def test_a_record_comes_back_as_it_was_written():
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "{}", '{"owner": "a", "reason": "b", "run": "c", "at": "noon"}', "3"])
-def test_a_record_that_cannot_be_read_still_says_that_somebody_owns_the_cordon(text):
+def test_a_record_that_cannot_be_read_still_says_that_someone_owns_the_cordon(text):
     found = read_cordon(text)
 
     assert found.owner == "unknown"
     assert found.reason.startswith("unreadable record")
 
 
-# ---- budgets and controllers ----------------------------------------------------------------------------------
+# ---- PDBs and controllers ----------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -285,11 +285,11 @@ def test_a_record_that_cannot_be_read_still_says_that_somebody_owns_the_cordon(t
         ({"maxUnavailable": 1}, "maxUnavailable: 1"),
     ],
 )
-def test_the_rule_of_a_budget_is_told_as_it_was_written(spec, rule):
+def test_the_rule_of_a_pdb_is_reported_as_it_was_written(spec, rule):
     assert read(BudgetObject, {"metadata": {"name": "web"}, "spec": spec}).rule == rule
 
 
-def test_a_budget_is_read_with_its_numbers_and_its_selector():
+def test_a_pdb_is_read_with_its_numbers_and_its_selector():
     found = read(
         BudgetObject,
         {
@@ -319,7 +319,7 @@ def test_a_budget_is_read_with_its_numbers_and_its_selector():
     assert str(found.selector) == "app=web,tier in (a,b),x"
 
 
-def test_a_budget_without_a_selector_is_told_from_one_with_an_empty_one():
+def test_pdb_without_a_selector_differs_from_an_empty_selector():
     assert read(BudgetObject, {"metadata": {}, "spec": {}}).selector is None
     assert read(BudgetObject, {"metadata": {}, "spec": {"selector": {}}}).selector is not None
 
@@ -359,7 +359,7 @@ def test_quantities_have_their_number(text, number):
 
 
 @pytest.mark.parametrize("text", ["", "many", "1Xi", "1mi", "Gi"])
-def test_what_is_no_quantity_is_no_number_and_not_zero(text):
+def test_invalid_quantity_is_nan(text):
     assert math.isnan(quantity(text))
 
 
@@ -385,7 +385,7 @@ def container(*, sidecar=False, **requests):
         # An init container runs before the others: the larger of the two counts.
         ({"containers": [container(cpu="1")], "initContainers": [container(cpu="3"), container(cpu="2")]}, 3.0),
         ({"containers": [container(cpu="4")], "initContainers": [container(cpu="3")]}, 4.0),
-        # A sidecar runs beside the containers, and beside the init containers after it.
+        # A sidecar runs next to the containers, and next to the init containers after it.
         ({"containers": [container(cpu="1")], "initContainers": [container(cpu="2", sidecar=True)]}, 3.0),
         (
             {
@@ -417,7 +417,7 @@ def test_requests_are_in_the_models_units_and_of_every_resource():
     assert found.node_selector == {"a": "b"}
 
 
-def test_a_budget_that_its_controller_cannot_work_out_says_why():
+def test_pdb_that_cannot_be_computed_has_the_reason():
     failed = {"type": "DisruptionAllowed", "status": "False", "reason": "SyncFailed", "message": "no scale"}
     shut = {**failed, "reason": "InsufficientPods", "message": ""}
 
@@ -472,7 +472,7 @@ def test_a_surge_in_percent_is_rounded_up_to_whole_pods(strategy, surge):
         ({"clusterIP": "10.96.0.7", "externalTrafficPolicy": "Local"}, Service({"app": "web"}, local=True)),
     ],
 )
-def test_a_service_tells_how_connections_find_its_pods(spec, service):
+def test_a_service_reports_how_connections_find_its_pods(spec, service):
     assert read(ServiceObject, {"spec": {"selector": {"app": "web"}, **spec}}) == service
 
 
@@ -496,7 +496,7 @@ def test_what_ties_a_pod_to_its_node_is_read():
     assert (found.claims, len(found.scheduling.ports), pod().claims, pod().scheduling.ports) == (("data",), 1, (), ())
 
 
-def test_a_pod_that_has_its_labels_again_moves_no_more():
+def test_move_record_is_void_once_the_pod_has_its_labels_again():
     record = MoveRecord("web-5d9c", {"pod-template-hash": "5d9c"}, 1, "run-1", 0.0)
     noted = {"annotations": {MOVE_ANNOTATION: write_move(record)}}
 

@@ -32,7 +32,7 @@ def made(*words, **fields):
     return applicable(stored(*words, **fields))
 
 
-def test_what_only_the_server_writes_goes_and_the_rest_stays():
+def test_only_server_written_fields_are_removed():
     subject = stored("ConfigMap", metadata={"labels": {"app": "x"}}, data={"a": ""}, status={"phase": "x"})
     before = copy.deepcopy(subject)
 
@@ -54,7 +54,7 @@ def test_an_object_without_metadata_or_with_a_scalar_where_a_map_is_expected_is_
     assert applicable({"kind": "Odd", "spec": "text"}).manifest == {"kind": "Odd", "spec": "text", "metadata": {}}
 
 
-def test_owners_go_because_the_garbage_collector_would_delete_it_and_that_is_said():
+def test_owner_references_are_removed_with_a_note():
     owners = [{"kind": "Deployment", "name": "web", "uid": "gone"}]
 
     found = made("ReplicaSet", "apps/v1", metadata={"ownerReferences": owners})
@@ -91,7 +91,7 @@ def test_tools_that_apply_keep_their_fields_and_times_and_statuses_do_not_matter
     assert all("time" not in entry for entry in found.facts["managedFields"])
 
 
-def test_finalizers_stay_and_are_pointed_at():
+def test_finalizers_are_kept_with_a_note():
     found = made("Widget", "example.com/v1", metadata={"finalizers": ["example.com/wait"]})
 
     assert found.manifest["metadata"]["finalizers"] == ["example.com/wait"]
@@ -99,7 +99,7 @@ def test_finalizers_stay_and_are_pointed_at():
     assert "example.com/wait" in note
 
 
-def test_annotations_that_are_written_anew_go_and_others_stay():
+def test_only_regenerated_annotations_are_removed():
     annotations = {"kubectl.kubernetes.io/last-applied-configuration": "{}", "deployment.kubernetes.io/revision": "3"}
 
     alone = made("Deployment", "apps/v1", metadata={"annotations": dict(annotations)})
@@ -152,7 +152,7 @@ def test_an_address_in_a_manifest_that_a_person_wrote_stays():
     assert applicable(manifest).manifest == manifest
 
 
-def test_a_service_whose_address_is_empty_has_nothing_to_be_told_of():
+def test_service_with_an_empty_address_has_no_note():
     assert made("Service", spec={"clusterIP": ""}).notes == ()
 
 
@@ -180,13 +180,13 @@ def test_a_kind_of_the_same_name_in_another_group_is_another_kind():
     assert made("Job", "batch.example.com/v1", spec=spec).manifest["spec"] == spec
 
 
-def test_a_pod_is_scheduled_anew():
+def test_pod_loses_its_node():
     assert made("Pod", spec={"nodeName": "n", "containers": [], "ephemeralContainers": [{}]}).manifest["spec"] == {
         "containers": []
     }
 
 
-def test_a_claim_keeps_its_volume_because_another_one_would_be_empty():
+def test_a_pvc_keeps_its_volume_because_another_one_would_be_empty():
     annotations = {"pv.kubernetes.io/bind-completed": "yes", "pv.kubernetes.io/bound-by-controller": "yes"}
 
     found = made("PersistentVolumeClaim", metadata={"annotations": annotations}, spec={"volumeName": "pv-7"})
@@ -197,7 +197,7 @@ def test_a_claim_keeps_its_volume_because_another_one_would_be_empty():
     assert made("PersistentVolumeClaim", spec={}).notes == ()
 
 
-def test_a_volume_may_be_had_by_a_claim_of_the_same_name():
+def test_volume_can_bind_to_a_pvc_of_the_same_name():
     claim = {"namespace": "shop", "name": "data", "uid": "u", "resourceVersion": "3"}
 
     found = made("PersistentVolume", spec={"claimRef": claim})
@@ -206,7 +206,7 @@ def test_a_volume_may_be_had_by_a_claim_of_the_same_name():
     assert found.notes == ()
 
 
-def test_nobody_deletes_the_disk_of_a_volume_that_is_applied_again():
+def test_reapplied_volume_keeps_its_disk():
     """It may be in use by the cluster that it was read from."""
     metadata = {"annotations": {"pv.kubernetes.io/provisioned-by": "x"}, "finalizers": ["external-provisioner"]}
 
@@ -228,11 +228,11 @@ def test_nobody_deletes_the_disk_of_a_volume_that_is_applied_again():
         ("Pod", "v1", {"phase": "Running"}, False),
     ],
 )
-def test_it_is_known_what_had_finished(kind, version, status, finished):
+def test_finished_objects_are_marked(kind, version, status, finished):
     assert made(kind, version, spec={}, status=status).facts.get("finished", False) == finished
 
 
-def test_the_token_of_a_service_account_is_the_servers_and_other_secrets_are_whole():
+def test_only_service_account_tokens_lose_their_data():
     annotations = {"kubernetes.io/service-account.name": "a", "kubernetes.io/service-account.uid": "u"}
     token = "kubernetes.io/service-account-token"
 
@@ -283,7 +283,7 @@ BUNDLE = "certificates.k8s.io/v1"
         ("ClusterTrustBundle", BUNDLE, {}, {"spec": {"signerName": "kubernetes.io/kube-apiserver-serving"}}),
     ],
 )
-def test_what_kubernetes_creates_is_recognised(kind, version, metadata, fields):
+def test_what_kubernetes_creates_is_recognized(kind, version, metadata, fields):
     assert created_again(stored(kind, version, {"managedFields": None, **metadata}, **fields))
 
 
@@ -321,7 +321,7 @@ def test_what_people_made_or_changed_is_kept(kind, version, metadata, fields):
         ("Cluster", {"affinity": {"podAntiAffinityType": "required"}, "node": {"count": 3}}, False),
     ],
 )
-def test_the_state_of_pods_and_nodes_is_recognised_by_its_fields(kind, spec, state):
+def test_the_state_of_pods_and_nodes_is_recognized_by_its_fields(kind, spec, state):
     assert is_runtime_state({"kind": kind, "spec": spec}, ()) == state
 
 
@@ -336,7 +336,7 @@ def item(kind, name, **more):
     return {"apiVersion": "v1", "kind": kind, "metadata": {"name": name, "uid": f"uid-{name}"}, **more}
 
 
-def test_what_others_need_comes_first_and_pods_come_last():
+def test_dependencies_come_first_and_pods_last():
     kinds = ["Pod", "Deployment", "Secret", "Namespace", "ServiceAccount"]
 
     found = [each["kind"] for each in in_order([item(kind, "a") for kind in kinds])]

@@ -23,7 +23,7 @@ LABELS = {"app": "web", "example.com/tier": "front", "empty": "", "size": "8"}
         ("!app", False),
     ],
 )
-def test_a_selector_holds_as_in_the_api_and_reads_the_same_when_it_is_written(text, holds):
+def test_selector_matches_as_in_the_api_and_round_trips(text, holds):
     selector = parse_selector("-l", text)
 
     assert selector.holds(LABELS) is holds
@@ -37,5 +37,5 @@ def test_other_texts_are_refused(text):
 
 
 @pytest.mark.parametrize(("key", "operator"), [("app", "Gt"), ("other", "Lt"), ("size", "Near")])
-def test_what_is_no_number_is_neither_more_nor_less_and_unknown_operators_match_nothing(key, operator):
+def test_non_numbers_and_unknown_operators_match_nothing(key, operator):
     assert not Selector(expressions=(Requirement(key, operator, ("1",)),)).holds(LABELS)

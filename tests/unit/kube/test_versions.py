@@ -40,7 +40,7 @@ def test_a_version_is_found_whatever_vendors_add_to_it(text, version):
 
 
 @given(NUMBERS, NUMBERS, NUMBERS)
-def test_what_was_written_is_read(major, minor, patch):
+def test_version_round_trips(major, minor, patch):
     assert parse(f"v{major}.{minor}.{patch}") == Version(major, minor, patch)
 
 
@@ -115,7 +115,7 @@ def servers(*versions):
         ("kubectl", 36, 37),
     ],
 )
-def test_api_servers_of_two_minors_narrow_what_others_may_be(component, low, high):
+def test_mixed_api_servers_narrow_the_allowed_skew(component, low, high):
     mixed = servers("v1.37.0", "v1.36.3")
     fitting = [m for m in range(30, 42) if not violations([*mixed, part(component, f"v1.{m}.0")])]
 
@@ -132,7 +132,7 @@ def test_api_servers_of_two_minors_narrow_what_others_may_be(component, low, hig
         ("kubectl", 35, 37),
     ],
 )
-def test_each_component_may_be_so_far_from_its_api_server(component, low, high):
+def test_allowed_skew_of_each_component(component, low, high):
     fitting = [m for m in range(30, 42) if not violations([*servers("v1.36.3"), part(component, f"v1.{m}.0")])]
 
     assert fitting == list(range(low, high + 1))
@@ -149,19 +149,19 @@ def test_api_servers_two_minors_apart_are_named_with_what_would_be_allowed():
 
 
 @pytest.mark.parametrize(("kubelet", "proxy", "fits"), [("v1.36.0", "v1.33.0", True), ("v1.25.0", "v1.23.0", True)])
-def test_a_kube_proxy_may_be_so_far_from_the_kubelet_beside_it(kubelet, proxy, fits):
+def test_allowed_skew_between_kube_proxy_and_kubelet(kubelet, proxy, fits):
     beside = [part("kubelet", kubelet), part("kube-proxy", proxy)]
 
     assert (violations([*servers(kubelet), *beside]) == ()) is fits
 
 
-def test_a_kube_proxy_too_far_from_the_kubelet_beside_it_is_named():
+def test_a_kube_proxy_too_far_from_the_kubelet_next_to_it_is_named():
     found = violations([*servers("v1.25.0"), part("kubelet", "v1.25.0"), part("kube-proxy", "v1.22.0")])
 
     assert any("2 minor" in v.rule and "kubelet" in v.rule for v in found if v.part.component == "kube-proxy")
 
 
-def test_without_an_api_server_nothing_is_said():
+def test_no_violations_without_an_api_server():
     assert violations([part("kubelet", "v1.20.0")]) == ()
 
 
@@ -178,10 +178,8 @@ def test_a_minor_means_its_newest_release_and_a_patch_itself(wanted, found):
     assert str(target(wanted, OFFERED)) == found
 
 
-@pytest.mark.parametrize(
-    ("wanted", "why"), [("1.39", "1.39"), ("1.37.9", "1.37.9"), ("new", "'new'")]
-)
-def test_what_is_not_offered_is_refused_with_what_is(wanted, why):
+@pytest.mark.parametrize(("wanted", "why"), [("1.39", "1.39"), ("1.37.9", "1.37.9"), ("new", "'new'")])
+def test_unavailable_version_is_refused_with_the_available_ones(wanted, why):
     with pytest.raises(Refused, match=why) as caught:
         target(wanted, OFFERED)
 
@@ -200,12 +198,12 @@ def test_a_patch_is_one_hop():
     assert way("v1.36.0", "v1.36.3") == (Stage(parse("v1.36.3"), workers=True),)
 
 
-def test_nothing_is_left_to_do_at_the_goal_unless_workers_are_behind():
+def test_path_is_empty_at_the_target_unless_workers_are_behind():
     assert way("v1.37.2", "v1.37.2") == ()
     assert way("v1.37.2", "v1.37.2", kubelet="v1.36.3") == (Stage(parse("v1.37.2"), workers=True),)
 
 
-def test_a_minor_that_nobody_offers_is_not_jumped_over():
+def test_unavailable_minor_version_is_not_skipped():
     with pytest.raises(Refused, match=r"requires 1\.36") as caught:
         way("v1.35.1", "v1.37.2", offered=[parse("1.37.2")])
 
@@ -215,7 +213,7 @@ def test_a_minor_that_nobody_offers_is_not_jumped_over():
 @pytest.mark.parametrize(
     ("current", "to", "why"), [("v1.37.2", "v1.36.3", "downgrade"), ("v1.37.2", "v2.0.0", "major")]
 )
-def test_there_is_no_way_back_and_none_to_another_major(current, to, why):
+def test_downgrade_and_major_upgrade_are_refused(current, to, why):
     with pytest.raises(Refused, match=why):
         way(current, to)
 
@@ -244,7 +242,7 @@ def test_workers_that_are_far_behind_catch_up_before_anything_else():
     behind=st.integers(0, 3),
     workers=st.sampled_from(list(WorkerOrder)),
 )
-def test_the_policy_holds_at_every_moment_of_every_way(start, span, behind, workers):
+def test_skew_policy_holds_at_every_step_of_every_path(start, span, behind, workers):
     offered = [Version(1, minor, 4) for minor in range(start, start + span + 1)]
     current, kubelet = Version(1, start, 0), Version(1, start - behind, 0)
 

@@ -44,7 +44,7 @@ def host(name, *, manifests=(), components=(), kubeadm=True, os="Debian GNU/Linu
         ("v1.34.1+k0s", "k0s", "k0sctl apply"),
     ],
 )
-def test_a_kubelet_that_a_provider_built_tells_whose_cluster_it_is(version, name, remedy):
+def test_kubelet_version_identifies_the_provider(version, name, remedy):
     found = managed_cluster([node(version)])
 
     assert name in found.name
@@ -61,7 +61,7 @@ def test_a_kubelet_that_a_provider_built_tells_whose_cluster_it_is(version, name
         ("v1.33.5-gke.100", "gce://p/z/n", "Google Kubernetes Engine (GKE)"),
     ],
 )
-def test_a_providers_build_outside_of_its_cloud_has_a_way_of_its_own(version, provider_id, name):
+def test_provider_build_outside_its_cloud_has_its_own_hint(version, provider_id, name):
     assert managed_cluster([node(version, provider_id=provider_id)]).name == name
 
 
@@ -91,7 +91,7 @@ def test_a_providers_build_outside_of_its_cloud_has_a_way_of_its_own(version, pr
         ("minikube.k8s.io/name", "minikube", "minikube start"),
     ],
 )
-def test_a_label_that_only_a_provider_sets_tells_whose_cluster_it_is(label, name, remedy):
+def test_label_identifies_the_provider(label, name, remedy):
     found = managed_cluster([node(), node(name="n2", labels={label: "x"})])
 
     assert name in found.name
@@ -106,7 +106,7 @@ def test_a_label_that_only_a_provider_sets_tells_whose_cluster_it_is(label, name
         ("Red Hat Enterprise Linux CoreOS 418.94.202501221327-0", "OpenShift"),
     ],
 )
-def test_a_system_that_is_made_for_one_kind_of_cluster_tells_it(image, name):
+def test_os_image_identifies_the_distribution(image, name):
     found = managed_cluster([node(image=image)])
 
     assert found.name == name
@@ -138,11 +138,11 @@ def test_a_provider_id_alone_does_not_make_a_cluster_managed(provider_id):
 
 
 @pytest.mark.parametrize("version", ["v1.36.3", "v1.37.0-rc.1", "v1.36.3-1.1", ""])
-def test_kubeadms_own_versions_are_nobody_elses(version):
+def test_plain_versions_are_not_managed(version):
     assert managed_cluster([node(version)]) is None
 
 
-def test_without_nodes_nothing_is_recognised():
+def test_without_nodes_nothing_is_recognized():
     assert managed_cluster([]) is None
 
 
@@ -168,7 +168,7 @@ def test_a_control_plane_that_is_down_is_still_kubeadms():
     assert distribution.other_installation({"cp": host("cp", manifests=("kube-apiserver",), kubeadm=False)}) is None
 
 
-def test_an_api_server_without_a_manifest_was_set_up_by_hand_though_kubeadm_is_installed_somewhere():
+def test_an_api_server_without_a_manifest_was_set_up_manually_though_kubeadm_is_installed_somewhere():
     hosts = {"cp": host("cp", services={"kube-apiserver", "etcd"}, kubeadm=False), "worker": host("worker")}
 
     found = distribution.other_installation(hosts)
@@ -178,7 +178,7 @@ def test_an_api_server_without_a_manifest_was_set_up_by_hand_though_kubeadm_is_i
     assert '"manual deployments"' in found.remedy
 
 
-def test_an_api_server_of_somebody_elses_cluster_leaves_this_one_kubeadms():
+def test_api_server_of_another_cluster_is_ignored():
     hosts = {"cp": host("cp", manifests=("kube-apiserver",)), "worker": host("worker", services={"kube-apiserver"})}
 
     assert distribution.other_installation(hosts) is None
@@ -194,13 +194,13 @@ def test_machines_of_cluster_api_are_not_upgraded_in_place():
     assert "KubeadmControlPlane" in found.remedy
 
 
-def test_hosts_without_a_trace_of_kubeadm_were_set_up_by_hand():
+def test_hosts_without_a_trace_of_kubeadm_were_set_up_manually():
     found = distribution.other_installation({n: host(n, kubeadm=False) for n in ("a", "b")})
 
     assert found.evidence.startswith("none of 2 hosts has kubeadm")
 
 
-def test_without_hosts_nothing_is_said_of_them():
+def test_nothing_is_reported_without_hosts():
     assert distribution.other_installation({}) is None
 
 

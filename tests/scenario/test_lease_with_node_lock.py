@@ -1,4 +1,4 @@
-"""The cluster's lease beside the lock on a disk: others see a restore by it, and it never holds one up."""
+"""The cluster's lease next to the lock on a disk: others see a restore by it, and it never holds one up."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -57,14 +57,14 @@ def lease(store, clock, run="restore-1"):
     return Lease(store, "ann@laptop", run, clock, Recorder(), start_thread=unkept, turns_back=True)
 
 
-def test_it_is_held_meanwhile_and_given_back(store, clock, sink):
+def test_lease_is_held_during_the_run_and_released(store, clock, sink):
     with node_lock.hold_api_lock_too(store, lease(store, clock), "restore-1", sink):
         assert (store.record.holder, store.record.run) == ("ann@laptop", "restore-1")
 
     assert store.record is None
 
 
-def test_where_another_run_holds_it_nothing_is_begun(store, clock, sink):
+def test_nothing_starts_while_another_run_holds_the_lease(store, clock, sink):
     began = []
 
     def restored():
@@ -76,7 +76,7 @@ def test_where_another_run_holds_it_nothing_is_begun(store, clock, sink):
     assert began == []
 
 
-def test_a_way_back_is_not_barred_by_what_the_failed_run_left(application):
+def test_undo_is_not_blocked_by_the_lease_of_the_failed_run(application):
     """It could not give its lease back, and API servers may be stopped."""
     back = restore.undo("restore-1", RESTORE, {s.id: {} for s in RESTORE.steps()})
     with lease(application.leases, application.clock, "restore-1"), pytest.raises(Refused, match="as far as this goes"):
@@ -85,7 +85,7 @@ def test_a_way_back_is_not_barred_by_what_the_failed_run_left(application):
     assert application.held == [("cp-1", "restore-1")]
 
 
-def test_an_api_that_is_away_is_asked_once_and_not_waited_for(store, clock, sink):
+def test_api_that_is_down_is_tried_once(store, clock, sink):
     store.down, began = True, clock.now()
 
     with node_lock.hold_api_lock_too(store, lease(store, clock), "restore-1", sink):
@@ -97,7 +97,7 @@ def test_an_api_that_is_away_is_asked_once_and_not_waited_for(store, clock, sink
     assert (told.fields["run"], "no answer" in told.fields["why"]) == ("restore-1", True)
 
 
-def test_who_may_not_have_it_goes_on_without(store, clock, sink):
+def test_run_continues_without_permission_for_the_lease(store, clock, sink):
     def forbidden(record):
         raise ApiForbidden("no", remedy="a role", status=403)
 
@@ -107,7 +107,7 @@ def test_who_may_not_have_it_goes_on_without(store, clock, sink):
     assert sink.names() == ["lease.unseen"]
 
 
-def test_an_api_that_goes_away_meanwhile_ends_nothing(store, clock, sink):
+def test_api_outage_does_not_stop_the_run(store, clock, sink):
     with node_lock.hold_api_lock_too(store, lease(store, clock), "restore-1", sink):
         store.down = True
         clock.pass_to(clock.now() + 60)
@@ -115,7 +115,7 @@ def test_an_api_that_goes_away_meanwhile_ends_nothing(store, clock, sink):
     assert store.record.run == "restore-1"  # it runs out by itself
 
 
-def test_what_came_back_with_the_snapshot_is_taken_away(store, clock, sink):
+def test_lease_restored_from_the_snapshot_is_deleted(store, clock, sink):
     with lease(store, clock, "backup-1"):
         old = store.record
     clock.pass_to(clock.now() + 3600)
@@ -126,14 +126,14 @@ def test_what_came_back_with_the_snapshot_is_taken_away(store, clock, sink):
     assert store.record is None
 
 
-def test_an_error_of_the_restore_gives_it_back_and_stays_what_it_is(store, clock, sink):
+def test_restore_error_releases_the_lease_and_is_passed_on(store, clock, sink):
     with pytest.raises(ZeroDivisionError), node_lock.hold_api_lock_too(store, lease(store, clock), "restore-1", sink):
         raise ZeroDivisionError
 
     assert store.record is None
 
 
-def test_that_it_could_not_be_renewed_is_not_told_while_the_api_is_stopped_on_purpose():
+def test_failed_renewal_is_not_reported_during_planned_downtime():
     sink = Recorder()
     aside = node_lock.FilteredSink(sink)
 
@@ -159,7 +159,7 @@ def test_that_it_could_not_be_renewed_is_not_told_while_the_api_is_stopped_on_pu
         ),  # the API may come back
     ],
 )
-def test_restores_have_it_as_well(application, api, plan, held):
+def test_restores_hold_the_lease_too(application, api, plan, held):
     with application._hold_api_lock_too(plan, "run-1"):
         assert (api.lease is not None) == held
 
@@ -213,7 +213,7 @@ def test_a_run_does_not_start_in_the_middle_of_another(application):
 
 
 @pytest.mark.parametrize(("lock", "host"), [("", None), ("cp-1", "cp-1")])
-def test_a_backup_without_the_api_has_its_lock_where_restores_have_theirs(application, lock, host):
+def test_backup_without_the_api_uses_the_same_lock_as_restores(application, lock, host):
     plan = backup.backup(backup.BackupRequest("backup-1", "cp-2", ("/srv",), lock=lock))
 
     leases = application._lock(plan)

@@ -51,7 +51,7 @@ def test_a_server_without_a_date_leaves_its_clock_unknown(server, about, date):
     assert about.server().ahead_s is None
 
 
-def test_a_server_that_says_something_else_is_not_taken_for_kubernetes(server, about):
+def test_other_response_is_not_mistaken_for_kubernetes(server, about):
     server.on("GET", "/version", page(200, "<html>"))
 
     with pytest.raises(FactUnreadable, match=r"version"):
@@ -84,14 +84,14 @@ def test_etcd_is_judged_by_the_servers_own_check_and_unknown_where_there_is_none
     assert about.etcd_answers() is found
 
 
-def test_a_server_that_never_answers_is_given_up_with_the_patience(server, tmp_path):
+def test_silent_server_times_out(server, tmp_path):
     server.on("GET", "/version", Silence())
 
     with pytest.raises(ApiUnreachable, match="no response"):
         ServerInfo(server.session(tmp_path), FakeClock(), patience_s=0.15).server()
 
 
-def test_the_end_of_a_serving_certificate_is_read_even_when_it_has_ended(tmp_path):
+def test_expiry_of_an_expired_serving_certificate_is_read(tmp_path):
     with ApiServer(tls=Certificates(tmp_path, valid_s=-3600.0)) as server:
         server.on("GET", "/version", ok())
         found = ServerInfo(server.session(tmp_path), FakeClock()).serving_certificate_end()
@@ -99,7 +99,7 @@ def test_the_end_of_a_serving_certificate_is_read_even_when_it_has_ended(tmp_pat
     assert found == pytest.approx(time.time() - 3600.0, abs=60)
 
 
-def test_the_end_of_a_serving_certificate_is_unknown_without_tls_or_without_a_server(server, about, tmp_path):
+def test_expiry_of_the_serving_certificate_is_unknown_without_tls_or_a_server(server, about, tmp_path):
     with ApiServer(tls=Certificates(tmp_path)) as other:
         session = other.session(tmp_path, context="other")
         other.down()
@@ -120,7 +120,7 @@ def test_the_end_of_a_serving_certificate_is_unknown_without_tls_or_without_a_se
         ("a.bm90IGpzb24.c", None),
     ],
 )
-def test_a_token_ends_where_it_says_so_and_is_unknown_else(tmp_path, token, end):
+def test_token_expiry_is_read_if_the_token_has_one(tmp_path, token, end):
     with ApiServer(tls=Certificates(tmp_path)) as server:
         session = server.session(tmp_path, user={"token": token})
 
@@ -142,7 +142,7 @@ def test_a_user_without_credentials_has_none(server, tmp_path):
     assert ServerInfo(server.session(tmp_path, user={}), FakeClock()).credentials() == Credentials("none", None)
 
 
-def test_a_client_certificate_ends_where_it_says_so(tmp_path):
+def test_client_certificate_expiry_is_read(tmp_path):
     certificates = Certificates(tmp_path)
     certificate, key = certificates.issue("jo", valid_s=7200.0)
     with ApiServer(tls=certificates) as server:
@@ -154,7 +154,7 @@ def test_a_client_certificate_ends_where_it_says_so(tmp_path):
     assert found.end == pytest.approx(time.time() + 7200.0, abs=60)
 
 
-def test_a_client_certificate_that_is_gone_or_none_has_no_known_end(tmp_path):
+def test_missing_or_invalid_client_certificate_has_no_known_expiry(tmp_path):
     certificates = Certificates(tmp_path)
     certificate, key = certificates.issue("jo")
     with ApiServer(tls=certificates) as server:
@@ -178,7 +178,7 @@ def test_a_client_certificate_that_is_gone_or_none_has_no_known_end(tmp_path):
         ({}, "no role grants it"),
     ],
 )
-def test_a_permission_is_asked_for_as_it_will_be_used(server, about, status, why):
+def test_access_review_has_the_attributes_of_the_request(server, about, status, why):
     server.on("POST", REVIEWS, ok({"status": status}))
 
     assert about.denied(Rule("", "pods/eviction", "create", namespace="shop")) == why
@@ -190,14 +190,14 @@ def test_a_permission_is_asked_for_as_it_will_be_used(server, about, status, why
     }
 
 
-def test_a_permission_that_cannot_be_asked_for_is_an_error_and_not_a_denial(server, about):
+def test_failed_access_review_is_an_error_and_not_a_denial(server, about):
     server.on("POST", REVIEWS, said(403, "may not ask"))
 
     with pytest.raises(ApiError, match="create pods/eviction"):
         about.denied(Rule("", "pods/eviction", "create"))
 
 
-def test_an_answer_about_a_permission_that_cannot_be_read_is_an_error_and_not_a_denial(server, about):
+def test_unreadable_access_review_is_an_error_and_not_a_denial(server, about):
     server.on("POST", REVIEWS, page(200, "<html>"))
 
     with pytest.raises(FactUnreadable, match="this user"):

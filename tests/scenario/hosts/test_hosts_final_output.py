@@ -43,13 +43,13 @@ class Channel:
         self.closed = True
 
 
-def test_over_ssh():
+def test_last_output_arrives_over_ssh():
     with CommandOutput() as output:
         rc = ssh_channel.Exchange(Channel(), iter(()), output, time.monotonic() + FAR_S, 0.0).run("true")
         assert (rc, output.stdout) == (0, b"last words")
 
 
-def test_of_a_process_here():
+def test_last_output_arrives_from_a_local_process():
     (out, out_end), (err, err_end), (in_end, stdin) = os.pipe(), os.pipe(), os.pipe()
     ended = []
 

@@ -76,7 +76,7 @@ def with_data(host, name, text="data"):
     return str(host.root / name)
 
 
-def test_data_on_which_a_new_manifest_would_start_etcd_are_told_with_their_date(host):
+def test_other_etcd_data_directory_is_reported_with_its_date(host):
     now, then = with_data(host, "now"), with_data(host, "then")
     (host.root / "same").symlink_to(now)
     kept = host.root / "kept.yaml"
@@ -105,7 +105,7 @@ def test_the_commands_that_move_etcds_data_to_where_kubeadm_has_them(host, new):
     assert [(host.root / name / "member/snap/db").read_text() for name in ("old", "old.old")] == ["after", "before"]
 
 
-def test_files_that_the_kubelet_reads_beside_the_manifests_are_found(host):
+def test_files_that_the_kubelet_reads_next_to_the_manifests_are_found(host):
     host.program("kubeadm")
     copy = POD.format(name="etcd", more="    name: etcd\n")
     for name in ("etcd.yaml", "etcd.yaml.backup", ".etcd.yaml.swp", "my copy"):
@@ -160,7 +160,7 @@ def test_a_kubeadm_that_is_found_before_the_packages_is_known(host):
 
 
 @pytest.mark.parametrize("told", [True, False])
-def test_the_end_of_a_repositorys_key_is_read_from_its_file(host, tmp_path, told):
+def test_expiry_of_a_repository_key_is_read_from_its_file(host, tmp_path, told):
     key = tmp_path / "key.gpg"
     key.write_bytes(Signer("mirror").key(ends=time.time() + 5 * 86400 if told else None))
     sources = host.root / "etc/apt/sources.list.d"
@@ -182,7 +182,7 @@ def test_kubeadm_has_the_proxies_of_the_manifests_where_its_environment_has_none
     assert sorted(said.split("\n")) == ["0", "HTTP_PROXY=http://10.0.0.9:3128", "no_proxy=mine", "upgrade"]
 
 
-def test_edits_that_patches_make_are_no_edits_by_hand(host):
+def test_patches_do_not_count_as_manual_edits(host):
     (host.root / "etc/kubernetes/admin.conf").touch()
     names = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
     for name in names:
@@ -203,7 +203,7 @@ def test_edits_that_patches_make_are_no_edits_by_hand(host):
     assert why == ""
 
 
-def test_a_volume_that_was_added_to_etcds_manifest_is_an_edit_by_hand(host):
+def test_a_volume_that_was_added_to_etcds_manifest_is_an_edit_manually(host):
     (host.root / "etc/kubernetes/admin.conf").touch()
     made = MANIFEST.format(data="/data", pki="/pki")
     moved = (
@@ -235,7 +235,7 @@ def test_a_volume_that_was_added_to_etcds_manifest_is_an_edit_by_hand(host):
          "upgrade apply phase preflight --dry-run --yes --allow-experimental-upgrades v1.38.0-beta.0"),
     ],
 )  # fmt: skip
-def test_each_kubeadm_is_asked_for_its_checks_as_it_knows_them(host, version, phases, asked):
+def test_each_kubeadm_version_gets_the_preflight_command_it_supports(host, version, phases, asked):
     new = f'case "$*" in *--help) echo {phases};; *) echo "[ERROR Asked]: $*";; esac'
     host.program("apt-get")
     host.program("apt-cache")
@@ -266,7 +266,7 @@ NOT_INSTALLED = "install unattended-upgrades, needrestart or needs-restarting"
          RebootNeed(required=None, unknown="Error: the rpmdb cannot be opened")),
     ],
 )  # fmt: skip
-def test_a_host_says_whether_it_needs_a_reboot_where_something_notes_it(host, files, restarting, reboot):
+def test_reboot_required_file_is_read(host, files, restarting, reboot):
     for name, text in files.items():
         (host.root / name).parent.mkdir(parents=True, exist_ok=True)
         (host.root / name).write_text(text)
@@ -277,7 +277,7 @@ def test_a_host_says_whether_it_needs_a_reboot_where_something_notes_it(host, fi
     assert parse_reboot(host.ask(script)) == reboot
 
 
-def test_the_plugin_of_dnf_answers_where_its_own_program_is_missing(host):
+def test_dnf_plugin_is_used_without_needs_restarting(host):
     host.program("dnf", f"[ \"$*\" != '-q needs-restarting -r' ] || {{ echo '{CORE}Reboot is required'; exit 1; }}")
     script = queries.REBOOT.script.replace("/run/", f"{host.root}/run/")
 
@@ -293,7 +293,7 @@ def test_the_plugin_of_dnf_answers_where_its_own_program_is_missing(host):
         ("3", 4_000_000_000, RebootNeed(required=False)),  # an older kernel boots on purpose
     ],
 )
-def test_needrestart_tells_whether_the_newest_kernel_runs(host, status, boot, reboot):
+def test_needrestart_reports_whether_the_newest_kernel_runs(host, status, boot, reboot):
     for name, text in {"boot/vmlinuz-6.1.0-38-amd64": "", "proc/stat": f"btime {boot}\n"}.items():
         (host.root / name).parent.mkdir()
         (host.root / name).write_text(text)
@@ -308,7 +308,7 @@ def test_needrestart_tells_whether_the_newest_kernel_runs(host, status, boot, re
 
 
 @pytest.mark.parametrize(("boot", "needed"), [(0, True), (4_000_000_000, False)])
-def test_without_these_a_kernel_that_was_installed_since_the_boot_needs_one(host, boot, needed):
+def test_kernel_installed_since_boot_needs_a_reboot_as_a_fallback(host, boot, needed):
     for name, text in {"boot/vmlinuz-6.1.0-37-amd64": "", "proc/stat": f"cpu 1\nbtime {boot}\nprocesses 1\n"}.items():
         (host.root / name).parent.mkdir()
         (host.root / name).write_text(text)
