@@ -1,4 +1,4 @@
-"""docs/how-to/troubleshooting.md explains messages that the code has."""
+"""docs/how-to/troubleshooting.md quotes only messages that exist in the code."""
 
 import ast
 import re
@@ -11,7 +11,7 @@ MESSAGES = re.findall(r"^- `(.+?)`: ", (ROOT / "docs" / "how-to/troubleshooting.
 
 
 def shown(node):
-    """A text of the code, with `…` for each value in it."""
+    """Return a string literal, with `…` for each interpolated value."""
     if isinstance(node, ast.Constant):
         return node.value if isinstance(node.value, str) else ""
     return "".join(part.value if isinstance(part, ast.Constant) else "…" for part in node.values)
@@ -32,8 +32,8 @@ def test_the_page_has_messages():
 
 
 @pytest.mark.parametrize("message", MESSAGES)
-def test_a_message_of_the_page_is_in_the_code(message):
-    """If not: the message has changed, or is gone. `…` stands for one value or several."""
+def test_quoted_message_is_in_the_code(message):
+    """If this fails, the message was reworded or removed. `…` matches one or more values."""
     parts = [re.escape(part) for part in message.split("…")]
 
     assert re.search(r"[^\n]*?".join(parts), TEXTS)

@@ -1,4 +1,4 @@
-"""docs/reference/rbac.md names the roles of each command, and explains each permission that the code asks for."""
+"""docs/reference/rbac.md lists the roles of each command, and explains each permission that the code asks for."""
 
 import re
 from pathlib import Path
@@ -8,11 +8,12 @@ import pytest
 from orchestrator.features import permissions
 from orchestrator.kube.permissions import manifests
 
-TEXT = (Path(__file__).parents[2] / "docs" / "reference/rbac.md").read_text()
+#: The permissions of `undo` are stored under its old name.
+TEXT = (Path(__file__).parents[2] / "docs" / "reference/rbac.md").read_text().replace("`undo`", "`release`")
 
 
 def rows(head):
-    """The cells of each row of the table that begins so."""
+    """Return the cells of each row of the table with this first heading."""
     [table] = re.findall(rf"^\| {head} \|.*\n\|---.*\n((?:\|.*\n)*)", TEXT, re.MULTILINE)
     return [line.strip("| ").split(" | ") for line in table.splitlines()]
 
@@ -21,12 +22,12 @@ def quoted(cell):
     return re.findall(r"`([^`]+)`", cell)
 
 
-#: The first command of each row, whose roles the others need, too -> all of them.
+#: The commands of each row -> the roles that they need.
 ROLES = {tuple(quoted(row[0])): quoted(row[1]) for row in rows("commands")}
 
 
 def permitted(command):
-    """Each single permission that the roles of a command grant."""
+    """Return every permission that a command's roles grant."""
     return {
         (role["metadata"].get("namespace", ""), group, resource, verb, name)
         for role in manifests(command)
@@ -38,18 +39,18 @@ def permitted(command):
     }
 
 
-def test_the_page_tells_the_roles_of_each_command():
+def test_page_lists_every_command():
     assert sorted([*permissions(), "runs"]) == sorted(command for commands in ROLES for command in commands)
 
 
 @pytest.mark.parametrize("commands", [c for c in ROLES if ROLES[c]], ids=" ".join)
-def test_the_roles_that_the_page_names_suffice_for_the_command(commands):
+def test_listed_roles_are_sufficient(commands):
     [role] = ROLES[commands]
 
     assert all(permitted(command) <= permitted(role) for command in commands)
 
 
-def test_the_roles_of_a_drain_contain_those_that_the_text_says_they_do():
+def test_drain_roles_contain_the_listed_ones():
     [text] = re.findall(r"The roles of `drain` contain those of (.*?)\. ", TEXT, re.DOTALL)
 
     assert {c for c in permissions() if permitted(c) <= permitted("drain")} - {"drain"} == set(quoted(text))
@@ -90,7 +91,7 @@ def test_the_table_explains_each_permission_of_each_command():
     assert needed == documented
 
 
-def test_commands_that_leave_kubeadm_alone_need_only_the_run_lock_and_the_autoscalers_status_in_a_namespace():
+def test_api_only_commands_need_just_the_lock_and_the_autoscaler_status_in_a_namespace():
     on_hosts = ("upgrade", "os-upgrade", "reboot", "etcd", "node", "rehearse", "cluster")
     others = [c for c in permissions() if c not in on_hosts]
     roles = [role for command in others for role in manifests(command) if role["kind"] == "Role"]

@@ -123,7 +123,7 @@ def test_expired_cas_can_be_replaced_before_a_start_has_finished():
 def test_documented_table_has_every_pair_of_command_and_state():
     def cell(command, state):
         if state in table.RESOLVES.get(command, ()):
-            return "ends it"
+            return "resolves it"
         return "no" if table.blocking(command, [EXAMPLES[state]]) else "yes"
 
     rows = [["command", *(f"`{state}`" for state in UnfinishedState)]]
