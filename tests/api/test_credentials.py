@@ -1,4 +1,4 @@
-"""Who one is and whom one asks: what a person is told when that is wrong. Real certificates and tokens."""
+"""Errors for wrong credentials and untrusted servers, with real certificates and tokens."""
 
 from datetime import timedelta
 

@@ -1,4 +1,4 @@
-"""Each contract, with each thing that is held to it."""
+"""Run each contract against each implementation."""
 
 import pytest
 

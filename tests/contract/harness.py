@@ -1,6 +1,6 @@
-"""What a contract needs around the thing that it is about: a world to fill, and someone else who acts in it.
+"""What a contract needs besides the implementation under test: a cluster to fill, and other actors in it.
 
-A further thing is held to the contracts by one more line in HARNESSES.
+To test another implementation, add a line to HARNESSES.
 """
 
 import itertools
@@ -25,14 +25,14 @@ class Harness(Protocol):
     """A cluster of its own or a corner of one, with what administrators, kubelets and controllers do in it.
 
     Attributes:
-        hands: The Hands under test.
+        writer: The KubeWriter under test.
         leases: The LeaseStore under test; there is no lease when a test begins.
         namespace: Where the pods and PDBs of this test are.
     """
 
     @property
     def reader(self):
-        """A View that has read nothing yet, with no way to change anything."""
+        """Return a new KubeReader with an empty cache."""
         ...
 
     def node(self, **labels):

@@ -1,4 +1,4 @@
-"""What a host does, whatever carries its commands. Imported whole by the test modules that have a `host` to hold to it.
+"""The contract of a Host, over any transport. Test modules that have a `host` fixture import all of it.
 
 `host` is a Host; `there` is a directory on it that is the test's own; nothing else of the machine is touched.
 """

@@ -1,4 +1,4 @@
-"""What a detached command does on a host, whatever carries it. Imported whole, as `hosts.py` next to it.
+"""The contract of detached commands, over any transport. Test modules import all of it, like `hosts.py`.
 
 `host` is a Host; `unit` makes units whose files are the test's own; `cut` breaks the connection to the host now.
 """

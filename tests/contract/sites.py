@@ -1,6 +1,6 @@
-"""What the hosts behind a cluster's nodes do, as actions see them. Imported whole by what has a `place` to hold to it.
+"""The contract of a cluster's hosts, as actions see them. Test modules with a `place` fixture import all of it.
 
-`place` has `writer`, a SiteHands; `clock`, its time; `looks()`, how many questions came to the host of `node-1`;
+`place` has `writer`, a ClusterWriter; `clock`, its time; `looks()`, how many questions came to the host of `node-1`;
 `command`, one that notes each of its runs (`runs()`) and ends with `rc`, or not at all when it `hangs`; `another` one;
 `lose(errand)`, as if the host had gone down under it; `file(contents)`, a file on the host; `endpoints()`, a
 context with an address and a port that take connections, and others that refuse them.

@@ -1,4 +1,4 @@
-"""What a View and Hands do, whichever cluster is behind them."""
+"""The contract of KubeReader and KubeWriter, for the fake and for a real cluster."""
 
 from dataclasses import replace
 

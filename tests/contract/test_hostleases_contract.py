@@ -1,4 +1,4 @@
-"""The suite of `test_leases_contract.py`, held to by the lock on a host's disk; and what only that one has."""
+"""The lease contract for the lock on a host's disk, and what is specific to that lock."""
 
 import threading
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""The suite of `tests/contract/hosts.py`, held to by SSH to the server in this process that other tests use.
+"""The contract in `tests/contract/hosts.py`, over SSH to the in-process server that other tests use.
 
 Its login shell prints before and after each command, as `.bashrc`, a banner or a trap do.
 """

@@ -1,4 +1,4 @@
-"""The suite of `tests/contract/sites.py`, held to by a cluster in memory, and by this machine behind the real thing."""
+"""The contract in `tests/contract/sites.py`, for the in-memory cluster and for the real client on this machine."""
 
 import hashlib
 import itertools

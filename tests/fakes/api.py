@@ -20,16 +20,16 @@ AUTOSCALER = "/api/v1/namespaces/kube-system/configmaps/cluster-autoscaler-statu
 
 
 class Api(ApiServer):
-    """Changes take effect at once: an evicted pod is gone with the answer, and watches are told of it, later ones too.
+    """Changes take effect immediately: an evicted pod is gone with the response, and all watches report it.
 
     Args:
         nodes: As `wire.node` makes them.
         pods: As `wire.pod` makes them.
-        PDBs: As `wire.budget` makes them.
+        budgets: As `wire.budget` makes them.
 
     Attributes:
         lease: The run lock, or None.
-        full: Evictions are answered that a PDB is exhausted.
+        full: Evictions are rejected because a PDB is exhausted.
         denied: Resources of which reviews say that this user may do nothing.
     """
 

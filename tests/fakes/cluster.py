@@ -1,7 +1,7 @@
 """A cluster in memory: nodes, pods with controllers and kubelets, PDBs, watches. On a fake clock.
 
-What it does is what a real API server, its controllers and kubelets do, as `tests/contract` holds it to; where they
-have a delay, it has one. `reader` gives someone who reads, `writer` someone who changes.
+It behaves like a real API server with its controllers and kubelets, including their delays, and `tests/contract` checks
+that. `reader` returns a KubeReader, and `writer` a KubeWriter.
 """
 
 import heapq
@@ -44,7 +44,7 @@ FIXED_LABELS = "ValidatingAdmissionPolicy 'labels' denied request: labels are im
 
 @dataclass
 class _Controller:
-    """What brings pods back, and what they are like."""
+    """A controller and its pod template."""
 
     owner: OwnerRef
     namespace: str
@@ -80,12 +80,12 @@ class _Kubelet:
 
 
 class FakeCluster:
-    """The world. Its own methods are what administrators, controllers and kubelets do.
+    """The cluster. Its methods are the actions of administrators, controllers and kubelets.
 
     Attributes:
         answers: Pod key -> answers to the next removals of it, instead of the server's own.
-        down: While true, nobody is answered.
-        forbidden: Names of methods of the view that its user has no permission for.
+        down: While true, no request gets a response.
+        forbidden: Names of the reader's methods that its user has no permission for.
         warnings: UID of an object -> its newest event, where that is a warning.
     """
 
@@ -148,7 +148,7 @@ class FakeCluster:
             heapq.heappush(self._agenda, (self.wall() + seconds, self._order, change))
 
     def catch_up(self):
-        """Let happen what was due until now, each at its own time."""
+        """Apply everything that is due, each at its own time."""
         with self.lock:
             while self._happening is None and self._agenda and self._agenda[0][0] <= self.clock.wall():
                 self._happening, _, change = heapq.heappop(self._agenda)
@@ -158,7 +158,7 @@ class FakeCluster:
                     self._happening = None
 
     def pass_time(self, seconds):
-        """Nobody does anything for so long."""
+        """Let time pass without outside changes."""
         self.clock.pass_to(self.clock.now() + seconds)
         self.catch_up()
 
@@ -178,7 +178,7 @@ class FakeCluster:
         del self.nodes[name]
 
     def add_pod(self, namespace, name, node, *, stops_after_s=1.0, stuck=False, **facts):
-        """A pod that nobody would bring back, unless `controller` says so; running and ready unless told otherwise."""
+        """Add a pod. By default it has no controller, and is running and ready."""
         with self.lock:
             uid = f"uid-{self._version}-{name}"
             known = {"phase": "Running", "ready": True, "ready_since": self.wall(), "created": self.wall()} | facts
@@ -191,7 +191,7 @@ class FakeCluster:
             self._put_pod(replace(self.pods[key], **facts))
 
     def remove_pod(self, key):
-        """It is gone from one moment to the next."""
+        """Remove a pod immediately."""
         with self.lock:
             pod = self.pods.pop(key)
             self._record(PodChange(pod, gone=True))
@@ -329,7 +329,7 @@ class FakeCluster:
         }
 
     def state(self):
-        """Everything that a run is about, without names and times that depend on when something happened."""
+        """Return everything that a run affects, without timing-dependent names and times."""
         pods = sorted((p.node, p.controller.name if p.controller else p.name, p.ready) for p in self.pods.values())
         return self.cordons(), pods
 
@@ -345,7 +345,7 @@ class FakeCluster:
         return self.nodes[node.name]
 
     def set_taints(self, name, taints):
-        """Of a node that does not respond, pods and volumes go only by the word that it is out of service."""
+        """An unresponsive node loses its pods and volumes only once it is marked out of service."""
         self._put_node(replace(self.nodes[name], taints=tuple(taints)))
         if any(t.key == "node.kubernetes.io/out-of-service" for t in taints) and not self.nodes[name].ready:
             self.after(GIVEN_UP_S, lambda: self._give_up(name))
@@ -452,7 +452,7 @@ class FakeCluster:
         self._count()
 
     def _claim(self, controller):
-        """Let go of pods whose labels are others, take orphans whose labels match, and delete what is too many."""
+        """Release pods whose labels no longer match, adopt matching orphans, and delete surplus pods."""
         for pod in tuple(self.pods.values()):
             matches = controller.pod["labels"].items() <= pod.labels.items() and pod.namespace == controller.namespace
             if pod.controller == controller.owner and not matches:
@@ -744,7 +744,7 @@ class FakeHands(FakeView):
             return self._scheduled(node, unschedulable=False, record=None)
 
     def _scheduled(self, node, *, unschedulable, record):
-        """As the real one: after a conflict, again, unless it is about scheduling."""
+        """Like the real writer, retry after a conflict, unless the conflict is about scheduling."""
         there = self._cluster.nodes.get(node.name, node)
         if (there.uid, there.unschedulable, there.cordon) == (node.uid, node.unschedulable, node.cordon):
             node = replace(node, resource_version=there.resource_version)

@@ -1,8 +1,8 @@
-"""An API server on 127.0.0.1 that says what it was told to say, and remembers what it was asked.
+"""An API server on 127.0.0.1 that sends scripted responses, and records the requests.
 
-A script stands for each method and path, without the query, or for all paths that begin so, with a star at the end; a
-watch has the method WATCH. Replies are given in order,
-the last one again and again. A request without a script is answered 404 and fails the test at its end.
+There is one script for each method and path, ignoring the query. A path that ends in a star is a prefix, and a watch
+has the method WATCH. Replies are sent in order, and the last one repeats. A request without a script gets 404, and
+fails the test at the end.
 """
 
 import json
@@ -156,7 +156,7 @@ class ApiServer:
     # ---- script and record --------------------------------------------------------------------------------------
 
     def on(self, method, path, *replies):
-        """What to say. A reply may be a function of the request that gives the reply."""
+        """Set the replies. A reply may be a function that takes the request."""
         with self._lock:
             self._scripts[method, path] = list(replies)
         return self
@@ -175,7 +175,7 @@ class ApiServer:
         return [r for r in self.asked() if r.method not in ("GET", "WATCH")]
 
     def wait_for(self, method, path, count=1):
-        """Until so many such requests came."""
+        """Wait until `count` such requests have arrived."""
 
         def there():
             return len([r for r in self.requests if (r.method, r.path) == (method, path)]) >= count
@@ -199,7 +199,7 @@ class ApiServer:
         return reply
 
     def _script(self, request):
-        """That of the path, or of the longest one with a star at its end that it begins with."""
+        """Return the script for the path, or for its longest prefix."""
         exact = self._scripts.get((request.method, request.path))
         begins = [
             path

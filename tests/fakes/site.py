@@ -1,7 +1,7 @@
-"""A cluster together with its hosts, in memory: `reader` gives someone who reads, `writer` someone who changes.
+"""An in-memory cluster with its hosts. `reader` returns a ClusterReader, and `writer` a ClusterWriter.
 
-What a kubeadm cluster does in an upgrade, it does with the delays that were seen on real ones; what an upgrade may
-never do fails the test at once (`site_rules`).
+It imitates a kubeadm upgrade, with the delays seen on real clusters. Anything that an upgrade must never do fails the
+test immediately (`site_rules`).
 """
 
 import hashlib
@@ -42,7 +42,7 @@ from tests.fakes.site_answers import answer
 from tests.fakes.site_machines import KEYS, FakeMachine
 from tests.fakes.site_rules import Rules
 
-#: How long an API server, and a host, is asked again by what stands behind the ports.
+#: How long the real adapters retry an API server, and a host.
 API_PATIENCE_S, HOST_PATIENCE_S = 60.0, 30.0
 #: Short commands on hosts, as effects.
 SHORT = {_SAVE: "save", _COLLECT: "collect", SET_REPOSITORY: "move"}
@@ -67,12 +67,12 @@ class FakeSite(FakeCluster):
         leader: The control plane whose etcd member leads.
         elects: Controller managers and schedulers hold elections.
         hooks: Commands of the operator's that ran, and where.
-        hook_rc: What they end with.
-        last_asked: When a host was last asked for how it stands.
+        hook_rc: Their exit code.
+        last_asked: When a host was last asked for its state.
         cluster_name: As kubeadm wrote it into manifests.
-        CA: SHA-256 of the certificate of the cluster's CA.
+        authority: SHA-256 of the cluster's CA certificate.
         revision: Of etcd.
-        alarms: Of etcd, as etcdctl tells them.
+        alarms: etcd's alarms, as etcdctl prints them.
         configured: kubeadm's configuration is in the cluster.
         external: `--etcd-servers` of API servers whose etcd is on other machines.
         clients: Control planes that have a client of that one.
@@ -134,7 +134,7 @@ class FakeSite(FakeCluster):
         return FakeSiteHands(self, life or Life())
 
     def machine_of(self, node):
-        """Nothing answers at an address that is none of the site's."""
+        """Nothing responds at an address outside the site."""
         if node.name in self.machines or not node.provider_id.startswith("ssh://"):
             return self.machines[node.name]
         stranger = FakeMachine(self, node.name, node.name, "1.36.3", plane=False)
@@ -171,12 +171,12 @@ class FakeSite(FakeCluster):
         return any(m.reachable and m.up("kube-apiserver") for m in self.planes())
 
     def broke(self, where):
-        """Whether a read breaks there; one fewer will."""
+        """Return whether a read fails there, and use up one failure."""
         self.breaks[where] -= (left := self.breaks[where]) > 0
         return left > 0
 
     def facts(self, node):
-        """What its host says of itself."""
+        """Return the facts of the node's host."""
         return host_facts(self.reader(), node)
 
     def evictable(self, node):
@@ -186,7 +186,7 @@ class FakeSite(FakeCluster):
         return [p.key for p in pods if not (p.controller and p.controller.kind == "DaemonSet")]
 
     def standing(self):
-        """All that an upgrade is about: hosts, cordons, settings, and how many pods of each owner are ready."""
+        """Return everything that an upgrade affects: hosts, cordons, configuration, and each owner's ready pods."""
         hosts = {
             name: (
                 {each: (p.version, p.held, p.state) for each, p in m.packages.items()},
@@ -204,14 +204,14 @@ class FakeSite(FakeCluster):
     # ---- etcd, and where its backups go -----------------------------------------------------------------------------
 
     def use_external_etcd(self, servers, clients=()):
-        """It is on other machines; these control plane nodes have a client, and reach it."""
+        """Move etcd to other machines. These control plane nodes have a client and can reach it."""
         self.external, self.clients = servers, clients
         for machine in self.planes():
             machine.manifests.pop("etcd")
             machine.components.pop("etcd")
 
     def destination(self, url, node, life):
-        """A directory, or one of a node: that is a directory here, which is away with the node."""
+        """Return a local directory. One on a node is unavailable while the node is down."""
         found = _ON_A_NODE.fullmatch(url)
         if found is None:
             url = open_store(url, host=None).url
@@ -231,7 +231,7 @@ class FakeSite(FakeCluster):
     # ---- time -------------------------------------------------------------------------------------------------------
 
     def wait_for_api(self):
-        """Until an API server answers the operator: what stands behind the port asks again and again.
+        """Wait until an API server responds, as the real client retries.
 
         Raises:
             ApiUnreachable: None does within its patience.
@@ -246,7 +246,7 @@ class FakeSite(FakeCluster):
                 self._wait(back if back > self.clock.wall() else end, end)
 
     def wait_for_host(self, machine, until, waiting=None):
-        """Until a host can be reached.
+        """Wait until a host can be reached.
 
         Raises:
             HostUnreachable: It cannot.
@@ -453,7 +453,7 @@ class FakeSiteHands(FakeSiteView, FakeHands):
 
 
 class FakeHost:
-    """A host's commands and files: what changes something is an effect of the process."""
+    """A host's commands and files. Each change is an effect of the process."""
 
     def __init__(self, site, machine, life):
         self._site = site
@@ -508,7 +508,7 @@ class FakeHost:
     def fetch(self, path, local, *, timeout_s, compared=True):
         contents = self.read(path, timeout_s=timeout_s)
         with self._reached():
-            # A point to die at, though nothing of the cluster is changed: it is no effect that a test would see twice.
+            # A crash point. The cluster does not change, so a test would not see this effect twice.
             self._life._reach("effect", lambda: local.write_bytes(contents))
         local.chmod(0o600)
         return hashlib.sha256(contents).hexdigest() if compared else ""
@@ -542,7 +542,7 @@ class FakeHere:
 
 
 class FakeStore:
-    """A destination: what changes it is an effect of the process.
+    """A backup destination. Each change is an effect of the process.
 
     Args:
         directory: What is behind it.
@@ -589,7 +589,7 @@ class FakeStore:
         return self._life.effect(("tidy", self.url), lambda: self._real.tidy(older_than_s, now))
 
     def _put(self, name, content, put):
-        """Who dies after half of it leaves that, under another name."""
+        """A crash halfway leaves a partial file under another name."""
         self._reach()
         if self.url in self._site.full:
             needed = f"{name} needs {len(content)} bytes, and 0 are free"

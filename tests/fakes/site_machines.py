@@ -1,6 +1,6 @@
 """One host of a cluster in memory: its packages, sources, static pods and kubelet, and commands that outlast a process.
 
-What a command does, it does in stages, on the cluster's clock; losing power between two of them leaves what was done.
+Commands run in stages on the cluster's clock. A power loss between two stages keeps what was done so far.
 """
 
 import io
@@ -47,11 +47,11 @@ ETCD = {
 }
 #: Minor -> versions.
 OFFERS = {"1.36": ("1.36.3",), "1.37": ("1.37.2",), "1.38": ("1.38.1",)}
-#: A kubelet that starts with another minor restarts its static pods so much later, for so long.
+#: A kubelet that starts with a new minor version restarts its static pods after this delay, for this long.
 RESTARTS_AFTER_S, RESTARTS_FOR_S = 3.0, 5.0
-#: Clients of an API server that was away follow pods again so much later.
+#: After API downtime, clients watch pods again after this delay.
 DEAF_FOR_S = 20.0
-#: A leader's lease runs out so long after it was renewed last.
+#: A leader's Lease expires this long after its last renewal.
 LEADS_FOR_S = 15.0
 FOLLOWERS = 10
 #: Live keys of etcd: the first changes ever made.
@@ -136,7 +136,7 @@ class FakeMachine:
         private: Commands that ran so that nothing of them is recorded.
         data_dir: Of its etcd. `written`: other directory -> when its data of etcd were last written.
         server_flags: Of its API server, more than the usual ones.
-        CA: As of the site, where it is another.
+        authority: Its CA, if that differs from the site's.
         taught: Command -> a generator like those here.
         answers: Query -> its answer on a host that kubeadm did not make. `suffix`: of its kubelet's version.
         started: How often each errand was started.
@@ -213,7 +213,7 @@ class FakeMachine:
         return self.on and not self.cut
 
     def working(self, program):
-        """Whether an errand of that program runs."""
+        """Whether a job of that program is running."""
         return any(e.state == "running" and program in e.argv for e in self.errands.values())
 
     # ---- static pods ------------------------------------------------------------------------------------------------
@@ -241,7 +241,7 @@ class FakeMachine:
         return max((end for names, at, end in self._gone if name in names and at <= now < end), default=now)
 
     def followers(self):
-        """How many clients follow pods at this API server."""
+        """Return how many clients watch pods on this API server."""
         now = self.site.wall()
         if not self.up("kube-apiserver"):
             return 0
@@ -271,7 +271,7 @@ class FakeMachine:
         self._start_kubelet()
 
     def reboot(self):
-        """In a second; a control plane takes its member of etcd with it. Who asks twice gets one."""
+        """Reboot in a second, including any etcd member. A repeated request causes only one reboot."""
         boot = self.boots
 
         def go():
@@ -471,7 +471,7 @@ class FakeMachine:
         return 0
 
     def _replace(self, errand, version, names):
-        """Static pods one after another; False when it failed, and moved back all but etcd."""
+        """Upgrade the static pods in turn. Return False after a failure that rolled back all but etcd."""
         found, fault = dict(self.manifests), self.faults.get("kubeadm")
         emulated, copies = dict(self.emulates), {}
         if "etcd" not in names:
@@ -516,7 +516,7 @@ class FakeMachine:
     # ---- short commands ---------------------------------------------------------------------------------------------
 
     def carry_out(self, argv):  # noqa: C901, PLR0912  one case for each command
-        """A command that is over at once: rc, stdout, stderr."""
+        """Run a command that exits immediately. Return rc, stdout and stderr."""
         match list(argv):
             case ["sh", "-c", script, "sh", path, _, needed, _] if script == _SAVE:
                 return self._save(path, int(needed))

@@ -1,4 +1,4 @@
-"""What an upgrade may never do, looked at after everything that happens to a cluster in memory."""
+"""What an upgrade must never do. The rules are checked after each change to an in-memory cluster."""
 
 from orchestrator.etcd.members import quorum
 from tests.fakes.site_machines import minor_of
@@ -44,7 +44,7 @@ class Rules:
         self._demand(len(out) <= self.max_unavailable, f"out of service at once: {out}")
 
     def installs(self, machine, names):
-        """kubelet and kubectl, only on a node that is drained."""
+        """kubelet and kubectl are changed only on a drained node."""
         if not {"kubelet", "kubectl"} & set(names):
             return
         self._demand(self._site.nodes[machine.name].unschedulable, f"{machine.name} takes pods, and its kubelet goes")
@@ -66,13 +66,13 @@ class Rules:
         self._demand(not others, f"kubeadm on {machine.name} while it runs on {others}")
 
     def etcd_stops(self, machine):
-        """A member is stopped by us: the others have to have a quorum, where there are others."""
+        """An etcd member may be stopped only if the other members, if any, keep quorum."""
         planes = self._site.planes()
         living = [m.name for m in planes if m is not machine and m.up("etcd")]
         enough = len(planes) == 1 or len(living) >= quorum(len(planes))
         self._demand(enough, f"etcd of {machine.name} stops, and only {living} live")
 
     def uncordons(self, node):
-        """Nobody else's cordon goes."""
+        """Another owner's cordon is never removed."""
         mine = not node.unschedulable or (node.cordon is not None and node.cordon.owner == self.owner)
         self._demand(mine, f"the cordon of {node.name} was not ours")

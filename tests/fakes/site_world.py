@@ -1,4 +1,4 @@
-"""A cluster with hosts, with all that an upgrade needs around it, and processes in whose middle something happens."""
+"""A cluster with hosts and everything else that an upgrade needs, and processes that can be interrupted."""
 
 import hashlib
 import json
@@ -29,7 +29,7 @@ from tests.fakes.world import FLAGS, World
 
 
 class At(Life):
-    """A process in whose middle something happens, right after an effect: its death, when nothing else is given.
+    """A process in which something happens right after a given effect. By default, it crashes.
 
     Args:
         what: The effect, or how it begins.
@@ -57,7 +57,7 @@ class At(Life):
 
 
 class SiteLeases(FakeLeases):
-    """The cluster's lease, which is away with the API."""
+    """The cluster's Lease, which is unavailable while the API is down."""
 
     def __init__(self, site):
         super().__init__(site.clock)
@@ -89,7 +89,7 @@ class SiteWorld(World):
 
     @property
     def actions(self):
-        """Those of one process: some remember."""
+        """The actions of one process. Some of them keep state."""
 
         def crew(size):
             self.crews.append(FakeCrew(self.clock, self.cluster.next_at))
@@ -104,7 +104,7 @@ class SiteWorld(World):
         return runner.preview(plan, self.cluster.reader(), self.actions)
 
     def targets(self, *, new=False):
-        """As the use case finds them; `new`: as it found them before anything was done."""
+        """Return the nodes as the command finds them; with `new`, as they were before the upgrade."""
         return [
             UpgradeNode(
                 m.name,
@@ -148,7 +148,7 @@ class SiteWorld(World):
         )
 
     def hold(self, directory, ago_s, **changes):
-        """A destination has had a snapshot for a while: its record."""
+        """Put an older snapshot into a destination, and return its record."""
         at, revision = self.clock.wall() - ago_s, changes.pop("revision", 3)
         content = snapshot_of("cp-1", revision)
         digest = hashlib.sha256(content).hexdigest()
@@ -178,7 +178,7 @@ class SiteWorld(World):
         return record
 
     def take_away(self, name):
-        """A destination is away: something else is in its place."""
+        """Make a destination unavailable by putting a file in its place."""
         there = self.destination(name)
         there.parent.mkdir(parents=True, exist_ok=True)
         if there.exists():
@@ -186,7 +186,7 @@ class SiteWorld(World):
         there.write_bytes(b"")
 
     def bring_back(self, name):
-        """It is there again, with what it had."""
+        """Make a destination available again, with its contents."""
         there, away = self.destination(name), self.destination(f"{name}.away")
         there.unlink()
         if away.exists():
@@ -214,7 +214,7 @@ class SiteWorld(World):
         return list(dict.fromkeys(of[1] for of in self.effects if of[0] in verbs))
 
     def shortcomings(self, version, *, cordoned=()):
-        """All that is not as an upgrade to a version has to leave it, some time after it; empty when nothing is."""
+        """Return everything that is wrong some time after an upgrade to `version`; empty if all is well."""
         self.cluster.pass_time(120)
         found = list(self.site.rules.broken)
         for name, machine in self.site.machines.items():
@@ -252,8 +252,8 @@ class Desk:
     """An operator's machine: its directories are those of the environment.
 
     Attributes:
-        said: What was told before runs.
-        held: What is raised where a run has to wait for the lock of another; None where nobody has it.
+        said: The messages printed before runs.
+        held: The error to raise if another run holds the lock, or None.
     """
 
     def __init__(self, root, **site):
@@ -311,7 +311,7 @@ class Desk:
         return RunOutcome(0, known.plan, run, ())
 
     def _named(self, run, work):
-        """As `App` does: who fails tells of which run, when anything of it was begun."""
+        """Like `App`, set the run on an error if any step had started."""
         try:
             work()
         except OrchestratorError as err:
@@ -328,7 +328,7 @@ class Desk:
         )
 
     def staged(self):
-        """Names of what is on its way."""
+        """Return the names of the staged files."""
         return sorted(path.name for path in (self.site.kept / "staging").glob("*"))
 
     def library(self, *names, **reading):
@@ -342,7 +342,7 @@ class Desk:
 def good(directory):
     """Names of the snapshots of a directory whose files are all there as recorded.
 
-    Looked at without the code that is tested, so that it may be asked after each effect.
+    This does not use the code under test, so it can be called after each effect.
     """
     found = []
     for path in sorted(directory.glob("*.json")) if directory.is_dir() else ():

@@ -1,4 +1,4 @@
-"""Objects of the API as they come over the wire: what a server would say, with only what a test is about."""
+"""API objects as a server sends them, with only the fields that tests need."""
 
 from datetime import UTC, datetime
 
@@ -31,7 +31,7 @@ def node(name="n1", *, version="10", unschedulable=False, cordon=None, ready="Tr
 
 
 def pod(name="web-1", *, namespace="shop", on="n1", version="20", owner="ReplicaSet", uid="", **fields):
-    """A running, ready pod. `fields` are of its spec, but for labels, phase, ready and deleted (with grace)."""
+    """A running, ready pod. `fields` go into its spec, except for labels, phase, ready and deleted."""
     labels, phase = fields.pop("labels", {"app": "web"}), fields.pop("phase", "Running")
     ready, deleted = fields.pop("ready", "True"), fields.pop("deleted", None)
     metadata = {

@@ -1,4 +1,4 @@
-"""What OpenSSH's own programs and servers make of it: keys, jumps, agents, connections that break."""
+"""Against OpenSSH's own tools and server: keys, jump hosts, agents, lost connections."""
 
 import os
 import subprocess

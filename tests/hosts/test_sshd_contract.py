@@ -1,4 +1,4 @@
-"""The suite of `tests/contract/hosts.py`, held to by SSH to a real server."""
+"""The contract in `tests/contract/hosts.py`, over SSH to a real server."""
 
 import pytest
 

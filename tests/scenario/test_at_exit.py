@@ -1,4 +1,4 @@
-"""How the shell scripts clean up when something ends them: real shells, really ended."""
+"""How shell scripts clean up when they are terminated, with real shells and signals."""
 
 import os
 import signal

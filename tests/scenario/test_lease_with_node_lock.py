@@ -1,4 +1,4 @@
-"""The cluster's lease next to the lock on a disk: others see a restore by it, and it never holds one up."""
+"""The cluster's Lease, held in addition to the lock on a disk: it shows a restore to others, and never blocks it."""
 
 from dataclasses import replace
 from types import SimpleNamespace

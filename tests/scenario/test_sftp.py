@@ -1,4 +1,4 @@
-"""Destinations over SFTP: servers that answer otherwise than OpenSSH's, and which accounts are used by it."""
+"""SFTP destinations: servers that behave differently from OpenSSH's, and detecting SFTP-only accounts."""
 
 import struct
 

@@ -1,4 +1,4 @@
-"""What a command says in the moment in which it ends is not lost, however long it was silent before."""
+"""Output that a command prints just before it exits is not lost, however long it was silent before."""
 
 import os
 import threading

@@ -1,4 +1,4 @@
-"""The suite of `tests/contract/hosts.py`, held to by this machine; `tests/hosts` has SSH, `tests/lab` nodes."""
+"""The contract in `tests/contract/hosts.py`, on this machine. `tests/hosts` covers SSH, and `tests/lab` nodes."""
 
 import shutil
 

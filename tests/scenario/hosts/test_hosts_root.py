@@ -1,4 +1,4 @@
-"""How root is become, with a sudo that does what the real one does as far as it matters here."""
+"""Becoming root, with a fake sudo."""
 
 import os
 import shutil

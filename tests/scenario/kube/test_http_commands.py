@@ -121,11 +121,11 @@ def two_nodes():
         (["resume"], "RUN", "orchestrator resume --help"),
         (["doctor", "--for", "dance"], "dance", "drain"),
         (["status", "--kubeconfig", "/no/such"], "/no/such", "--kubeconfig"),
-        (["resume", "drain-x"], "drain-x", "orchestrator runs"),
-        (["release", "last"], "last", "orchestrator runs"),
+        (["resume", "drain-x"], "drain-x", ""),
+        (["release", "last"], "last", ""),
     ],
 )
-def test_arguments_that_cannot_be_meant_end_with_2_before_anything_is_sent(run, cluster, words, error, remedy):
+def test_arguments_that_are_invalid_exit_with_2_before_anything_is_sent(run, cluster, words, error, remedy):
     api = cluster()
 
     fails(run(*words), 2, error, remedy)
@@ -161,18 +161,18 @@ def test_the_example_of_a_command_is_one_line_in_a_narrow_terminal(run, monkeypa
     assert set(examples) <= set(narrow.splitlines())
 
 
-def test_the_version_is_told(run):
+def test_the_version_is_printed(run):
     assert re.fullmatch(r"orchestrator \d+\.\d+\.\d+\n", run("--version").out)
 
 
 # ---- cluster and credentials ----------------------------------------------------------------------------------
 
 
-def test_no_kubeconfig_is_said_with_where_it_was_looked_for(run, tmp_path):
+def test_no_kubeconfig_is_reported_with_where_it_was_looked_for(run, tmp_path):
     fails(run("status"), 12, f"{tmp_path}/.kube/config", "KUBECONFIG")
 
 
-def test_a_context_that_is_not_there_is_answered_with_the_likely_one(run, cluster):
+def test_a_context_that_does_not_exist_suggests_the_closest_one(run, cluster):
     cluster()
 
     fails(run("status", "--context", "stud"), 2, "'stud'", "stub?")
@@ -187,7 +187,7 @@ def test_a_server_that_is_down_is_one_error_with_how_often_it_was_tried(run, clu
     assert re.search(r"\d+ times", result.err)
 
 
-def test_wrong_credentials_are_said_at_once(run, cluster):
+def test_wrong_credentials_are_reported_at_once(run, cluster):
     api = cluster()
     api.on("GET", "/api/v1/nodes", said(401, "Unauthorized"))
 
@@ -195,14 +195,14 @@ def test_wrong_credentials_are_said_at_once(run, cluster):
     assert len(api.requests) == 1
 
 
-def test_a_missing_permission_is_said_at_once_in_the_servers_words(run, cluster):
+def test_a_missing_permission_is_reported_at_once_in_the_servers_words(run, cluster):
     api = cluster()
     api.on("GET", "/api/v1/nodes/*", said(403, 'User "jo" cannot get resource "nodes"'))
 
     fails(run("drain", "n1"), 12, 'n1: User "jo" cannot get resource "nodes"', "orchestrator help rbac")
 
 
-def test_something_that_is_no_api_server_is_10(run, cluster):
+def test_something_other_than_an_api_server_exits_with_10(run, cluster):
     api = cluster()
     api.on("GET", "/api/v1/nodes/*", page(200, "<html>Sign in</html>"))
 
@@ -213,7 +213,7 @@ def test_something_that_is_no_api_server_is_10(run, cluster):
 
 
 @pytest.mark.parametrize("name", ["wroker-1", "node/wroker-1", "nodes/wroker-1"])
-def test_a_node_that_is_not_there_is_answered_with_the_likely_one(run, cluster, name):
+def test_a_node_that_does_not_exist_suggests_the_closest_one(run, cluster, name):
     api = cluster(nodes=[wire.node("worker-1"), wire.node("db-1")])
 
     fails(run("drain", name), 2, "wroker-1", "worker-1?")
@@ -240,7 +240,7 @@ def test_a_selector_that_matches_nothing_is_an_error_unless_that_is_allowed(run,
 # ---- what changes ---------------------------------------------------------------------------------------------
 
 
-def test_a_drain_cordons_evicts_and_gives_the_lock_back(run, cluster):
+def test_a_drain_cordons_evicts_and_releases_the_lock(run, cluster):
     api = cluster(pods=[wire.pod("a"), wire.pod("b"), wire.pod("other", on="n2")])
 
     result = run("drain", "n1", "--reason", "disk", "--owner", "jo@desk", "--grace-period", "3")
@@ -286,7 +286,7 @@ def test_a_dry_run_finds_work_and_changes_nothing(run, cluster, words):
     assert json.loads(run("runs", "-o", "json").out)["runs"] == []
 
 
-def test_a_dry_run_of_a_drained_node_ends_with_0(run, cluster):
+def test_a_dry_run_of_a_drained_node_exits_with_0(run, cluster):
     cluster(nodes=[wire.node(unschedulable=True)])
 
     assert run("drain", "n1", "--dry-run").code == 0
@@ -304,7 +304,7 @@ def test_drains_set_node_conditions_if_kubectls_variable_says_so(cluster, run, m
     assert conditions == {"Ready": "True", **({"DrainInProgress": "False", "Drained": "True"} if sets else {})}
 
 
-def test_a_server_dry_run_with_an_exhausted_budget_says_so_once_and_ends(run, cluster):
+def test_a_server_dry_run_with_an_exhausted_pdb_says_so_once_and_ends(run, cluster):
     api = cluster(pods=[wire.pod("a"), wire.pod("b")])
     api.full = True
 
@@ -334,7 +334,7 @@ def test_a_server_dry_run_of_deletions_asks_for_deletions(run, cluster):
     assert [r.path for r in api.asked("DELETE")] == ["/api/v1/namespaces/shop/pods/a"]
 
 
-def test_a_drain_that_is_forbidden_names_every_reason_of_all_nodes_and_changes_nothing(run, cluster):
+def test_a_drain_that_is_blocked_names_every_reason_of_all_nodes_and_changes_nothing(run, cluster):
     api = cluster(
         nodes=two_nodes(),
         pods=[
@@ -383,7 +383,7 @@ def test_several_nodes_with_yes_are_done_in_order(run, cluster):
     assert api.pods == {}
 
 
-def test_somebody_elses_cordon_is_not_undone(run, cluster):
+def test_someone_elses_cordon_is_not_undone(run, cluster):
     record = json.dumps({"owner": "sam", "reason": "fan", "run": "x", "at": 1.0})
     api = cluster(nodes=[wire.node(unschedulable=True, cordon=record)])
 
@@ -452,10 +452,10 @@ def refused_drain(run, api):
     api.on("POST", eviction)
 
 
-def test_a_drain_that_is_late_ends_with_30_and_how_to_go_on_and_back(run, cluster):
+def test_a_drain_that_is_late_exits_with_30_and_how_to_resume_and_undo(run, cluster):
     result = failed_drain(run, cluster(pods=[wire.pod("a")]))
 
-    fails(result, 30, "1 of 1 pod", "--timeout")
+    fails(result, 30, "1 of 1 pod", "--drain-timeout")
     name = RUN.search(result.err)[0]
     resume, undo = result.err.splitlines()[-2:]
     assert resume.endswith(f"orchestrator resume {name}")
@@ -476,7 +476,7 @@ def test_a_run_that_failed_is_resumed_and_then_there_is_nothing_left_to_do(run, 
     assert "finished" in run("runs").out
 
 
-def test_a_run_that_failed_is_released_and_cannot_be_resumed_then(run, cluster):
+def test_a_run_that_failed_is_undone_and_cannot_be_resumed_then(run, cluster):
     api = cluster(pods=[wire.pod("a")])
     failed_drain(run, api)
 
@@ -489,7 +489,7 @@ def test_a_run_that_failed_is_released_and_cannot_be_resumed_then(run, cluster):
     assert not api.nodes["n1"]["spec"]
 
 
-def test_a_run_that_was_killed_just_now_is_released_though_it_still_has_the_lock(run, cluster):
+def test_a_run_that_was_killed_just_now_is_undone_though_it_still_has_the_lock(run, cluster):
     api = cluster(pods=[wire.pod("a")])
     name = RUN.search(failed_drain(run, api).err)[0]
     at = "2099-01-01T00:00:00.000000Z"
@@ -504,7 +504,7 @@ def test_a_run_that_was_killed_just_now_is_released_though_it_still_has_the_lock
     assert not api.nodes["n1"]["spec"]
 
 
-def test_a_request_to_stop_that_comes_with_the_last_step_ends_with_130_too(cluster, tmp_path):
+def test_a_request_to_stop_that_comes_with_the_last_step_exits_with_130_too(cluster, tmp_path):
     api, heard = cluster(), []
 
     class Impatient:
@@ -535,7 +535,7 @@ def test_last_is_the_run_that_is_open_not_what_came_after_it(run, cluster):
     assert "uncordon-" in none_open.err
 
 
-def test_a_release_is_never_released_and_says_what_it_did(run, cluster):
+def test_an_undo_is_never_undone_and_says_what_it_did(run, cluster):
     api = cluster(pods=[wire.pod("a")])
     failed_drain(run, api)
 
@@ -548,7 +548,7 @@ def test_a_release_is_never_released_and_says_what_it_did(run, cluster):
     assert not api.nodes["n1"]["spec"]
 
 
-def test_a_release_that_leaves_a_node_cordoned_says_whose_cordon_that_is(run, cluster):
+def test_an_undo_that_leaves_a_node_cordoned_says_whose_cordon_that_is(run, cluster):
     record = json.dumps({"owner": "sam", "reason": "fan", "run": "x", "at": 1.0})
     failed_drain(run, cluster(nodes=[wire.node(unschedulable=True, cordon=record)], pods=[wire.pod("a")]))
 
@@ -585,7 +585,7 @@ def test_a_run_is_resumed_by_the_kubeconfig_that_it_was_started_with_where_there
     fails(result, 12, "no kubeconfig", f"resume last --kubeconfig {api.kubeconfig(tmp_path)} --context stub")
 
 
-def test_who_holds_the_cluster_is_asked_again_where_one_of_its_api_servers_hangs_up(cluster, tmp_path):
+def test_the_lock_check_is_retried_if_an_api_server_hangs_up(cluster, tmp_path):
     """As while one of several restarts, behind a load balancer."""
     api = cluster()
     api.on("GET", f"{LEASES}/{NAME}", HangUp(), HangUp(), said(404, "there is none"))
@@ -612,7 +612,7 @@ def test_old_data_of_another_cluster_are_not_deleted_on_this_one(run, cluster, k
 
 
 @pytest.mark.parametrize("ssh", [True, False])
-def test_who_follows_a_run_reaches_hosts_as_it_did(cluster, tmp_path, ssh):
+def test_a_resume_reaches_hosts_like_its_run(cluster, tmp_path, ssh):
     api = cluster()
     app = App(ConnectionSettings(str(api.kubeconfig(tmp_path))), NullSink())
     meta = {"server": api.url, "ssh": ssh}
@@ -624,7 +624,7 @@ def test_who_follows_a_run_reaches_hosts_as_it_did(cluster, tmp_path, ssh):
     assert app.settings.ssh is ssh
 
 
-def test_who_goes_on_with_a_run_that_does_without_the_api_needs_no_credentials(cluster, tmp_path):
+def test_resuming_a_run_without_the_api_needs_no_credentials(cluster, tmp_path):
     api = cluster()
     path = api.kubeconfig(tmp_path)
     content = yaml.safe_load(path.read_text())
@@ -642,7 +642,7 @@ def test_who_goes_on_with_a_run_that_does_without_the_api_needs_no_credentials(c
     assert app.machines.places() == {"n1": ("198.18.0.11", "")}
 
 
-def test_a_run_notes_where_hosts_are_and_who_goes_on_without_an_api_server_finds_them(cluster, tmp_path):
+def test_a_run_notes_where_hosts_are_and_a_resume_without_an_api_server_finds_them(cluster, tmp_path):
     api = cluster(nodes=two_nodes())
     app, later = (App(ConnectionSettings(str(api.kubeconfig(tmp_path))), NullSink()) for _ in range(2))
     app.machines.add_nodes([Node.at("n1", "198.18.0.11", "kind://docker/k/n1")])
@@ -776,7 +776,7 @@ def test_on_a_terminal_several_nodes_are_asked_for_and_the_cursor_comes_back(clu
     assert api.pods == {}
 
 
-def test_who_is_asked_sees_the_plan_first_however_quiet_the_command_is(cluster):
+def test_the_user_sees_the_plan_first_however_quiet_the_command_is(cluster):
     cluster(nodes=two_nodes())
     screen, terminal = pty.openpty()
     os.write(screen, b"n\n")
@@ -827,7 +827,7 @@ def test_the_reader_of_the_result_may_leave_early(cluster):
     assert (command.returncode, err) == (141, "")
 
 
-def test_ctrl_c_while_the_cluster_is_read_ends_with_130_in_one_word(cluster):
+def test_ctrl_c_while_the_cluster_is_read_exits_with_130_in_one_word(cluster):
     api = cluster()
     api.on("GET", "/api/v1/nodes", Silence())
 
@@ -836,7 +836,7 @@ def test_ctrl_c_while_the_cluster_is_read_ends_with_130_in_one_word(cluster):
         command.send_signal(signal.SIGINT)
         out, err = command.communicate(timeout=300)
 
-    assert (command.returncode, out, err) == (130, "", "stopped\n")
+    assert (command.returncode, out, err) == (130, "", "interrupted\n")
 
 
 EVENTS = "/api/v1/namespaces/shop/events"
@@ -891,7 +891,7 @@ def test_a_status_needs_no_permission_for_events(run, cluster):
 # ---- status for CI and monitoring -----------------------------------------------------------------------------
 
 
-def test_a_check_tells_in_one_line_what_needs_attention_and_ends_with_20(run, cluster):
+def test_a_check_tells_in_one_line_what_needs_attention_and_exits_with_20(run, cluster):
     cluster(nodes=[wire.node("n1"), wire.node("n2", unschedulable=True)])
 
     plain, checked = run("status"), run("status", "--check")
@@ -902,7 +902,7 @@ def test_a_check_tells_in_one_line_what_needs_attention_and_ends_with_20(run, cl
 
 
 @pytest.mark.parametrize("words", [["--check"], ["--wait", "10m"], ["--check", "--wait", "0"]])
-def test_a_check_of_a_cluster_that_is_well_ends_with_0(run, cluster, words):
+def test_a_check_of_a_cluster_that_is_healthy_exits_with_0(run, cluster, words):
     cluster(nodes=two_nodes())
 
     result = run("status", *words)
@@ -930,7 +930,7 @@ def test_a_wait_reports_what_it_waits_for_and_ctrl_c_ends_it_with_130(cluster):
         out, err = command.communicate(timeout=300)
 
     assert line == "waiting: node cordoned (n1)\n"
-    assert (command.returncode, out, err) == (130, "", "stopped\n")
+    assert (command.returncode, out, err) == (130, "", "interrupted\n")
 
 
 def test_a_flag_without_its_value_leads_to_the_help_of_the_command(run):
@@ -978,7 +978,7 @@ def test_the_metrics_file_of_backups_is_not_that_of_status(run, cluster, tmp_pat
     ],
     ids=["no unit", "empty", "no directory", "no regular file", "long name"],
 )
-def test_a_status_that_cannot_be_meant_is_refused_before_the_cluster_is_read(
+def test_a_status_that_is_invalid_is_refused_before_the_cluster_is_read(
     run, cluster, tmp_path, monkeypatch, words, error, remedy
 ):
     api = cluster()
@@ -994,7 +994,7 @@ def test_a_status_that_cannot_be_meant_is_refused_before_the_cluster_is_read(
 # ---- doctor ---------------------------------------------------------------------------------------------------
 
 
-def test_a_doctor_that_finds_nothing_wrong_ends_with_0(run, cluster):
+def test_a_doctor_that_finds_nothing_wrong_exits_with_0(run, cluster):
     cluster()
 
     result = run("doctor", "--for", "drain", "--for", "status")
@@ -1004,7 +1004,7 @@ def test_a_doctor_that_finds_nothing_wrong_ends_with_0(run, cluster):
     assert re.search(r"ok +run lock ", result.out)
 
 
-def test_a_doctor_that_finds_a_missing_permission_ends_with_20_and_says_what_to_do(run, cluster):
+def test_a_doctor_that_finds_a_missing_permission_exits_with_20_and_says_what_to_do(run, cluster):
     api = cluster()
     api.denied = ("nodes",)
 

@@ -1,4 +1,4 @@
-"""Heartbeats, leaders, kubeadm's settings, and requests for APIs that go, as the API server tells them."""
+"""Kubelet heartbeats, leader election, kubeadm's configuration, and requests for deprecated APIs."""
 
 from dataclasses import replace
 

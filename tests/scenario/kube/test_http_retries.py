@@ -1,4 +1,4 @@
-"""An API server under maintenance: what is tried again, how often, and what ends at once."""
+"""An API server under maintenance: what is retried, how often, and what fails immediately."""
 
 import pytest
 

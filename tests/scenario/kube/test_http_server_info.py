@@ -1,4 +1,4 @@
-"""What a server and a kubeconfig tell of themselves."""
+"""Facts about the API server and the credentials: version, clock, expiry, permissions."""
 
 import base64
 import json

@@ -1,4 +1,4 @@
-"""Which cluster is meant, with which credentials, and what is said when that does not work."""
+"""Choosing the cluster and the credentials, and the errors when that fails."""
 
 import base64
 import hashlib

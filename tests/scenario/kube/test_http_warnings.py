@@ -1,4 +1,4 @@
-"""Events that say why a pod or its controller does not get on."""
+"""Events that explain why a pod or its controller is stuck."""
 
 import pytest
 

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestrator.access import output as hosts
-from orchestrator.engine.host import HostCheck, HostKeyStatus
+from orchestrator.engine.host import HostKeyStatus
 from orchestrator.errors import FactUnreadable
 from orchestrator.hosts.locate import ContainerLocation, SshLocation, format_destination, locate, parse_destination
 from orchestrator.kube.model import Node, NodeAddress
@@ -59,30 +59,6 @@ def test_places_are_shown_as_the_commands_that_reach_them():
         "ssh 10.0.0.5",
         "ssh n",
     ]
-
-
-def test_hosts_are_a_table_with_what_is_wrong_below():
-    found = (
-        HostCheck("n1", "ssh 10.0.0.1", "root", "is root", systemd=True, latency_s=0.0123),
-        HostCheck("n2", "ssh 10.0.0.2", "ann", "", latency_s=0.2, error="n2: no sudo", remedy="install it"),
-        HostCheck("n3", "ssh 10.0.0.3", error="n3 is down", remedy="one\ntwo"),
-    )
-
-    lines = hosts.checked(found).splitlines()
-
-    assert lines[1].split() == ["n1", "ssh", "10.0.0.1", "root", "is", "root", "12", "ms", "systemd"]
-    assert "NO" in lines[2]
-    assert lines[3].endswith("NOT REACHED")
-    assert [line.strip() for line in lines[5:10]] == [
-        "n2: no sudo",
-        "hint: install it",
-        "",
-        "n3 is down",
-        "hint: one",
-    ]
-    assert lines[-1] == "3 hosts: 1 can be worked on, 2 cannot"
-    assert hosts.checked(()) == "there are no hosts"
-    assert [h.latency_s for h in hosts.host_list(found, []).hosts] == [0.0123, 0.2, None]
 
 
 def test_keys_are_shown_under_their_hosts():
