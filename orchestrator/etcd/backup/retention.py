@@ -273,7 +273,7 @@ def _parse_age(text: str) -> float:
 
 
 def _parse_size(text: str) -> int:
-    known = {unit.lower(): size for unit, size in _SIZES.items()}
+    known: dict[str, int] = {unit.lower(): size for unit, size in _SIZES.items()}
     parts = re.fullmatch(r"(-?[0-9]+) ?([A-Za-z]+)", text)
     if parts is None or parts[2].lower() not in known:
         raise BadUsage(

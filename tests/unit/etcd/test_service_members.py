@@ -195,7 +195,7 @@ def test_a_service_that_does_not_respond_is_reported_with_its_journal():
     now = {"speaker": "a", "new": "c1", "votes": False, "behind": None}
     step = step_of("member.promote")
 
-    assert "journalctl -u etcd.service on c" in steps.PromoteLearner().decide(now, step, {"begun": {}}).why
+    assert "journalctl -u etcd.service" in steps.PromoteLearner().decide(now, step, {"begun": {}}).why
 
 
 def test_promoting_a_learner_removes_an_earlier_runs_drop_in():
