@@ -269,7 +269,7 @@ def test_an_etcd_of_this_host_or_one_without_a_client_is_not_asked_elsewhere(hos
     assert not host.log.exists()
 
 
-# ---- next to an application's etcd ------------------------------------------------------------------------------------
+# ---- next to an application's etcd ------------------------------------------------------------------------------
 
 
 def test_the_static_pod_s_member_is_queried_and_not_an_application_s(host):
