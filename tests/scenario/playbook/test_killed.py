@@ -26,7 +26,7 @@ def draining(desk, api):
     api.pods["web"], api.full = wire.pod("web"), True
     playing = desk.start("play", "night.yaml", "--yes")
     said = ""
-    while "(drain): run" not in said or "budget" not in said.partition("(drain): run")[2]:
+    while "(drain): run" not in said or "Waiting" not in said.partition("(drain): run")[2]:
         said += playing.stderr.readline()
     yield playing
     playing.kill()

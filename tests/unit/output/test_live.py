@@ -1,4 +1,4 @@
-"""The live table, on a real pseudo-terminal."""
+"""The live table: its lines, and how it behaves on a real pseudo-terminal."""
 
 import contextlib
 import os
@@ -10,20 +10,151 @@ import sys
 import pytest
 
 from orchestrator.engine.events import Event
-from orchestrator.output.live import LiveTable, standing
+from orchestrator.output import live as live_table
+from orchestrator.output.live import LiveTable, drain_state
+from orchestrator.output.progress import API_DOWN, OUTAGE_S, Progress
+from tests.fakes.terminal import COLUMNS
+from tests.fakes.time import FakeClock
 
-WAITING = {"why": "budget shop/web allows 0", "budget": "shop/web", "pods": ["shop/web-1"], "count": 2, "for_s": 7}
+WAITING = {"why": "PDB shop/web allows 0", "budget": "shop/web", "pods": ["shop/web-1"], "count": 2, "for_s": 7}
 PROGRESS = {"total": 5, "left": 3, "leaving": 1, "leaving_pods": [], "grace_left_s": 20, "waiting": [WAITING]}
 CURSOR_BACK = "\x1b[?25h"
+OUTAGE = Event("retry.scheduled", {"why": "EOF occurred", "in_s": 1, "api_down": True}, "warning")
 
 
-class Still:
-    def now(self):
-        return 100.0
+def event(name, node="n1", **fields):
+    return Event(name, {"run": "r", "node": node, "step": f"1/{node}/node.drain", "action": "node.drain", **fields})
+
+
+def run_started(steps, title="upgrade to v1.34.3", **fields):
+    """`steps` has each node's total and unfinished steps."""
+    counts = {node: {"all": total, "left": left} for node, (total, left) in steps.items()}
+    return Event("run.started", {"run": "r", "title": title, "cluster": "prod", "steps": counts, **fields})
+
+
+def lines_after(*events, at=0.0, now=None):
+    """The table at `now`, after a run that started at 0 and events that happened at `at`."""
+    progress = Progress()
+    for each in events:
+        progress = progress.after(each, 0.0 if each.name == "run.started" else at)
+    return live_table.screen(progress, at if now is None else now, COLUMNS)
+
+
+# ---- the lines ----------------------------------------------------------------------------------------------------
+
+KUBEADM = (
+    run_started({"cp-1": (14, 9), "worker-1": (11, 9), "worker-2": (11, 11)}, node_count=3),
+    event("step.started", "cp-1", action="kubeadm.upgrade", step_number=6, step_count=14, node_number=1),
+    event("step.progress", "cp-1", doing="replacing kube-apiserver", api_down=True),
+)
+
+
+def test_upgrade_while_the_api_server_is_replaced(screen):
+    assert "\n".join(lines_after(*KUBEADM, OUTAGE, at=343.0)) + "\n" == screen
+
+
+def test_upgrade_while_a_drain_waits(screen):
+    coredns = {"waiting_for": "a new coredns pod to become Ready before evicting the last one", "limit_s": 300}
+    cause = {"of": "coredns-7", "says": "0/3 nodes are available: 2 Insufficient cpu."}
+    waiting = [{**WAITING, **coredns, "budget": "", "for_s": 41, "causes": [cause]}]
+
+    lines = lines_after(
+        run_started({"cp-1": (14, 0), "worker-1": (11, 7), "worker-2": (11, 9)}, node_count=3),
+        event("step.started", "worker-1", step_number=5, step_count=11, node_number=2),
+        event("drain.progress", "worker-1", **{**PROGRESS, "left": 1, "leaving": 0, "waiting": waiting}),
+        at=462.0,
+    )
+
+    assert "\n".join(lines) + "\n" == screen
+    assert max(map(len, lines)) <= COLUMNS
+
+
+def test_api_is_only_shown_as_down_while_requests_fail():
+    assert API_DOWN not in lines_after(*KUBEADM)[1]
+    assert API_DOWN in lines_after(*KUBEADM, OUTAGE, now=OUTAGE_S)[1]
+    assert API_DOWN not in lines_after(*KUBEADM, OUTAGE, now=OUTAGE_S + 1)[1]
+
+
+def test_api_is_down_from_a_failed_lock_renewal_until_the_next_good_one():
+    failed, recovered = Event("lease.renewal_failed", {"why": "EOF"}), Event("lease.recovered")
+
+    assert API_DOWN in lines_after(*KUBEADM, failed, now=60.0)[1]
+    assert API_DOWN not in lines_after(*KUBEADM, failed, recovered)[1]
+
+
+def test_downtime_is_expected_for_one_more_step():
+    next_step = (event("step.finished", "cp-1"), event("step.started", "cp-1", action="cluster.gate"))
+
+    assert API_DOWN in lines_after(*KUBEADM, *next_step, OUTAGE)[1]
+    assert API_DOWN not in lines_after(*KUBEADM, *next_step, *next_step, OUTAGE)[1]
+
+
+def test_downtime_is_expected_throughout_a_run_that_stops_the_api():
+    started = run_started({"cp-1": (9, 9)}, title="restore last on prod", stops_api=True)
+
+    assert API_DOWN in lines_after(started, event("step.started", "cp-1"), OUTAGE)[1]
+
+
+@pytest.mark.parametrize(
+    ("title", "activity"),
+    [
+        ("upgrade to v1.34.3", "Upgrading prod to v1.34.3"),
+        ("upgrade", "Upgrading prod"),
+        ("upgrade etcd to 3.6.4", "Upgrading etcd to 3.6.4 in prod"),
+        ("drain n1", "Draining n1 in prod"),
+        ("restore last on prod", "Restoring last on prod"),
+        ("release drain-1", "Undoing drain-1 in prod"),
+        ("trial of v1.34.3", "Trial of v1.34.3 in prod"),
+    ],
+)
+def test_headline_names_the_activity_and_the_cluster_once(title, activity):
+    assert Progress(title, "prod").activity() == activity
+
+
+def test_run_that_takes_no_node_out_of_service_counts_steps():
+    headline, *rows = lines_after(
+        run_started({"namespaces": (1, 1), "workloads": (2, 2)}), event("step.skipped", "namespaces")
+    )
+
+    assert "1 of 3 steps" in headline
+    assert [row.split() for row in rows] == [["namespaces", "done"], ["workloads", "waiting"]]
+
+
+def test_failed_step_does_not_count_as_done():
+    lines = lines_after(run_started({"n1": (1, 1)}), event("step.started"), event("step.failed"))
+
+    assert lines[1].split() == ["n1", "waiting"]
+
+
+def test_with_many_nodes_only_the_running_ones_have_a_row():
+    started = run_started({f"n{number}": (3, 3) for number in range(300)}, node_count=300)
+
+    headline, *rows = lines_after(started, event("step.started", "n7", node_number=8))
+
+    assert "node 8 of 300" in headline
+    assert [row.split()[0] for row in rows] == ["n7"]
+
+
+def test_row_shows_what_its_step_waits_for_and_for_how_long():
+    [row] = lines_after(event("step.started"), event("gate.waiting", why="no leader"), now=65.0)
+
+    assert row.endswith("no leader (1m5s)")
+
+
+def test_grace_runs_down_and_waits_grow_between_events():
+    pods, wait = drain_state(PROGRESS, 5.0)
+
+    assert "15s" in pods
+    assert "12s" in wait
+    assert "(0s" in drain_state(PROGRESS, 60.0)[0]
+    assert "grace" not in drain_state({**PROGRESS, "grace_left_s": None}, 5.0)[0]
+
+
+# ---- on a terminal ------------------------------------------------------------------------------------------------
 
 
 class Terminal:
-    """A pseudo-terminal: what is written to `stream` comes out of `shown`."""
+    """A pseudo-terminal: what is written to `stream` comes out of `raw` and `text`."""
 
     def __init__(self):
         self._master, slave = pty.openpty()
@@ -35,6 +166,9 @@ class Terminal:
             read += os.read(self._master, 65536)
         return read.decode()
 
+    def text(self):
+        return re.sub(r"\x1b\[[0-9;?]*[A-Za-z]|\r", "", self.raw())
+
     def close(self):
         self.stream.close()
         os.close(self._master)
@@ -43,217 +177,105 @@ class Terminal:
 @pytest.fixture
 def terminal(monkeypatch):
     monkeypatch.setenv("TERM", "xterm-256color")
-    monkeypatch.setenv("COLUMNS", "100")
+    monkeypatch.setenv("COLUMNS", str(COLUMNS))
     monkeypatch.delenv("NO_COLOR", raising=False)
-    found = Terminal()
-    yield found
-    found.close()
+    opened = Terminal()
+    yield opened
+    opened.close()
 
 
-def event(name, node="n1", **fields):
-    return Event(name, {"run": "r", "node": node, "step": f"1/{node}/node.drain", "action": "node.drain", **fields})
+@pytest.fixture
+def live(terminal):
+    table = LiveTable(terminal.stream, FakeClock())
+    yield table
+    table.close()
 
 
-def plain(text):
-    return re.sub(r"\x1b\[[0-9;?]*[A-Za-z]|\r", "", text)
-
-
-def test_what_a_signal_leads_to_stands_above_the_table_as_long_as_that_is_there(terminal):
-    live = LiveTable(terminal.stream, Still())
-    live.emit(event("step.started", why="5 pods to move"))
+def test_notice_of_a_signal_stays_above_the_table(terminal, live):
+    live.emit(event("step.started"))
     terminal.raw()
 
-    live.notice("stopping as soon as it is safe")
+    live.notice("stopping soon")
     live.emit(event("drain.progress", **PROGRESS))
-    shown = plain(terminal.raw())
-    live.close()
 
-    assert shown.index("stopping as soon as it is safe") < shown.index("1 terminating")
-
-
-def test_running_lanes_are_a_table_with_what_each_waits_for(terminal):
-    live = LiveTable(terminal.stream, Still())
-
-    live.emit(event("step.started", why="5 pods to move"))
-    live.emit(event("step.started", node="n2", action="node.cordon", why="takes new pods"))
-    live.emit(event("drain.progress", **PROGRESS))
-    shown = plain(terminal.raw())
-    live.close()
-
-    assert re.search(r"n1 +drain +0 s +2 of 5 pods gone, 1 terminating \(20 s of grace left\)", shown)
-    assert "2 wait for 7 s: budget shop/web allows 0 (shop/web-1 and 1 more)" in shown
-    assert re.search(r"n2 +cordon +0 s +takes new pods", shown)
+    shown = terminal.text()
+    assert shown.index("stopping soon") < shown.index("1 terminating")
 
 
-def test_the_table_has_what_kubernetes_says_of_pods_that_are_waited_for(terminal):
-    live = LiveTable(terminal.stream, Still())
-    [waits] = PROGRESS["waiting"]
+def test_expected_downtime_prints_no_error(terminal, live):
+    for each in (*KUBEADM, OUTAGE, Event("lease.in_doubt", {"for_s": 13}, "warning")):
+        live.emit(each)
 
-    live.emit(event("step.started", why="5 pods to move"))
-    causes = [{"of": "web-7", "says": "0/2 nodes are available: 2 Insufficient cpu."}]
-    live.emit(event("drain.progress", **{**PROGRESS, "waiting": [{**waits, "causes": causes}]}))
-    shown = plain(terminal.raw())
-    live.close()
-
-    assert "2 Insufficient cpu" in shown
+    shown = terminal.text()
+    assert API_DOWN in shown
+    assert "EOF" not in shown
+    assert "lock" not in shown
 
 
-def test_a_server_that_stays_silent_is_one_line_until_a_minute_has_passed(terminal):
-    live = LiveTable(terminal.stream, Still())
+def test_unexpected_downtime_is_printed_once(terminal, live):
+    for each in (event("step.started"), OUTAGE, OUTAGE, event("pod.evicting", pod="a/b")):
+        live.emit(each)
 
-    for in_s in (0.1, 0.2, 0.7):
-        live.emit(Event("retry.scheduled", {"why": "no answer", "in_s": in_s}))
-    live.emit(Event("retry.scheduled", {"why": "connection refused", "in_s": 1.5}))
-
-    assert re.findall("no answer|connection refused", plain(terminal.raw())) == ["no answer", "connection refused"]
+    assert terminal.text().count("EOF") == 1
 
 
-def test_what_has_happened_stands_above_the_table_and_leaves_it(terminal):
-    live = LiveTable(terminal.stream, Still())
+@pytest.mark.parametrize("verbose", [True, False])
+def test_finished_steps_and_kubeadm_output_need_verbose(terminal, verbose):
+    live = LiveTable(terminal.stream, FakeClock(), verbose=verbose)
 
-    live.emit(event("step.started", why="5 pods to move"))
+    live.emit(event("step.started"))
+    live.emit(event("kubeadm.said", line="[upgrade/etcd] hello"))
     live.emit(event("step.finished", took_s=1.25, outcome="changed"))
-    live.emit(event("step.started", node="n2", why="3 pods to move"))
-    shown = plain(terminal.raw())
-    last = shown.rpartition("STEP")[2]
     live.close()
 
-    assert "n1: drain: done in 1.2 s" in shown
-    assert "n2" in last
-    assert "n1" not in last
+    shown = terminal.text()
+    assert ["[upgrade/etcd]" in shown, "1.2s" in shown] == [verbose, verbose]
 
 
-def begun(**left):
-    steps = {node: {"all": 3, "left": count} for node, count in left.items()}
-    return Event("run.started", {"run": "r", "title": "upgrade", "nodes": [*left], "waves": 3, "steps": steps})
+def test_warning_above_the_table_is_wrapped_between_words(terminal, live):
+    live.emit(event("step.started"))
+    terminal.raw()
 
+    live.emit(Event("forecast.note", {"why": "abcdefghijk " * 10}))
 
-def last_table(terminal):
-    return plain(terminal.raw()).rpartition("part ")[2]
-
-
-def test_every_node_has_a_row_and_the_headline_says_how_far_the_run_is(terminal):
-    live = LiveTable(terminal.stream, Still())
-
-    live.emit(begun(n1=1, n2=3, n3=2, n4=3))
-    live.emit(Event("wave.started", {"run": "r", "wave": 2}))
-    live.emit(event("step.started", why="5 pods to move"))
-    live.emit(event("step.skipped", took_s=0.0, outcome="skipped", why="drained"))
-    live.emit(event("step.started", node="n2", why="3 pods to move"))
-    shown = last_table(terminal)
-    live.close()
-
-    assert shown.startswith("2 of 3, 0 s: 1 of 4 done, 1 at work, 1 to come")
-    assert re.search(r"n1 +done", shown)
-    assert re.search(r"n2 +drain +0 s +3 pods to move", shown)
-    assert re.search(r"n3 +2 steps left", shown)
-    assert re.search(r"n4 +to come", shown)
-
-
-def test_rows_can_be_other_parts_than_nodes(terminal):
-    live = LiveTable(terminal.stream, Still())
-
-    live.emit(event("step.started", node="namespaces", action="resources.apply", why="1 object"))
-    heading, row = plain(terminal.raw()).splitlines()[-2:]
-    live.close()
-
-    assert heading.split() == ["STEP", "FOR", "PROGRESS"]
-    assert row.split() == ["namespaces", "apply", "0", "s", "1", "object"]
-
-
-def test_of_many_nodes_those_at_work_have_a_row_and_the_others_are_counted(terminal):
-    live = LiveTable(terminal.stream, Still())
-
-    live.emit(begun(**{f"n{number}": 3 for number in range(300)}))
-    live.emit(event("step.started", node="n7", why="5 pods to move"))
-    shown = last_table(terminal)
-    live.close()
-
-    assert "0 of 300 done, 1 at work, 299 to come" in shown
-    assert [line.split()[0] for line in shown.splitlines()[2:] if line.strip()] == ["n7"]
-
-
-def test_one_node_needs_no_headline(terminal):
-    live = LiveTable(terminal.stream, Still())
-
-    live.emit(begun(n1=3))
-    live.emit(event("step.started", why="5 pods to move"))
-    shown = plain(terminal.raw())
-    live.close()
-
-    assert "wave" not in shown
+    assert terminal.text().count("abcdefghijk") == 10
+    assert all(len(line) <= COLUMNS for line in terminal.text().splitlines())
 
 
 @pytest.mark.parametrize("name", ["run.finished", "run.stopped"])
-def test_the_end_of_the_run_gives_the_cursor_back(terminal, name):
-    live = LiveTable(terminal.stream, Still())
-
-    live.emit(event("step.started", why="5 pods to move"))
-    live.emit(Event(name, {"run": "r", "why": "a person stopped it", "remedies": []}))
+def test_end_of_the_run_brings_the_cursor_back(terminal, live, name):
+    live.emit(event("step.started"))
+    live.emit(Event(name, {"run": "r", "why": "stopped", "remedies": []}))
     live.emit(event("step.failed", why="too late"))
 
-    assert terminal.raw().rindex(CURSOR_BACK) > 0
-    assert live._live is None
+    shown = terminal.raw()
+    assert shown.rindex(CURSOR_BACK) > shown.rindex("\x1b[?25l")
 
 
-def test_what_others_write_to_stderr_goes_above_the_table(terminal):
-    live = LiveTable(terminal.stream, Still())
-
+def test_other_writes_to_stderr_go_above_the_table(terminal, live):
     with contextlib.redirect_stderr(terminal.stream):
-        live.emit(event("step.started", why="5 pods to move"))
-        sys.stderr.write("\nfinishing the running step\n")
-        shown = plain(terminal.raw())
+        live.emit(event("step.started"))
+        sys.stderr.write("\nfrom elsewhere\n")
+        shown = terminal.text()
         live.close()
 
-        assert "finishing the running step" in shown
+        assert "from elsewhere" in shown
         assert sys.stderr is terminal.stream
 
 
-def test_a_dumb_terminal_gets_plain_lines(terminal, monkeypatch):
+def test_dumb_terminal_gets_plain_lines(terminal, monkeypatch):
     monkeypatch.setenv("TERM", "dumb")
-    live = LiveTable(terminal.stream, Still())
+    live = LiveTable(terminal.stream, FakeClock())
 
-    live.emit(event("step.started", why="5 pods to move"))
+    live.emit(event("step.started"))
     live.emit(event("drain.progress", **PROGRESS))
 
     assert "\x1b" not in (shown := terminal.raw())
-    assert "n1: 2 of 5 pods gone" in shown
+    assert "n1: 2 of 5 pods" in shown
 
 
-def test_a_terminal_that_is_gone_does_not_stop_the_run(terminal):
-    live = LiveTable(terminal.stream, Still())
+def test_closed_terminal_does_not_stop_the_run(terminal, live):
     terminal.stream.close()
 
-    live.emit(event("step.failed", why="it broke"))
-    live.emit(event("step.failed", why="it broke again"))
-
-
-def test_repeated_and_unshown_events_write_nothing(terminal):
-    live = LiveTable(terminal.stream, Still())
-
-    live.emit(event("step.waiting", why="nobody runs"))
-    live.emit(event("pod.evicting", pod="a/b"))
-    live.emit(event("retry.scheduled", why="no answer", in_s=1))
-    live.emit(event("retry.scheduled", why="no answer", in_s=1))
-
-    assert plain(terminal.raw()).count("no answer") == 1
-
-
-def test_a_wait_between_rounds_is_told_in_the_table(terminal):
-    live = LiveTable(terminal.stream, Still())
-
-    live.emit(event("step.started", why="takes new pods"))
-    live.emit(event("step.waiting", why="not there yet"))
-    shown = plain(terminal.raw())
-    live.close()
-
-    assert "not there yet" in shown
-
-
-def test_grace_runs_down_and_waits_grow_between_reports():
-    assert standing(PROGRESS, 5.0) == [
-        "2 of 5 pods gone, 1 terminating (15 s of grace left)",
-        "2 wait for 12 s: budget shop/web allows 0 (shop/web-1 and 1 more)",
-    ]
-    assert standing({**PROGRESS, "grace_left_s": None, "waiting": []}, 5.0) == ["2 of 5 pods gone, 1 terminating"]
-    assert standing(PROGRESS, 60.0)[0].endswith("(0 s of grace left)")
+    live.emit(event("step.started"))
+    live.emit(Event("lease.lost", {"why": "deleted"}))
