@@ -14,6 +14,7 @@ from orchestrator.cli.options import Output
 from orchestrator.cli.output import say, show, tell
 from orchestrator.cluster.connection import DryRun
 from orchestrator.engine import journal, runs
+from orchestrator.engine.json_lines import JsonLines
 from orchestrator.engine.plan import Done, Plan, display_title
 from orchestrator.engine.runner import Preview
 from orchestrator.errors import OrchestratorError, Refused
@@ -191,7 +192,7 @@ def finish(
     if outcome.exit_code or not app.settings.quiet or not output.for_people:
         result = table or _table(app, outcome, shown or done)
         show(output, {**_document(app, outcome, done), **(more or {})}, f"{result}\n{text}" if text else result)
-        if output.for_people and not table:
+        if output.for_people and not table and not isinstance(app.sink, JsonLines):  # stderr is for events then
             _say_duration(outcome)
     if outcome.exit_code:
         raise typer.Exit(outcome.exit_code)

@@ -55,8 +55,9 @@ class Pace:
         if event.name in ("gate.waiting", "etcd.waiting"):
             return event if self._due(wait, _LASTS.sub("", str(fields["why"])), CHANGED_S) else None
         if event.name == "retry.scheduled":
-            # Details in brackets, such as the request, vary during a single outage.
-            return event if self._due(wait, _LASTS.sub("", str(fields["why"])).partition(" (")[0], 0.0) else None
+            # Details, such as the request, vary during a single outage.
+            reason = "API down" if fields.get("api_down") else _LASTS.sub("", str(fields["why"])).partition(" (")[0]
+            return event if self._due(wait, reason, 0.0) else None
         return event
 
     def _drain(self, event: Event, wait: tuple[str, str]) -> Event | None:

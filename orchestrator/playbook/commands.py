@@ -23,6 +23,8 @@ OF_PLAY = frozenset(
 _ARGUMENT_WINS = frozenset(
     {("certificates renew", "node"), *((f"upgrade {name}", "nodes") for name in ("plan", "apply", "finish"))}
 )
+#: Keys of arguments that have been renamed.
+_OLD_ARGUMENTS = {"resources diff": ("a", "as", "b", "bs")}
 #: The most names that an error lists.
 _MOST_NAMES = 40
 _ON, _OFF = frozenset({"true", "yes", "on", "1", ""}), frozenset({"false", "no", "off", "0"})
@@ -121,6 +123,7 @@ def argument_keys(command: Any, path: str) -> list[str]:
     """
     positional = [parameter for parameter in command.params if parameter.param_type_name == "argument"]
     keys = dict.fromkeys(name for parameter in positional for name in argument_names(parameter))
+    keys |= dict.fromkeys(_OLD_ARGUMENTS.get(path, ()))
     options = {name for parameter in command.params for name in parameter.opts}
     return [key for key in keys if f"--{key}" not in options or (path, key) in _ARGUMENT_WINS]
 

@@ -13,7 +13,7 @@ def test_a_playbook_that_was_killed_within_a_drain_goes_on_inside_of_it(world, o
         f"steps:\n  - run: echo begun >> {tmp_path}/told\n  - drain: n1\n  - uncordon: n1\n"
     )
     playing = orchestrator.start("play", str(tmp_path / "night.yaml"), "--yes")
-    world.until("the drain's wait", lambda: "budget default/db" in orchestrator.stderr.partition("(drain): run")[2])
+    world.until("the drain's wait", lambda: "PDB default/db" in orchestrator.stderr.partition("(drain): run")[2])
     playing.kill()  # the drain ends with it
     playing.wait()
     world.client.delete(["/apis/policy/v1/namespaces/default/poddisruptionbudgets/db"])
@@ -39,7 +39,7 @@ def test_right_after_a_playbook_was_killed_another_run_gets_the_cluster_and_noth
     world.deploy("db", 1, budget={"minAvailable": 1})
     (tmp_path / "night.yaml").write_text("steps: [{drain: n1}]\n")
     playing = orchestrator.start("play", str(tmp_path / "night.yaml"), "--yes")
-    world.until("the drain's wait", lambda: "budget default/db" in orchestrator.stderr.partition("(drain): run")[2])
+    world.until("the drain's wait", lambda: "PDB default/db" in orchestrator.stderr.partition("(drain): run")[2])
     playing.kill()
     playing.wait()
 
@@ -58,7 +58,7 @@ def test_what_a_playbook_had_under_way_is_released(world, orchestrator, tmp_path
     (tmp_path / "night.yaml").write_text("steps:\n  - cordon: n2\n  - drain: {nodes: n1, timeout: 2s}\n")
     orchestrator("play", str(tmp_path / "night.yaml"), "--yes", code=11)
 
-    orchestrator("release", "last", "--yes")
+    orchestrator("undo", "last", "--yes")
 
     assert not world.cordoned("n1")
     assert world.cordoned("n2")  # that command was finished

@@ -1,4 +1,4 @@
-"""`release` is only offered if it undoes something, and never costs a run that it cannot undo."""
+"""`undo` is only offered if it undoes something, and never costs a run that it cannot undo."""
 
 import shlex
 from types import SimpleNamespace
@@ -55,23 +55,22 @@ def failed_run(kind, *steps, **meta):
 
 
 @pytest.mark.parametrize(
-    ("kind", "steps", "label"),
+    ("kind", "steps", "offered"),
     [
-        ("drain", (CORDON, HOST_WORK), "go back"),
-        ("reboot", (CORDON, HOST_WORK), "give up"),
-        ("reboot", (CORDON, RETURN, HOST_WORK), None),
-        ("upgrade", (HOST_WORK,), None),
-        ("defrag", (HOST_WORK,), None),
-        ("certificates-renew", (HOST_WORK,), None),
-        ("release", (HOST_WORK,), None),
+        ("drain", (CORDON, HOST_WORK), True),
+        ("reboot", (CORDON, HOST_WORK), True),
+        ("reboot", (CORDON, RETURN, HOST_WORK), False),
+        ("upgrade", (HOST_WORK,), False),
+        ("defrag", (HOST_WORK,), False),
+        ("certificates-renew", (HOST_WORK,), False),
+        ("release", (HOST_WORK,), False),
     ],
 )
-def test_release_is_offered_only_if_it_undoes_something(cli, kind, steps, label):
+def test_release_is_offered_only_if_it_undoes_something(cli, kind, steps, offered):
     run, error = failed_run(kind, *steps)
 
     for text in (error, cli("runs", "show", run).out):
-        offers = [line.partition(":")[0] for line in text.splitlines() if f"orchestrator release {run}" in line]
-        assert offers == ([label] if label else [])
+        assert text.count(f"orchestrator undo {run}") == offered
         assert f"orchestrator resume {run}" in text
 
 
@@ -81,7 +80,7 @@ def test_release_is_offered_only_if_it_undoes_something(cli, kind, steps, label)
 def test_release_that_undoes_nothing_keeps_the_run_open_until_it_is_abandoned(cli, kind, steps):
     run, _ = failed_run(kind, *steps)
 
-    kept = cli("release", run)
+    kept = cli("undo", run)
 
     assert (kept.code, runs.last().id, runs.last().open) == (0, run, True)
     [abandon] = [line.partition("orchestrator ")[2] for line in kept.out.splitlines() if "--abandon" in line]
@@ -92,7 +91,7 @@ def test_release_that_undoes_nothing_keeps_the_run_open_until_it_is_abandoned(cl
 def test_drain_whose_node_was_uncordoned_by_hand_is_released(cli):
     run, _ = failed_run("drain", CORDON, HOST_WORK)
 
-    assert cli("release", run).code == 0
+    assert cli("undo", run).code == 0
 
     assert read(runs.directory(run)).state == "released"
 
@@ -102,12 +101,12 @@ def test_playbook_stays_open_while_its_command_cannot_be_undone(cli, kind):
     command, _ = failed_run(kind, HOST_WORK, playbook=["play-20270114-0200-7f3a", "p 0/worker-1/playbook.command"])
     playbook, error = failed_run("play", CommandParams(plan="p", name=kind, when="ok", variables={}, words=(kind,)))
 
-    assert "orchestrator release" not in error
-    assert cli("release", playbook, "--yes").code == 20
+    assert "orchestrator undo" not in error
+    assert cli("undo", playbook, "--yes").code == 20
     assert [run.open for run in runs.listing()] == [True, True]
 
-    assert cli("release", command, "--abandon").code == 0
-    assert cli("release", playbook, "--yes").code == 0
+    assert cli("undo", command, "--abandon").code == 0
+    assert cli("undo", playbook, "--yes").code == 0
     assert [run.open for run in runs.listing()] == [False, False]
 
 
@@ -119,7 +118,7 @@ def test_member_replacement_that_cannot_be_undone_cannot_be_abandoned(cli):
     )
     run, _ = failed_run("replace-member", *steps, members.PromoteLearnerParams(**member))
 
-    assert cli("release", run, "--abandon").code == 20
+    assert cli("undo", run, "--abandon").code == 20
 
     assert runs.last().open
 
@@ -127,7 +126,7 @@ def test_member_replacement_that_cannot_be_undone_cannot_be_abandoned(cli):
 def test_rollback_that_cannot_be_undone_is_abandoned_with_its_cordon(cli):
     run, error = failed_run("rollback", CORDON, KubeadmSettingsParams(version="v1.36.3"))
     cli.cluster.change_node("worker-1", unschedulable=True, cordon=CordonRecord("ann@laptop", "back", run, 0.0))
-    [offer] = [line.partition("orchestrator ")[2] for line in error.splitlines() if line.startswith("give up")]
+    [offer] = [line.partition("orchestrator ")[2] for line in error.splitlines() if "--abandon" in line]
 
     assert cli(*shlex.split(offer, comments=True)).code == 0
 

@@ -64,7 +64,7 @@ def test_giving_up_says_how_often_and_how_long_it_was_tried(clock):
     with pytest.raises(ApiUnreachable) as raised:
         retry.call(API_READ, work, clock=clock)
 
-    assert raised.value.__notes__ == [f"tried {work.tries} times in {clock.now():.0f} s"]
+    assert raised.value.__notes__ == [f"tried {work.tries} times in {clock.now():.0f}s"]
     assert 30 <= work.tries <= 60
 
 
@@ -98,7 +98,7 @@ def test_an_error_that_stays_after_some_that_passed_says_how_often_it_was_tried(
     with pytest.raises(ApiForbidden) as raised:
         retry.call(API_READ, work, clock=clock)
 
-    assert raised.value.__notes__ == ["tried 2 times in 0 s"]
+    assert raised.value.__notes__ == ["tried 2 times in 0s"]
 
 
 def test_no_attempt_is_made_that_could_only_come_after_the_deadline(clock):

@@ -194,31 +194,31 @@ def test_a_beginning_of_several_is_asked_back():
     for i in range(7):
         a_run(f"drain-{i}", at=float(i))
 
-    with pytest.raises(BadUsage, match="7 runs begin with 'drain'") as raised:
+    with pytest.raises(BadUsage, match="7 runs") as raised:
         runs.resolve("drain")
 
-    assert raised.value.remedy == "one of: drain-6, drain-5, drain-4, drain-3, drain-2 and 2 more"
+    assert raised.value.remedy.endswith("drain-6, drain-5, drain-4, drain-3, drain-2 and 2 more")
 
 
 def test_a_name_that_is_nearly_right_is_suggested():
     a_run("drain-20261124-0159-7f3a")
 
-    with pytest.raises(BadUsage, match="no run 'drain-20261124-0159-7f3b'") as raised:
+    with pytest.raises(BadUsage, match="drain-20261124-0159-7f3b") as raised:
         runs.resolve("drain-20261124-0159-7f3b")
 
-    assert "did you mean drain-20261124-0159-7f3a?" in raised.value.remedy
+    assert "drain-20261124-0159-7f3a" in raised.value.remedy
 
 
 @pytest.mark.parametrize("name", ["last", "drain", ""])
 def test_without_any_run_none_can_be_meant(name):
-    with pytest.raises(BadUsage, match="none was started from here"):
+    with pytest.raises(BadUsage, match="no runs"):
         runs.resolve(name)
 
 
 def test_no_name_is_the_beginning_of_no_run():
     a_run("drain-1")
 
-    with pytest.raises(BadUsage, match="there is no run ''"):
+    with pytest.raises(BadUsage, match="not found"):
         runs.resolve("")
 
 

@@ -21,13 +21,15 @@ def states(desk):
 
 @pytest.fixture
 def draining(desk, api):
-    """A playbook whose drain waits for a budget."""
+    """A playbook whose drain waits for a PDB."""
     (desk.path / "night.yaml").write_text("steps:\n  - drain: n1\n  - run: echo finished >> told\n    when: always\n")
     api.pods["web"], api.full = wire.pod("web"), True
     playing = desk.start("play", "night.yaml", "--yes")
     said = ""
-    while "(drain): run" not in said or "Waiting" not in said.partition("(drain): run")[2]:
-        said += playing.stderr.readline()
+    while "Waiting" not in said.partition("(drain): run")[2]:
+        line = playing.stderr.readline()
+        assert line, said
+        said += line
     yield playing
     playing.kill()
     playing.communicate(timeout=PATIENCE_S)
@@ -62,7 +64,7 @@ def test_right_after_it_release_undoes_what_was_under_way(desk, draining):
     draining.kill()
     draining.wait()
 
-    released = desk.run("release", "last", "--yes")
+    released = desk.run("undo", "last", "--yes")
 
     assert released.code == 0, released.err
     assert desk.cordoned() == []
@@ -87,8 +89,8 @@ def test_a_new_run_after_it_names_the_commands_that_continue_and_undo_the_old_on
     new, after = (desk.run("play", "night.yaml", "--yes") for _ in range(2))
 
     assert new.code == 0, new.err
-    assert f"go on:   orchestrator resume {stopped}\ngo back: orchestrator release {stopped}\n" in new.err
-    assert "has not finished" not in after.err
+    assert re.findall(rf"orchestrator (\w+) {stopped}$", new.err, re.MULTILINE) == ["resume", "undo"]
+    assert stopped not in after.err
 
 
 def test_while_a_command_of_it_is_still_at_work_nobody_gets_the_cluster(desk, api, states, draining):
@@ -100,9 +102,9 @@ def test_while_a_command_of_it_is_still_at_work_nobody_gets_the_cluster(desk, ap
     draining.wait()
 
     found = states()
-    ends = {words: desk.run(*words).code for words in (("resume", "last"), ("release", "last"), ("cordon", "n2"))}
+    ends = {words: desk.run(*words).code for words in (("resume", "last"), ("undo", "last"), ("cordon", "n2"))}
     api.full = False
-    wait_for_end(desk, draining)  # the drain goes on to its end
+    wait_for_end(desk, draining)  # the drain runs to completion
 
     assert found == {"drain": "running", "play": "stopped"}
     assert set(ends.values()) == {21}, ends

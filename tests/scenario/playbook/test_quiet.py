@@ -68,7 +68,7 @@ def test_what_a_step_would_refuse_is_shown(desk):
     refused = desk.run("play", "night.yaml", "--yes", "-q")
 
     assert refused.code == 20
-    assert refused.err.startswith("error: there is no node 'n3'")
+    assert refused.err.startswith('error: node "n3"')
     assert "n1: cordon" not in refused.err
 
 
@@ -79,4 +79,4 @@ def test_why_a_run_pauses_is_printed(desk):
     assert (paused.code, again.code) == (4, 4)
     assert paused.err.startswith("paused: ")
     assert again.err.startswith("paused: ")
-    assert "is closed; it opens" in again.err
+    assert hours(3) in again.err

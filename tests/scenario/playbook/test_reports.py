@@ -21,7 +21,7 @@ def test_a_line_gets_the_report_of_the_playbook_so_far(desk):
     assert done.code == 11, done.err
     assert (first[0], after[0]) == ("# play Night: running", "# play Night: failed")
     assert "## cordon n1: finished" in first
-    assert any("ended with exit code 1" in line for line in after[:5])
+    assert any("code 1" in line for line in after[:5])
 
 
 def test_no_report_is_written_for_commands_which_do_not_read_it(desk):
@@ -40,4 +40,4 @@ def test_a_run_that_ctrl_c_stopped_tells_so(desk):
     run = json.loads(desk.run("runs", "show", "last", "-o", "json").out)["run"]
 
     assert (run["state"], run["exitCode"]) == ("stopped", code) == ("stopped", 130)
-    assert "was stopped" in run["error"]
+    assert "cat fifo" in run["error"]

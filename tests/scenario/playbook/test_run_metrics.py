@@ -91,7 +91,7 @@ def test_a_file_that_became_unwritable_is_a_warning_for_the_run_is_over(desk):
     done = desk.run("play", "night.yaml", "--yes", "-q", "--metrics-file", "metrics/runs.prom")
 
     assert done.code == 0
-    assert done.err.startswith(f"warning: {desk.path}/metrics/runs.prom cannot be written: No such file")
+    assert re.match(f"warning: .*{desk.path}/metrics/runs.prom: No such file", done.err)
 
 
 def test_the_metrics_of_the_page_are_those_that_are_written():

@@ -13,7 +13,9 @@ EVICTION = "/api/v1/namespaces/shop/pods/web/eviction"
 
 
 def session(*words, typed=""):
-    return re.sub(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d", "2026-11-24 01:59:03", stable(on_terminal(*words, typed=typed).text))
+    return re.sub(
+        r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d", "2026-11-24 01:59:03", stable(on_terminal(*words, typed=typed).text)
+    )
 
 
 @pytest.fixture
@@ -52,6 +54,14 @@ def test_undo_is_called_release_only_in_ids_and_json(desk, name):
     assert '"outcome": "as it was found"' in undone.out
     assert re.search(r"^release-\S+ +finished .* undo drain-\S+\ndrain-\S+ +undone ", table, re.MULTILINE)
     assert '"state": "released"' in listed
+
+
+@pytest.mark.parametrize(("log_format", "shown"), [("text", True), ("json", False)])
+def test_duration_and_report_follow_the_result_unless_stderr_is_json(desk, log_format, shown):
+    done = desk.run("drain", "n1", "--log-format", log_format)
+
+    assert done.out == "node/n1 drained\n"
+    assert ("orchestrator runs show drain-" in done.err) is shown
 
 
 @pytest.mark.usefixtures("desk")

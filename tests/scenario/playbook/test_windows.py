@@ -1,4 +1,4 @@
-"""Maintenance windows: no node is started outside, and a run goes on in the next one."""
+"""Maintenance windows: no node is started outside, and a run continues in the next one."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -20,7 +20,7 @@ def test_outside_of_its_window_a_run_pauses_and_changes_nothing(desk):
     again = desk.run("resume", "last")
 
     assert (paused.code, again.code) == (4, 4)
-    assert "is closed; it opens" in paused.err
+    assert hours(3) in paused.err
     assert "orchestrator resume drain-" in paused.err
     assert desk.cordoned() == []
 
@@ -47,5 +47,5 @@ def test_a_window_that_is_not_understood_changes_nothing(desk):
     done = desk.run("drain", "n1", "--yes", "--window", "sun 2-3 Mars")
 
     assert done.code == 2
-    assert 'invalid window "sun 2-3 Mars": `Mars` is no time zone' in done.err
+    assert "`Mars`" in done.err
     assert desk.cordoned() == []

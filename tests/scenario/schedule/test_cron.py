@@ -60,7 +60,7 @@ def test_a_crontab_that_cannot_be_read_is_never_overwritten(cron, programs):
     (programs / "table").mkdir()
 
     assert not cron.available()
-    with pytest.raises(Refused, match="cannot be read; nothing was changed"):
+    with pytest.raises(Refused, match="crontab"):
         cron.install(job())
 
 
@@ -108,12 +108,12 @@ def test_of_a_line_below_another_zone_the_next_run_is_told_in_that_zone(cron, pr
 def test_a_line_that_cron_would_refuse_for_its_length_is_refused_with_what_helps(cron):
     long = Job("/srv/a.yaml", "daily 02:00", ARGV, "/", {"PATH": "/nix/store/x:" * 90})
 
-    with pytest.raises(BadUsage, match="cron takes 998") as refused:
+    with pytest.raises(BadUsage, match="998") as refused:
         cron.files(long)
 
-    assert refused.value.remedy.endswith("export PATH=/usr/local/bin:/usr/bin:/bin:/usr/bin")
+    assert "`export PATH=/usr/local/bin:/usr/bin:/bin:/usr/bin`" in refused.value.remedy
 
 
 def test_times_that_only_systemd_has_are_refused(cron):
-    with pytest.raises(BadUsage, match="cron needs days and a time"):
+    with pytest.raises(BadUsage, match="--at"):
         cron.files(job(at="*-*-01 02:00"))

@@ -70,9 +70,7 @@ def test_the_pod_has_the_time_zone_of_its_schedule_for_windows_and_a_volume_of_t
 def test_a_time_that_one_night_does_not_have_is_told_with_one_that_all_have(run):
     words = ("manifest", "nightly-etcd-backup", "--image", "x", "--time-zone", "Europe/Berlin", "--at")
 
-    assert re.search(
-        r"warning: on Sun \S+ the clocks leave out 02:00, .*; 03:00 is there", run(*words, "daily 02:00")[2]
-    )
+    assert re.search(r"warning: .*02:00.*Sun .*03:00", run(*words, "daily 02:00")[2])
     assert "warning" not in run(*words, "daily 03:00")[2]
 
 
@@ -165,19 +163,21 @@ def test_a_pod_never_runs_on_a_node_that_it_drains(objects):
         (
             ("rolling-upgrade", "-e", "version=1.37"),
             20,
-            "`upgrade apply` cannot run in the cluster: it drains each node",
+            "`upgrade apply`",
         ),
-        (("pool.yaml",), 20, "`drain` with a selector could evict its own pod"),
+        (("pool.yaml",), 20, "`drain`"),
+        (("all.yaml",), 20, "--all"),
         (("night.yaml",), 2, "node"),
         (("nightly-etcd-backup", "--at", "*-*-01 02:00"), 2, 'invalid --at "*-*-01 02:00"'),
         (("nightly-etcd-backup", "--time-zone", "Berlin"), 2, 'invalid --time-zone "Berlin"'),
         (("nightly-etcd-backup", "--image", "a b"), 2, 'invalid --image "a b"'),
         (("nightly-etcd-backup", "--namespace", "Ops"), 2, 'invalid --namespace "Ops"'),
-        (("nightly-etcd-backup", "--secret", "KEY=x"), 2, "the name of a Secret, not its value"),
+        (("nightly-etcd-backup", "--secret", "KEY=x"), 2, "--secret"),
     ],
 )
 def test_what_would_fail_in_the_pod_is_refused_now(run, words, code, why):
     Path("pool.yaml").write_text("steps:\n  - drain: {selector: pool=a}\n")
+    Path("all.yaml").write_text("steps:\n  - drain: {all: true}\n")
 
     refused = run("manifest", *AT, *words)
 

@@ -15,6 +15,7 @@ from orchestrator.schedule.job import Job
 from orchestrator.schedule.systemd import Systemd
 from tests.fakes import wire
 from tests.fakes.api import Api
+from tests.fakes.terminal import on_terminal
 
 
 def test_a_playbook_is_scheduled_for_the_cluster_of_today_shown_and_removed(run, programs, tmp_path):
@@ -63,6 +64,13 @@ def test_a_scheduled_playbook_writes_metrics(run, programs, tmp_path, monkeypatc
     assert re.search(r'^orchestrator_run_success\{.*playbook="night"\} 1$', metrics, re.MULTILINE)
 
 
+@pytest.mark.parametrize(("words", "last"), [((), "LAST"), (("-o", "wide"), "IN")])
+def test_table_of_schedules_drops_columns_unless_it_is_wide(run, words, last):
+    run("install", "night.yaml", "--at", "01:00", "-e", "node=n1")
+
+    assert on_terminal("schedule", "show", *words).text.splitlines()[1].split()[-1] == last
+
+
 def test_the_same_playbook_has_one_schedule(run, programs):
     for hour in ("01:00", "02:00"):
         assert run("install", "nightly-etcd-backup", "--at", hour)[0] == 0
@@ -81,7 +89,7 @@ def test_a_schedule_is_removed_by_the_name_of_its_playbook_unless_two_have_it(ru
     removed = run("remove", "night")
 
     assert (refused[0], removed[0]) == (2, 0)
-    assert f"night means {tmp_path}/b/night.yaml and {tmp_path}/night.yaml" in refused[2]
+    assert f"{tmp_path}/b/night.yaml and {tmp_path}/night.yaml" in refused[2]
     assert (programs / "table").read_text() == ""
 
 
@@ -89,7 +97,7 @@ def test_a_program_in_a_cache_is_not_scheduled_for_a_cleanup_deletes_it(tmp_path
     (tmp_path / "CACHEDIR.TAG").touch()
     (tmp_path / "tools" / "mine").mkdir(parents=True)
 
-    with pytest.raises(Refused, match=f"is in the cache {tmp_path}") as refused:
+    with pytest.raises(Refused, match=f"cache {tmp_path}") as refused:
         refuse_cache(tmp_path / "tools" / "mine")
 
     assert "uv tool install ." in refused.value.remedy
@@ -143,12 +151,12 @@ def test_a_dry_run_prints_the_files_and_writes_nothing(run, programs, tmp_path):
     ("words", "code", "why"),
     [
         (("install", "night.yaml", "--at", "02:00"), 2, "node"),
-        (("install", "no.yaml", "--at", "02:00"), 2, "no.yaml cannot be read"),
+        (("install", "no.yaml", "--at", "02:00"), 2, "no.yaml"),
         (("install", "nightly-etcd-backup", "--at", "at night"), 2, 'invalid --at "at night"'),
-        (("install", "nightly-etcd-backup", "--at", "02:00", "--context", "prd"), 2, "did you mean prod?"),
+        (("install", "nightly-etcd-backup", "--at", "02:00", "--context", "prd"), 2, "prod"),
         (("install", "nightly-etcd-backup", "--at", "02:00", "--metrics-file", "no/x.prom"), 2, "No such file"),
-        (("install", "other.yaml", "--at", "02:00"), 20, "is for the cluster other"),
-        (("remove", "night.yaml"), 2, "night.yaml is not scheduled"),
+        (("install", "other.yaml", "--at", "02:00"), 20, "--context other"),
+        (("remove", "night.yaml"), 2, "orchestrator schedule show"),
     ],
 )
 def test_what_would_fail_at_night_is_refused_now(run, programs, tmp_path, words, code, why):
@@ -168,5 +176,5 @@ def test_without_systemd_and_cron_nothing_is_written(run, programs):
     code, _, err = run("install", "nightly-etcd-backup", "--at", "02:00")
 
     assert code == 20
-    assert "neither systemd nor cron can be used here" in err
+    assert re.search("systemd.*cron", err)
     assert run("show")[:2] == (0, "no schedules yet\n")

@@ -23,9 +23,9 @@ WorkingDirectory=/srv/100%%
 Environment="HOME=/root"
 Environment="KUBECONFIG=/etc/a b:/etc/$c"
 ExecStart="/opt/my tools/python" "-m" "orchestrator" "play" "/srv/night.yaml" "--var=cost=\"5$$ or 50%%\"" "--yes"
-# Only the playbook is told to stop. It passes that on to the command that runs.
+# Only the playbook gets the stop signal. It passes it on to the running command.
 KillMode=mixed
-# Longer than any step that must not be interrupted takes to end.
+# Long enough for any step that must not be interrupted to finish.
 TimeoutStopSec=10min
 # Paused, for example by the end of a maintenance window.
 SuccessExitStatus=4
@@ -106,7 +106,7 @@ def test_what_the_operator_added_to_a_service_is_kept_and_named(systemd, tmp_pat
 
     removed = systemd.remove(systemd.scheduled()[0])
 
-    assert removed[-1] == f"kept {own}, which `systemctl edit` wrote"
+    assert str(own) in removed[-1]
     assert own.is_dir()
 
 
@@ -114,7 +114,7 @@ def test_a_file_for_something_else_is_not_overwritten(systemd, tmp_path):
     (tmp_path / "units").mkdir()
     (tmp_path / "units" / f"{NAME}.service").write_text("[Service]\n")
 
-    with pytest.raises(Refused, match=r"exists, and is not for /srv/night\.yaml"):
+    with pytest.raises(Refused, match=r"night\.service.*/srv/night\.yaml"):
         systemd.files(JOB)
 
 
@@ -145,7 +145,7 @@ def test_if_systemd_refuses_the_new_schedule_the_old_one_stays(systemd, programs
     assert (tmp_path / "units" / f"{NAME}.service").read_text() == SERVICE
     start = f"--user enable --now {NAME}.timer"
     if verb == "enable":
-        assert refused.value.__notes__ == [f"the old schedule may not run now; to start it: systemctl {start}"]
+        assert f"systemctl {start}" in refused.value.__notes__[0]
     else:
         assert (programs / "told").read_text().splitlines()[-1] == start
 

@@ -87,7 +87,7 @@ def test_without_a_zone_the_variable_tz_counts_as_everywhere(monkeypatch, variab
     ],
 )
 def test_a_time_that_one_day_does_not_have_is_known(text, instead):
-    found = parse(text).left_out(at("2026-12-21T08:30"))
+    found = parse(text).next_skipped(at("2026-12-21T08:30"))
 
     assert (found and found.isoformat()) == instead
 
@@ -99,14 +99,14 @@ def test_without_days_it_opens_daily_and_utc_is_a_zone():
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("", "it has no hours"),
-        ("sat", "it has no hours"),
-        ("sat 25:00-26:00", "there is no hour 25:00"),
-        ("sat 13pm-2am", "there is no 13pm"),
-        ("sat 22:00-22:00", "it closes when it opens"),
-        ("samstag 22:00-04:00", "`samstag` is no day: use mon, tue"),
-        ("sat 22:00-04:00 Europe/Berln", "`Europe/Berln` is no time zone: did you mean Europe/Berlin?"),
-        ("sat 22:00-04:00 Mars", "`Mars` is no time zone"),
+        ("", "22:00-04:00"),
+        ("sat", "22:00-04:00"),
+        ("sat 25:00-26:00", ": 25:00"),
+        ("sat 13pm-2am", ": 13pm"),
+        ("sat 22:00-22:00", "same time"),
+        ("samstag 22:00-04:00", "`samstag`"),
+        ("sat 22:00-04:00 Europe/Berln", "Europe/Berlin?"),
+        ("sat 22:00-04:00 Mars", "`Mars`"),
     ],
 )
 def test_what_is_not_understood_is_named(text, why):

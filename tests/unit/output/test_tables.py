@@ -1,9 +1,9 @@
-"""Tables in terminals that are narrower than they are."""
+"""Tables and paragraphs on narrow terminals."""
 
 import pytest
 
-from orchestrator.cli.output import folded
-from orchestrator.output.text import columns
+from orchestrator.output.text import columns, folded
+from orchestrator.text import wrap
 
 HEADER = ("NAME", "ROLES", "STATE", "TAKES WORKLOADS")
 ROWS = [
@@ -21,13 +21,14 @@ def test_a_table_fits_the_terminal_and_no_word_is_cut(most):
     assert all(len(line) <= most or len(line.split()) == 1 for line in lines)
 
 
-@pytest.mark.parametrize("most", [20, 40, 60])
-def test_where_the_header_does_not_fit_each_row_is_a_block_with_the_names_of_its_cells(most):
-    lines = columns(HEADER, ROWS, most)
+def test_optional_columns_are_dropped_in_order_until_the_table_fits():
+    rows = [("node-1", "control-plane", "ready", "yes")]
 
-    assert all(len(line) <= most or len(line.split()) == 1 for line in lines)
-    assert [line for line in lines if not line.startswith(" ")] == ["node-1", "node-2-with-a-long-name"]
-    assert " ".join(" ".join(lines).split()).endswith("node-2-with-a-long-name state NOT READY, takes workloads yes")
+    def header(most, **how):
+        return columns(HEADER, rows, most, optional=("ROLES", "STATE"), **how)[0].split()[:-2]
+
+    assert [header(most) for most in (80, 35, 25)] == [["NAME", "ROLES", "STATE"], ["NAME", "STATE"], ["NAME"]]
+    assert header(25, wide=True) == header(80)
 
 
 def test_only_a_row_that_is_too_long_goes_on_below():
@@ -43,18 +44,29 @@ def test_in_a_pipe_a_row_is_a_line():
     assert len(columns(HEADER, ROWS)) == 3
 
 
-def test_messages_are_broken_between_words_and_commands_are_not():
-    text = "error: web-7d4b9-2kq cannot go\n  default/web: covered by two budgets\nhint: chmod 0600 a-long-file-name\n"
-    command = "go on:   orchestrator resume drain-20270115-1000-7f3a\n"
+def test_messages_are_wrapped_between_words_and_commands_are_not():
+    text = "error: web-7d4b9-2kq cannot be evicted\n  default/web: covered by two PDBs\n"
+    command = "To continue: orchestrator resume drain-20270115-1000-7f3a\n"
 
-    assert folded(text + command, 0) == text + command
+    assert folded(text + command, None) == text + command
     assert folded(text + command, 25) == (
-        "error: web-7d4b9-2kq\n  cannot go\n  default/web: covered by\n    two budgets\n"
-        f"hint: chmod 0600 a-long-file-name\n{command}"
+        f"error: web-7d4b9-2kq\n  cannot be evicted\n  default/web: covered by\n    two PDBs\n{command}"
     )
 
 
-def test_a_line_with_a_command_of_kubectl_can_be_pasted():
+def test_kubectl_command_stays_on_one_line():
     line = "afterwards: kubectl --context prod annotate daemonset kured -n kube-system lock-"
 
     assert folded(line, 40) == line
+
+
+@pytest.mark.parametrize(
+    "sentence",
+    [
+        "kubectl deletes such pods without asking anybody.",
+        "orchestrator waits for the pod. Then it continues",
+        "kubectl does not wait here, but this command does",
+    ],
+)
+def test_sentence_that_begins_with_a_program_name_is_wrapped(sentence):
+    assert len(wrap(sentence, 30)) == 2

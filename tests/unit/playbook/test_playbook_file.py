@@ -76,71 +76,64 @@ def test_lines_for_the_shell_keep_each_character(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("text", "mistake"),
+    ("text", "line", "names"),
     [
-        ("", "1: `steps` is missing: a list of commands, each after a dash"),
-        ("- drain: n1", "1: a playbook has keys, such as `steps:`"),
-        ("steps: [drian: n1]", "1: there is no command `drian`: did you mean `drain`?"),
-        ("steps:\n  - drain:\n      nodes: n1\n      forse: true", "4: `drain` has no `forse`: did you mean `force`?"),
-        ("steps:\n  - drain: {nodes: n1, force: perhaps}", "2: `force: perhaps` must be true or false"),
-        ("steps:\n  - drain: {nodes: n1, timeout: [1m, 2m]}", "2: `timeout` takes one value"),
-        ("steps:\n  - drain: {nodes: n1, timeout: }", "2: `timeout` has no value"),
-        (
-            "steps:\n  - drain: {nodes: n1, yes: true}",
-            "2: `yes` holds for the whole playbook: orchestrator play FILE --yes",
-        ),
-        ("steps:\n  - etcd: backup", "2: `etcd` needs one of: backup, list, verify"),
-        ("steps:\n  - resume: last", "2: there is no command `resume`"),
-        ("steps:\n  - {drain: n1, cordon: n2}", "2: a step has one command, this one has drain, cordon"),
-        ("steps:\n  - {run: x, drain: n1}", "2: `drain` beside `run`: a step is one command"),
-        ("steps:\n  - run:", "2: `run` has no command"),
-        ("steps:\n  - {run: x, when: never}", "2: `when: never` must be one of ok, failed, always"),
-        ("steps:\n  - drain: ${nod}\nvars: {node: n1}", "2: there is no variable `nod`: did you mean `node`?"),
-        ("vars: {a-b: 1}\nsteps: [status]", "1: `a-b` cannot name a variable: use letters, digits and _"),
-        ("vars: {version: }\nsteps: [status]", "1: `version` has no value: give it with -e version=VALUE"),
-        ("steps: [status]\nsteps: [status]", "2: `steps` stands in line 1 already"),
-        ("hosts: all\nsteps: [status]", "1: a playbook has no `hosts`: `cluster` names the cluster"),
-        ("tasks: [status]", "1: a playbook has no `tasks`: use `steps`"),
-        ("steps:\n  - {shell: ls}", "2: there is no command `shell`: use `run`"),
-        (
-            "steps:\n\t- status",
-            "2: found character '\\t' that cannot start any token: a tab",
-        ),
-        ("steps: [status", "1: expected ',' or ']'"),
-        ("- hosts: all\n  tasks: []", "1: this is a playbook of Ansible"),
-        ("steps:\n  - run: [ls, id]", "2: `run` is one text: write several lines below `run: |`"),
-        ("steps:\n  - drain:\n    nodes: n1", "3: indent `nodes`: it belongs below `drain`"),
-        ("steps:\n  - drain: n1 --force", "2: `--force` is a key below the command: `force: true`"),
-        ("steps:\n  - drain: n1 n2", "2: `n1 n2` is one value: write a list, [n1, n2]"),
-        ("steps:\n  - drain: $node\nvars: {node: n1}", "2: `$node` is for lines of `run`; here it is `${node}`"),
-        (
-            "steps:\n  - run: curl -H 'A: b' x: y",
-            "2: mapping values are not allowed here: put the value into quotes",
-        ),
-        (
-            "steps:\n  - etcd backup:\n      recipient: @/etc/recipients",
-            "3: found character '@' that cannot start any token: put the value into quotes",
-        ),
+        ("", 1, ["`steps`"]),
+        ("- drain: n1", 1, ["`steps:`"]),
+        ("steps: [drian: n1]", 1, ["`drian`", "`drain`"]),
+        ("steps:\n  - drain:\n      nodes: n1\n      forse: true", 4, ["`forse`", "`force`"]),
+        ("steps:\n  - drain: {nodes: n1, force: perhaps}", 2, ["`force: perhaps`", "true or false"]),
+        ("steps:\n  - drain: {nodes: n1, timeout: [1m, 2m]}", 2, ["`timeout`", "one value"]),
+        ("steps:\n  - drain: {nodes: n1, timeout: }", 2, ["`timeout`", "no value"]),
+        ("steps:\n  - drain: {nodes: n1, yes: true}", 2, ["`yes`", "orchestrator play FILE --yes"]),
+        ("steps:\n  - etcd: backup", 2, ["`etcd`", "backup, list"]),
+        ("steps:\n  - resume: last", 2, ["`resume`"]),
+        ("steps:\n  - undo: last", 2, ["`undo`"]),
+        ("steps:\n  - {drain: n1, cordon: n2}", 2, ["drain, cordon"]),
+        ("steps:\n  - {run: x, drain: n1}", 2, ["`drain`", "`run`"]),
+        ("steps:\n  - run:", 2, ["`run`"]),
+        ("steps:\n  - {run: x, when: never}", 2, ["`when: never`", "ok, failed, always"]),
+        ("steps:\n  - drain: ${nod}\nvars: {node: n1}", 2, ["`nod`", "`node`"]),
+        ("vars: {a-b: 1}\nsteps: [status]", 1, ["`a-b`"]),
+        ("vars: {version: }\nsteps: [status]", 1, ["-e version=VALUE"]),
+        ("steps: [status]\nsteps: [status]", 2, ["`steps`", "line 1"]),
+        ("hosts: all\nsteps: [status]", 1, ["`hosts`", "`cluster`"]),
+        ("tasks: [status]", 1, ["`tasks`", "`steps`"]),
+        ("steps:\n  - {shell: ls}", 2, ["`shell`", "`run`"]),
+        ("steps:\n\t- status", 2, ["'\\t'", "spaces"]),
+        ("steps: [status", 1, ["']'"]),
+        ("- hosts: all\n  tasks: []", 1, ["Ansible"]),
+        ("steps:\n  - run: [ls, id]", 2, ["`run: |`"]),
+        ("steps:\n  - drain:\n    nodes: n1", 3, ["indent", "`nodes`", "`drain`"]),
+        ("steps:\n  - drain: n1 --force", 2, ["`--force`", "`force: true`"]),
+        ("steps:\n  - drain: n1 n2", 2, ["[n1, n2]"]),
+        ("steps:\n  - drain: $node\nvars: {node: n1}", 2, ["`$node`", "`${node}`"]),
+        ("steps:\n  - run: curl -H 'A: b' x: y", 2, ["mapping values", "quote"]),
+        ("steps:\n  - etcd backup:\n      recipient: @/etc/recipients", 3, ["'@'", "quote"]),
     ],
 )
-def test_a_mistake_is_named_with_its_line_and_what_is_meant(text, mistake):
+def test_mistake_is_reported_with_its_line_and_the_fix(text, line, names):
     _, mistakes = lines(text)
 
-    assert any(found.startswith(mistake) for found in mistakes), mistakes
+    assert any(found.startswith(f"{line}: ") and all(name in found for name in names) for found in mistakes), mistakes
 
 
 @pytest.mark.parametrize(
-    ("step", "mistake"),
+    ("step", "tool", "fix"),
     [
-        ('etcd backup: {to: "{{ backups }}"}', "`{{ backups }}` is Ansible's syntax; here it is `${backups}`"),
-        ('etcd list: {from: "{{backups|trim}}/x"}', "`{{backups|trim}}` is Ansible's syntax; here it is `${backups}`"),
-        ("drain: {{ node }}", "`{{ node }}` is Ansible's syntax; here it is `${node}`"),
-        ("drain: ${{ inputs.node }}", "`${{ inputs.node }}` is GitHub's syntax; here it is `${node}`"),
-        ("run: 'cp x {{ backups }}'", "`{{ backups }}` is Ansible's syntax; here it is `$backups`"),
+        ('etcd backup: {to: "{{ backups }}"}', "Ansible", "`${backups}`"),
+        ('etcd list: {from: "{{backups|trim}}/x"}', "Ansible", "`${backups}`"),
+        ("drain: {{ node }}", "Ansible", "`${node}`"),
+        ("drain: ${{ inputs.node }}", "GitHub", "`${node}`"),
+        ("run: 'cp x {{ backups }}'", "Ansible", "`$backups`"),
     ],
-)  # fmt: skip
-def test_a_variable_in_the_syntax_of_another_tool_is_one_mistake(step, mistake):
-    assert lines(f"vars: {{backups: /srv}}\nsteps:\n  - {step}")[1] == [f"3: {mistake}"]
+)
+def test_variable_in_the_syntax_of_another_tool_is_one_mistake(step, tool, fix):
+    [mistake] = lines(f"vars: {{backups: /srv}}\nsteps:\n  - {step}")[1]
+
+    assert mistake.startswith("3: ")
+    assert tool in mistake
+    assert mistake.endswith(fix)
 
 
 @pytest.mark.parametrize(
@@ -182,4 +175,7 @@ def test_all_mistakes_are_named_at_once():
 
 
 def test_a_variable_that_the_file_does_not_have_is_refused():
-    assert lines(GOOD, verson="1.37")[1] == ["1: it has no variable `verson`: did you mean `version`?"]
+    [mistake] = lines(GOOD, verson="1.37")[1]
+
+    assert "`verson`" in mistake
+    assert "`version`" in mistake

@@ -95,7 +95,7 @@ def waiting(why, budget="shop/web", for_s=0, pods=("shop/web-1",)):
 
 @pytest.fixture
 def failed(begin, clock):
-    """A drain that waited for a budget, and failed."""
+    """A drain that waited for a PDB, and failed."""
     from orchestrator.errors import GoalNotReached  # noqa: PLC0415
 
     work = begin()
@@ -103,9 +103,9 @@ def failed(begin, clock):
     work.journal.started(DRAIN, {})
     for _ in range(3):
         clock.sleep(50)
-        work.emit("drain.progress", DRAIN, waiting=[waiting("budget shop/web allows 0", for_s=50)])
+        work.emit("drain.progress", DRAIN, waiting=[waiting("waiting for PDB shop/web to allow an eviction", for_s=50)])
     work.command("n1", ["crictl", "pods"], 1, "no such <runtime>\n")
-    err = GoalNotReached("n1: 1 of 2 pods left", remedy="see to these pods")
+    err = GoalNotReached("n1: 1 of 2 pods left", remedy="fix these pods")
     work.emit("step.failed", DRAIN, why=str(err), outcome="failed")
     work.journal.failed(err, DRAIN)
     work.journal.close()

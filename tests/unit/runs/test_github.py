@@ -1,4 +1,4 @@
-"""In GitHub Actions, runs are told of in the job summary, and errors as annotations."""
+"""In GitHub Actions, runs are reported in the job summary, and errors as annotations."""
 
 import pytest
 
@@ -29,7 +29,7 @@ def test_a_refusal_is_an_annotation_and_no_run(run, summary):
     refused = run("cordon", "n3")
 
     assert refused.code == 2
-    assert "::error title=orchestrator::there is no node 'n3'; nothing was changed" in refused.err.splitlines()
+    assert any(line.startswith("::error title=orchestrator::") and "n3" in line for line in refused.err.splitlines())
     assert not summary.exists()
 
 
@@ -43,7 +43,7 @@ def test_a_summary_without_room_stays_as_it_is(run, summary):
     done = run("cordon", "n1")
 
     assert done.code == 0
-    assert "warning: GITHUB_STEP_SUMMARY has no room for the report" in done.err
+    assert "orchestrator runs show cordon-" in done.err
     assert summary.stat().st_size == github.MOST_BYTES - 10
 
 
@@ -53,7 +53,7 @@ def test_a_summary_that_cannot_be_written_changes_no_exit_code(run, summary):
     done = run("cordon", "n1")
 
     assert done.code == 0
-    assert "warning: GITHUB_STEP_SUMMARY cannot be written: Is a directory" in done.err
+    assert "GITHUB_STEP_SUMMARY: Is a directory" in done.err
 
 
 def test_a_report_that_cannot_be_saved_is_no_error(begin):

@@ -9,11 +9,13 @@ import pytest
 from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.errors import Interrupted, Paused, Refused
+from orchestrator.output.console import verb
 from orchestrator.runs import html, markdown, report, text
 from orchestrator.runs.cli import ReportFormat
 from orchestrator.runs.schema import RunReport
 from tests.fakes import steps, wire
 from tests.fakes.api import Api
+from tests.fakes.terminal import on_terminal
 from tests.unit.runs.conftest import CORDON, DRAIN, drain, waiting
 
 RELEASED = Path(__file__).parents[2] / "released" / "data" / "state"
@@ -30,7 +32,7 @@ def test_a_failed_run_tells_why_where_and_what_to_do(failed):
     found = report.load(failed)
 
     assert (found.state, found.exit_code) == ("failed", 30)
-    assert (found.error, found.remedy) == ("n1: 1 of 2 pods left", "see to these pods")
+    assert (found.error, found.remedy) == ("n1: 1 of 2 pods left", "fix these pods")
     assert (found.owner, found.machine, found.context) == ("jo@ops", "ops", "prod")
     assert (found.started, found.ended, found.took_s) == ("2027-01-15T10:00:00Z", "2027-01-15T10:02:30Z", 150.2)
     assert states(found) == {CORDON: "finished", DRAIN: "failed"}
@@ -246,34 +248,53 @@ def test_the_error_of_a_playbook_begins_with_that_of_its_command(begin, failed):
     child = begin("drain-2", playbook=("play-1", "play-x 0/step 1 (drain)/playbook.command"))
     child.journal.failed(Refused("n1 is gone", remedy=""))
     child.journal.close()
-    parent.journal.failed(Refused("orchestrator drain ended with exit code 20", remedy=""), CORDON)
+    parent.journal.failed(Refused("orchestrator drain exited with code 20", remedy=""), CORDON)
     parent.journal.close()
 
     shown = text.render(report.load("play-1"))
 
-    assert "\nerror: drain n1: n1 is gone\norchestrator drain ended with exit code 20\n" in shown
-    assert shown.count("ended with exit code 20") == 1
-    assert "\ndrain n1\n  run        drain-2\n" in shown
+    assert "\nerror: drain n1: n1 is gone\norchestrator drain exited with code 20\n" in shown
+    assert shown.count("exited with code 20") == 1
+    assert "\ndrain n1\n  run         drain-2\n" in shown
 
 
 # ---- the command ------------------------------------------------------------------------------------------------
 
 
-def test_the_text_has_the_failure_before_the_steps(run, failed):
-    shown = run("runs", "show", failed[:12])
+def test_report_of_a_failed_drain(failed, screen):
+    shown = on_terminal("runs", "show", failed[:12])
 
     assert shown.code == 0
-    lines = shown.out.splitlines()
-    assert lines[:3] == ["drain n1", f"  run        {failed}", "  state      failed"]
-    assert lines.index("error: n1: 1 of 2 pods left") < lines.index("n1")
-    assert lines[lines.index("n1") + 1 :][:3] == [
-        "  10:00:00  0.2 s       finished  cordon",
-        "  10:00:00  2 min 30 s  failed    drain",
-        "    waited 2 min 30 s: budget shop/web allows 0 (shop/web-1)",
-    ]
-    assert f"go on: orchestrator resume {failed}" in lines
-    assert "n1: crictl pods: exit code 1, 0.5 s" in lines
-    assert "  no such <runtime>" in lines
+    assert shown.text == screen
+
+
+@pytest.fixture
+def slow_drain(begin, clock):
+    """A finished drain that waited for 30 PDBs, each for 10s, and each time for two at once."""
+    work = begin()
+    work.step(CORDON, 0.2)
+    work.journal.started(DRAIN, {})
+    for number in range(15):
+        pdbs = (f"shop/web-{number}", f"shop/db-{number}")
+        why = "waiting for PDB {} to allow an eviction; not Ready: web-x for 9s"
+        work.emit("drain.progress", DRAIN, waiting=[waiting(why.format(pdb), pdb) for pdb in pdbs])
+        clock.sleep(10)
+    work.step(DRAIN)
+    work.command("n1", ["kubeadm", "upgrade", "node"], 0, "[upgrade] done\n")
+    work.journal.mark("ended", outcome="finished")
+    work.journal.close()
+    return work.journal.run
+
+
+def test_report_sums_up_the_waits_of_a_drain(slow_drain, screen):
+    assert on_terminal("runs", "show", slow_drain).text == screen
+
+
+def test_verbose_report_has_every_wait_and_the_output_of_commands(run, slow_drain):
+    short, verbose = run("runs", "show", slow_drain).out, run("runs", "show", slow_drain, "-v").out
+
+    assert (short.count("PDB shop/"), verbose.count("PDB shop/")) == (1, 30)
+    assert ("[upgrade] done" in short, "[upgrade] done" in verbose) == (False, True)
 
 
 def test_the_document_has_its_shape(run, failed):
@@ -304,7 +325,7 @@ def test_a_ticket_gets_packages_commands_and_interruptions(begin, clock):
     assert "  interrupted 10:00 to 10:01, its process was killed; 10:01 to 10:02, stopped as asked\n" in shown
     assert "  2 packages\n    curl 1 → 2\n    linux new → 6.2\n" in shown
     assert "run: orchestrator drain n1\n" in shown
-    assert "ask whether a reboot is needed: done\n" in shown
+    assert f"{verb('system.check')}: done\n" in shown
     assert "curl 1 → 2" in html.render(found)
     assert "| n1 | curl 1 → 2 |" in markdown.render(found)
 
@@ -352,7 +373,7 @@ def test_runs_alone_still_lists(run, failed):
     ("words", "error"),
     [
         (["show"], "missing argument"),
-        (["show", "nothing"], "there is no run 'nothing'"),
+        (["show", "nothing"], '"nothing"'),
         (["show", "last", "-o", "pdf"], "pdf"),
         (["-o", "json", "show", "last"], "orchestrator runs show RUN -o json"),
         (["shw"], "no such command 'shw'"),
