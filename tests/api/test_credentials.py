@@ -50,7 +50,7 @@ def test_expired_certificate_is_reported_with_its_expiry(plane, command_as):
     said = problem(command_as("late", with_certificate(pair))("status", code=12))
 
     assert "credentials" in said
-    assert "the client certificate ended 20" in said
+    assert "the client certificate expired on 20" in said
 
 
 def test_unknown_token_is_rejected(command_as):

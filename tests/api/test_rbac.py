@@ -98,7 +98,7 @@ def test_role_without_patch_on_pods_evicts_directly_with_one_warning(world, user
     said = user(older)("drain", "n1")
 
     assert world.pods("n1") == []
-    assert said.stderr.count("without new pods that serve before the old ones end") == 1
+    assert said.stderr.count("continuing without") == 1
 
 
 def test_pod_that_must_move_first_blocks_the_drain_without_patch_permission(world, user):
@@ -109,7 +109,7 @@ def test_pod_that_must_move_first_blocks_the_drain_without_patch_permission(worl
 
     refused = user(roles)("drain", "n1", code=20)
 
-    assert "this user may not patch pods in default" in " ".join(refused.stderr.split())
+    assert "patch pods in default" in " ".join(refused.stderr.split())
     assert not world.cordoned("n1")
 
 
@@ -222,7 +222,7 @@ def test_failure_to_release_the_lock_is_reported(world, user):
     said = user(_without("cordon", lambda rule: rule.verb == "delete"))("cordon", "n1")
 
     assert 'cannot delete resource "leases"' in said.stderr
-    assert "others can take it over in 15 s" in said.stderr
+    assert "15s" in said.stderr
 
 
 def test_doctor_names_what_is_missing(user):

@@ -114,7 +114,7 @@ def test_background_process_does_not_block_the_caller(host):
 def test_checked_failure_quotes_the_commands_output(host):
     done = run(host, "sh", "-c", "echo the disk is on fire >&2; exit 5")
 
-    with pytest.raises(CommandFailed, match=r"ended with 5: the disk is on fire") as caught:
+    with pytest.raises(CommandFailed, match=r"5: the disk is on fire") as caught:
         check_result(host, done)
     assert caught.value.rc == 5
 

@@ -264,7 +264,7 @@ def test_store_rejects_a_wrong_checksum_and_can_remove_files(place, tmp_path):
     (tmp_path / "local").write_bytes(b"snapshot")
     store = place.writer.store(str(tmp_path / "backups"), "node-1", open_store)
 
-    with pytest.raises(StoreError, match=r"a\.db was read back"):
+    with pytest.raises(StoreError, match=r"a\.db.*SHA-256"):
         store.put(tmp_path / "local", "a.db", hashlib.sha256(b"another").hexdigest())
     store.put_bytes(b"{}", "b.json")
     store.remove("b.json")
@@ -289,7 +289,7 @@ def test_a_destination_that_cannot_be_used_says_so(place, tmp_path):
         place.writer.read_store(where, "node-1", open_store).names()
     with pytest.raises(StoreError, match=where):
         place.writer.store(where, "node-1", open_store).put_bytes(b"", "a")
-    with pytest.raises(StoreError, match="there is no a"):
+    with pytest.raises(StoreError, match=": a not found"):
         place.writer.read_store(str(tmp_path), "node-1", open_store).get_bytes("a")
 
 

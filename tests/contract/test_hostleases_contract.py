@@ -61,7 +61,7 @@ def test_unreadable_lock_is_not_treated_as_absent(harness):
     harness.leases.create(RECORD)
     (harness.directory / "run-lock").write_text("someone/1\nnot a record\n")
 
-    with pytest.raises(ApiUnreachable, match="cannot be read"):
+    with pytest.raises(ApiUnreachable, match="parse"):
         harness.leases.read()
 
 

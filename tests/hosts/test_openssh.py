@@ -139,7 +139,7 @@ def test_a_passphrase_is_asked_for_once(config, server, tmp_path, kind):
     assert asked == [f"passphrase for {locked}"]
 
 
-@pytest.mark.parametrize("answer", [None, "wrong"])
+@pytest.mark.parametrize("answer", [None, "hunter2"])
 def test_a_key_that_stays_locked_is_an_error_without_the_passphrase_in_it(config, server, tmp_path, answer):
     locked = keygen(tmp_path / "locked", passphrase="open sesame")
     config.write_text(config.read_text().replace(str(server.client_key), str(locked)))
@@ -147,7 +147,7 @@ def test_a_key_that_stays_locked_is_an_error_without_the_passphrase_in_it(config
     with pytest.raises(HostAuthFailed, match="passphrase") as caught:
         whoami(as_oneself(config, secrets=Secrets(answer and (lambda _: answer))))
 
-    assert "wrong" not in str(caught.value)
+    assert "hunter2" not in str(caught.value)
 
 
 @contextmanager

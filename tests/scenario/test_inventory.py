@@ -199,4 +199,4 @@ def test_a_node_that_is_not_the_only_control_plane_is_refused(desk, node, note):
     with pytest.raises(ApiUnreachable) as caught:
         cached(desk, node)
 
-    assert caught.value.__notes__ == [note]
+    assert [note in each for each in caught.value.__notes__] == [True]

@@ -190,7 +190,7 @@ def parse_preflight(answer: str) -> tuple[tuple[PreflightError, ...], str]:
         return (), failed[0].text.strip()[-512:]
     checked = parts.get("preflight", [])
     if not checked:
-        return (), "no answer"
+        return (), "no response"
     complaints = parse_complaints(checked[0].text)
     if checked[0].words == ("0",) or any(c.fatal for c in complaints):
         return complaints, ""

@@ -27,7 +27,7 @@ def parse_reboot(answer: str) -> RebootNeed:
         return RebootNeed(required=True, packages=tuple(parts.text("required").split()))
     if "current" in parts:
         return RebootNeed(required=False)
-    return RebootNeed(required=None, unknown=parts.text("unknown") or "no answer")
+    return RebootNeed(required=None, unknown=parts.text("unknown") or "no response")
 
 
 def has_own_boot_id(answer: str) -> bool:

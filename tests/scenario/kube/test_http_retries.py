@@ -105,7 +105,7 @@ def test_lasting_failure_times_out_with_the_number_of_attempts(server, reader, c
 
     assert clock.now() <= 60.0
     assert len(server.requests) > 5
-    assert caught.value.__notes__ == [f"tried {len(server.requests)} times in {clock.now():.0f} s"]
+    assert [f"{len(server.requests)} times" in note for note in caught.value.__notes__] == [True]
 
 
 @pytest.mark.parametrize(

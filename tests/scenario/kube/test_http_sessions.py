@@ -434,7 +434,7 @@ def test_mismatched_key_is_a_local_error(tmp_path, certificates):
     assert "client-key" in caught.value.remedy
 
 
-@pytest.mark.parametrize(("valid_s", "note"), [(-3600.0, "expired 20"), (3600.0, "is valid until 20")])
+@pytest.mark.parametrize(("valid_s", "note"), [(-3600.0, "expired on 20"), (3600.0, "is valid until 20")])
 def test_401_shows_the_expiry_of_the_client_certificate(tmp_path, certificates, valid_s, note):
     certificate, key = certificates.issue("jo", valid_s=valid_s)
     with ApiServer(tls=certificates) as server:
