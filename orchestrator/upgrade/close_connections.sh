@@ -1,10 +1,10 @@
-# Close connections to servers that stop on this control plane; their clients reconnect. docs/dev/decisions/0008 has the
-# measurements. Where there is no `ss`, or the kernel cannot close sockets (ss(8), -K), nothing is done.
+# Close connections to servers that are shutting down on this node, so that their clients reconnect. See
+# docs/dev/decisions/0008. Does nothing without `ss`, or if the kernel cannot close sockets (ss(8), -K).
 . ./cluster/facts/processes.sh
 close_sockets() { ss -K -H -t -n state established "$@" > /dev/null 2>&1; }
 listens() { ss -H -l -t -n "( sport = :$port )" | grep -q .; }
 
-# Whether the kubelet has told the running etcd to end: its manifest is newer than its process.
+# Whether the kubelet has told the running etcd to stop: its manifest is newer than its process.
 # Source: proc(5): field 22 of `stat` is the start time in ticks since boot.
 etcd_is_stopping() {
   member=$(pids_of etcd | tail -n 1)
@@ -15,13 +15,13 @@ etcd_is_stopping() {
 }
 
 # Each counter is the number of half seconds for which a state has lasted.
-# - An etcd that stops waits up to 7 s for streams of its API server, which never end (seen: 7.2 s, and 2.2 s with this).
-#   It has to be gone when the kubelet checks whether it may start the new etcd, after 10 s or more, or the next check is
-#   as long again later. Source: etcd 3.6, `server/embed`, `Etcd.Close`.
-# - An API server that stops closes its port at once, and then waits for watches until it is killed after 30 s (seen:
+# - A stopping etcd waits up to 7 s for its API server's streams, which never end (seen: 7.2 s, and 2.2 s with this).
+#   It has to be gone when the kubelet checks whether it may start the new etcd, after 10 s or more, or the delay
+#   doubles. Source: etcd 3.6, `server/embed`, `Etcd.Close`.
+# - A stopping API server closes its port immediately, and then waits for watches until it is killed after 30 s (seen:
 #   30 s, and 2.8 s with this). Requests in flight get 2 s.
 # - While etcd is replaced, the kubelet deletes the old etcd's mirror pod through the API server of this host, whose only
-#   etcd has stopped (seen: 34 s on three of three control planes). Without the connection the call fails at once, and
+#   etcd has stopped (seen: 34 s on three of three nodes). Without the connection the call fails immediately, and
 #   the kubelet starts the new etcd.
 close_connections() {
   stopping=0 closed=0 without_etcd=0

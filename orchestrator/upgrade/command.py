@@ -1,4 +1,4 @@
-"""Prepare an upgrade of Kubernetes: read the cluster and its hosts, run the preflight checks, and make the plan."""
+"""Prepare a Kubernetes upgrade: read the cluster and its hosts, run the preflight checks, and build the plan."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from orchestrator.cluster.facts.services import API_SERVER, ETCD, ClusterService
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.cluster.unfinished.facts import UnfinishedState
 from orchestrator.engine.plan import Plan, PlanBuilder
-from orchestrator.errors import Refused
+from orchestrator.errors import BadUsage, Refused
 from orchestrator.etcd.quorum import leading_nodes
 from orchestrator.kube.managed import check_kubeadm_upgrades
 from orchestrator.kube.versions import (
@@ -45,7 +45,7 @@ from orchestrator.upgrade.signing_key.steps import SigningKeyParams
 from orchestrator.upgrade.situation import HostSurvey, parse_target, select_hosts, survey_hosts
 from orchestrator.upgrade.trial import facts as trials
 from orchestrator.upgrade.trial.facts import TrialPhase
-from orchestrator.upgrade.trial.output import WAYS_OUT
+from orchestrator.upgrade.trial.output import ways_to_end
 from orchestrator.upgrade.trial.plan import FinishBuilder, TrialBuilder
 from orchestrator.upgrade.try_data.schema import TriedData
 
@@ -63,32 +63,42 @@ class PreparedUpgrade:
 
     current: Version  # the version of the oldest API server
     hops: UpgradePath
-    findings: tuple[Finding, ...]  # all findings, worst first; `unaccepted` has those that forbid the upgrade
+    findings: tuple[Finding, ...]  # all findings, worst first; `unaccepted` has those that block the upgrade
     unaccepted: tuple[Finding, ...]
     accepted: tuple[str, ...]
-    strategy: str  # the strategy; `why` says why `auto` chose it
+    strategy: str  # if `auto` chose it, `why` has the reason
     why: str
     plan: Plan
-    #: Nodes older than `current` that were not selected, with their versions, if there is nothing to do.
+    #: If there is nothing to do: unselected nodes that are older than `current`, with their versions.
     behind: tuple[str, ...] = ()
-    work: HostWork = field(default_factory=HostWork)  # what else is done to hosts
-    services: tuple[PlacedService, ...] = ()  # the components that were recognised as services
-    etcd: tuple[Version, ...] = ()  # the versions that an etcd that is a service goes through
-    trial: Trial | None = None  # the trial that is on
-    phase: TrialPhase = TrialPhase.NONE  # what the plan does with a trial
-    tried_data: tuple[TriedData, ...] = ()  # what the new API servers made of a copy of the data
+    work: HostWork = field(default_factory=HostWork)  # OS updates and reboots
+    services: tuple[PlacedService, ...] = ()  # the components that run as systemd services
+    etcd: tuple[Version, ...] = ()  # the upgrade path of etcd, if it runs as a service
+    trial: Trial | None = None  # the trial in progress
+    phase: TrialPhase = TrialPhase.NONE  # whether the plan starts or finishes a trial
+    tried_data: tuple[TriedData, ...] = ()  # the results of the data check
 
     @property
     def renews_keys(self) -> bool:
-        """The plan renews a host's copy of the key of the package repository."""
+        """Whether the plan renews the package repository's signing key on a host."""
         return any(self.plan.steps_of(SigningKeyParams))
+
+    @property
+    def idle(self) -> bool:
+        """Whether there is nothing to do."""
+        return not self.hops and not self.etcd and self.work.idle and not self.renews_keys
+
+    @property
+    def blocked_by_trial(self) -> bool:
+        """Whether a trial has to end before this upgrade can start."""
+        return self.trial is not None and not self.phase
 
 
 def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]) -> PreparedUpgrade:
-    """Run the preflight checks and make the plan. Nothing is changed.
+    """Run the preflight checks and build the plan, without changing anything.
 
-    It is an error if the cluster, all control planes or all selected nodes do not answer. A single host that does not
-    answer is a finding.
+    An unreachable host is a finding. It is an error if the API, all control plane nodes or all selected nodes are
+    unreachable.
     """
     reader = app.reader
     say("reading the cluster")
@@ -97,16 +107,16 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
     nodes = reader.nodes()  # workers are upgraded in this order
     check_kubeadm_upgrades(nodes)
     known = tuple(node.name for node in nodes)
-    if options.nodes and options.trial is TrialPhase.FINISH:
-        options = replace(options, nodes=(*options.nodes, *(node.name for node in nodes if node.control_plane)))
-    # With --files, names may be those of hosts that are no nodes, which are found later.
+    planes = [node.name for node in nodes if node.control_plane]
+    selects_all = not options.nodes
+    options = _select_nodes(options, known, planes)
+    # With --files, names may refer to hosts that are not nodes. Those are discovered later.
     selected = (
         tuple(n for n in known if n in options.nodes)
         if options.files and options.nodes
         else select_hosts(known, options.nodes)
     )
     app.machines.add_nodes(nodes)
-    planes = [node.name for node in nodes if node.control_plane]
     refuse_unfinished(
         reader,
         _COMMANDS[options.trial],
@@ -115,11 +125,19 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
         as_findings=(UnfinishedState.TRIAL, UnfinishedState.STRAY_MANIFEST),
     )
     reboots = options.hosts is not None and options.hosts.policy is not RebootPolicy.NEVER
-    # Others who work on hosts change what the checks read.
+    # First, because other work on the hosts would change what the checks read.
     ready = check_hosts(app, selected, options.accept, say, rebooting=selected if reboots else (), all_answer=False)
-    say(f"asking {count(len(nodes), 'host')}")
+    say(f"checking {count(len(nodes), 'host')}")
     survey = survey_hosts(app, nodes)
     found = services.recognise(app, survey, with_files=bool(options.files))
+    if options.skipped:
+        hosts = (*found.hosts, *found.unreached) if found.of(API_SERVER) else tuple(found.of(ETCD))
+        others = tuple(name for name in dict.fromkeys(hosts) if name not in known)
+        select_hosts((*known, *others), options.skipped)
+        if selects_all:
+            options = replace(
+                options, nodes=(*options.nodes, *(name for name in others if name not in options.skipped))
+            )
     if found.of(API_SERVER):
         return _prepare_services(app, options, survey, found, ready, say)
     state = kubeadm_cluster.read_cluster(app, survey, selected, found)
@@ -131,6 +149,23 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
         to = trials.target(options.trial, trial, state.planes, options.to)
         options = replace(options, to=to, trial_since=trial.since if trial else app.clock.wall())
     return replace(_prepare_kubeadm(app, options, survey, found, state, ready, say), trial=trial)
+
+
+def _select_nodes(options: UpgradeOptions, known: Sequence[str], control_planes: Sequence[str]) -> UpgradeOptions:
+    """Apply `--skip-node`, and add the control plane nodes that `upgrade finish` always includes."""
+    if not options.nodes and not options.skipped:
+        return options
+    nodes = [name for name in options.nodes or known if name not in options.skipped]
+    if options.trial is TrialPhase.FINISH:
+        if skipped := [name for name in control_planes if name in options.skipped]:
+            raise BadUsage(
+                f"cannot skip {', '.join(skipped)}: a trial has to end on all control plane nodes",
+                remedy="use --skip-node only for workers",
+            )
+        nodes += control_planes
+    if not nodes:
+        raise BadUsage("--skip-node leaves no node to upgrade", remedy="skip fewer nodes")
+    return replace(options, nodes=tuple(dict.fromkeys(nodes)))
 
 
 def _prepare_kubeadm(
@@ -147,11 +182,11 @@ def _prepare_kubeadm(
     workers = sum(1 for name in state.selected if name not in state.control_planes)
     options, why = resolve_strategy(options, nodes, workers)
     replaces, at_once = options.strategy == "replace", options.strategy == "all-at-once"
-    say("reading the files" if options.files else "asking the package repositories")
+    say("reading --files" if options.files else "checking the package repositories")
     wanted = parse_target(options.to, state.current)
     if wanted.line < state.current.line:
         raise downgrade(state.current, wanted)
-    # New workers get the packages that the control planes have. What old workers are offered does not matter then.
+    # New workers get the same packages as the control plane nodes, so the old workers' repositories do not matter.
     asked = state.control_planes if replaces else state.selected
     supplied = [state.hosts[name] for name in asked if name in state.hosts]
     only_for_etcd = found.of(ETCD) and all(host.source != FILES.name for host in supplied)
@@ -172,8 +207,8 @@ def _prepare_kubeadm(
     if replaces:
         options = replace(options, replacements=_replacements(app, options, state, path, files) if path else ())
         state = replace(state, selected=tuple(name for name in state.selected if name in state.control_planes))
-    say("running kubeadm's own checks")
-    # Hosts that do not answer are a finding already.
+    say("running kubeadm's preflight checks")
+    # Unreachable hosts are already a finding.
     hosts = [node for node in nodes if node.name in state.selected and node.name in state.hosts]
     leaders = leading_nodes(state.etcd)
     work = read_work(reader, hosts, options.hosts, state.control_planes, leaders) if options.hosts else HostWork()
@@ -206,8 +241,8 @@ def _prepare_kubeadm(
 
 def _held_by_trial(state: KubeadmCluster, trial: Trial, options: UpgradeOptions) -> PreparedUpgrade:
     """Return an upgrade without steps: a trial has to end first."""
-    text = f"no other upgrade starts while the control planes emulate {minor(trial.emulated)}"
-    found = (Finding("TrialOn", Severity.FORBIDDEN, CLUSTER, text, WAYS_OUT),)
+    text = f"cannot start another upgrade while the control plane emulates {minor(trial.emulated)}"
+    found = (Finding("TrialOn", Severity.FORBIDDEN, CLUSTER, text, ways_to_end()),)
     plan = planner.upgrade((), (), options)
     return PreparedUpgrade(state.current, (), found, found, (), options.strategy, "", plan, trial=trial)
 
@@ -229,7 +264,10 @@ def _prepare_services(
 ) -> PreparedUpgrade:
     """Prepare the upgrade of a cluster whose API servers are services."""
     if options.trial:
-        raise Refused("a trial needs kubeadm, and these API servers are services", remedy="orchestrator upgrade plan")
+        raise Refused(
+            "a trial requires kubeadm, but this cluster's API servers run as systemd services",
+            remedy="upgrade without --trial",
+        )
     workers = [n for n in survey.nodes if n.name not in found.of(API_SERVER) and n.name in (options.nodes or [n.name])]
     options, why = resolve_strategy(options, survey.nodes, len(workers))
     upgrade = services.prepare(app, options, survey, found, ready, say)
@@ -250,7 +288,7 @@ def _prepare_services(
 def _judge(
     findings: Sequence[Finding], accept: Sequence[str], *, upgrades: bool
 ) -> tuple[tuple[Finding, ...], tuple[str, ...]]:
-    """Return the findings that forbid the run, and the accepted checks. Without a new version, only some count."""
+    """Return the findings that block the run, and the accepted checks. Without a new version, only some count."""
     counting = [f for f in findings if upgrades or f.check in all_checks.ALWAYS]
     return all_checks.unaccepted(counting, accept), tuple(sorted({f.check for f in findings} & set(accept)))
 
@@ -261,7 +299,7 @@ def _judge(
 def _replacements(
     app: Connection, options: UpgradeOptions, state: KubeadmCluster, path: UpgradePath, files: ReleaseFiles
 ) -> tuple[Replacement, ...]:
-    """Find a new machine for each selected worker that is older than the last version on the way."""
+    """Find a new machine for each selected worker that is older than the target version."""
     to = path[-1].to
 
     def older(name: str) -> bool:
@@ -270,13 +308,14 @@ def _replacements(
 
     if early := next((hop.to for hop in path[:-1] if hop.workers), None):
         raise Refused(
-            f"the workers are too old to wait until the control planes are at {to}",
-            remedy=f"upgrade to {minor(early)} first: --to {minor(early)}",
+            f"the workers are too old for a control plane at {to}",
+            remedy=f"upgrade to {minor(early)} first",
+            with_flags=(f"--to {minor(early)}",),
         )
     if behind := [name for name in state.control_planes if name not in state.selected and older(name)]:
         raise Refused(
             f"new workers would be newer than {', '.join(behind)}",
-            remedy="upgrade the control planes first, or name them with --nodes, too",
+            remedy="upgrade the control plane nodes first, or select them too",
         )
     old = [n for n in state.nodes if n.name in state.selected and n.name not in state.control_planes and older(n.name)]
     request = AddRequest(str(to), state.control_planes, accept=tuple(options.accept))
@@ -293,7 +332,7 @@ def _plan(
     etcd: services.EtcdUpgrade,
     keys: signing_key.KeyRenewals,
 ) -> Plan:
-    # A trial leaves the workers alone. The preflight checks them all the same: the trial has to be finished.
+    # A trial leaves the workers alone. They are still checked, because `upgrade finish` will upgrade them.
     concerned = [n for n in state.nodes if n.name in state.control_planes or options.trial is not TrialPhase.BEGIN]
     leaders, task_of = leading_nodes(state.etcd), {task.name: task for task in tasks}
     nodes = [
@@ -313,7 +352,7 @@ def _plan(
         for node in concerned
         for host in [state.hosts.get(node.name)]
     ]
-    # kubeadm ignores names that it does not know.
+    # kubeadm ignores check names that it does not know.
     options = replace(options, accept=tuple(sorted(options.accept)), configuration=state.configuration)
 
     def first(build: PlanBuilder) -> None:

@@ -26,7 +26,7 @@ def _actions(tools: Tools) -> Actions:
     from orchestrator.upgrade.steps import UpgradeKubelet, UpgradeWithKubeadm
     from orchestrator.upgrade.trial.steps import SetEmulation
 
-    connections = PodConnections()  # shared: a host that cannot be asked costs its time once
+    connections = PodConnections()  # shared: an unreachable host causes only one timeout
     gate = HealthGate(tools.clock, check_etcd, find_absent_members, has_pods_to_drain, connections)
     return (
         StageFiles(),
@@ -56,10 +56,10 @@ def _actions(tools: Tools) -> Actions:
 FEATURE = Feature(
     commands=(
         Command("upgrade", "Upgrade Kubernetes", group=True),
-        Command("upgrade plan", "Show what an upgrade would do, and what prevents it", "upgrade.cli:plan"),
-        Command("upgrade apply", "Upgrade control planes, then workers", "upgrade.cli:apply"),
-        Command("upgrade finish", "End a trial, and upgrade the rest", "upgrade.cli:finish"),
-        Command("upgrade rollback", "Take a trial or a host back to its last version", "upgrade.cli:rollback"),
+        Command("upgrade plan", "Run the preflight checks and show what an upgrade would do", "upgrade.cli:plan"),
+        Command("upgrade apply", "Upgrade the control plane, then the workers", "upgrade.cli:apply"),
+        Command("upgrade finish", "End a trial and complete the upgrade", "upgrade.cli:finish"),
+        Command("upgrade rollback", "Roll back a trial or a control plane node", "upgrade.cli:rollback"),
     ),
     permissions={
         "upgrade": (
@@ -70,29 +70,29 @@ FEATURE = Feature(
         )
     },
     steps={
-        "files.stage": "send programs and images",
-        "packages.prefetch": "fetch packages and images",
-        "packages.key": "renew the signing key",
-        "packages.repository": "package repository",
+        "files.stage": "copy binaries and images",
+        "packages.prefetch": "download packages and images",
+        "packages.key": "renew signing key",
+        "packages.repository": "switch package repository",
         "packages.install": "install kubeadm",
         "packages.hold": "hold packages",
         "packages.downgrade": "change package versions",
         "kubeadm.upgrade": "kubeadm upgrade",
-        "kubeadm.proxy_server": "keep kube-proxy's API address",
-        "kubeadm.emulate": "emulated version",
-        "kubeadm.rollback": "put static pods back",
-        "kubeadm.reinstate": "put the newer static pods back",
-        "kubeadm.settings": "kubeadm's settings",
-        "kubelet.upgrade": "kubelet and kubectl",
-        "service.switch": "switch",
-        "cluster.note": "note what runs",
-        "cluster.gate": "wait until healthy",
-        "cluster.soak": "stay healthy",
+        "kubeadm.proxy_server": "restore kube-proxy's API address",
+        "kubeadm.emulate": "set emulated version",
+        "kubeadm.rollback": "roll back static pods",
+        "kubeadm.reinstate": "restore newer static pods",
+        "kubeadm.settings": "update kubeadm-config",
+        "kubelet.upgrade": "upgrade kubelet",
+        "service.switch": "replace",
+        "cluster.note": "record health baseline",
+        "cluster.gate": "health check",
+        "cluster.soak": "soak",
         "run.pause": "pause",
-        "hook.run": "hook",
-        "host.tidy": "tidy up",
+        "hook.run": "run hook",
+        "host.tidy": "clean up",
     },
-    doing={"cluster.gate": "waiting for the health of", "service.switch": "switching a service of"},
+    doing={"cluster.gate": "checking the health of", "service.switch": "replacing a binary on"},
     marked=frozenset({"service.switch"}),
     actions=_actions,
     runs={
@@ -100,7 +100,8 @@ FEATURE = Feature(
             undo="node.replace.plan:undo",
             maintenance=True,
             knows_all_nodes=True,
-            way_back="upgrade.rollback.plan:way_back",
+            way_back="upgrade.rollback.plan:rollback_hint",
+            result="upgrade.result:after_resume",
         ),
         "rollback": Run(
             undo="upgrade.rollback.undo:undo",
@@ -108,6 +109,7 @@ FEATURE = Feature(
             maintenance=True,
             knows_all_nodes=True,
             look="forecast.command:look",
+            result="upgrade.result:after_resume",
         ),
     },
 )

@@ -1,4 +1,4 @@
-"""Checks of the health gate that need the rules of etcd and of drains."""
+"""Health checks that depend on the rules for etcd and for drains."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ from orchestrator.steps.packages import host_facts, wanted_version
 
 
 def has_pods_to_drain(reader: ClusterReader, step: Step[GateParams], now: float) -> bool:
-    """Return whether the drain in the step's parameters would move a pod that runs."""
-    # A finished pod is deleted at once, without its kubelet: kubeadm's own health check often leaves one. Source:
+    """Return whether the drain in the step's parameters would move a running pod."""
+    # A finished pod is deleted immediately, without its kubelet: kubeadm's own health check often leaves one. Source:
     # Kubernetes 1.36, `pkg/registry/core/pod/strategy.go`, `CheckGracefulDelete`.
     pods = judge_pods(reader, step.node, msgspec.convert(step.params.drain, DrainParams), now)
     return any(not verdict.pod.finished for verdict in pods.having(PodAction.EVICT))
 
 
 def check_etcd(reader: ClusterReader, step: Step[GateParams]) -> list[str]:
-    """Ask every member of etcd. Return what is wrong, except members that `find_absent_members` returns."""
+    """Query every etcd member. Return the problems, except for members that `find_absent_members` returns."""
     facts = read_members(reader, step.params.control_planes)
     if not facts.members:
-        return ["no member of etcd answers"] if facts.stacked else []
+        return ["no etcd member responds"] if facts.stacked else []
     return [
         *find_problems(without_absent(facts)),
         *facts.alarms,
@@ -41,12 +41,12 @@ def check_etcd(reader: ClusterReader, step: Step[GateParams]) -> list[str]:
 
 
 def find_absent_members(reader: ClusterReader, control_planes: tuple[str, ...]) -> dict[str, str]:
-    """Return each member of etcd that never started or does not answer, with its problems."""
+    """Return each etcd member that never started or does not respond, with its problems."""
     return absent_members(read_members(reader, control_planes))
 
 
 def _check_versions(reader: ClusterReader, step: Step[GateParams], etcd: EtcdFacts) -> Iterator[str]:
-    """Members have the versions of their manifests, and one version once all control planes are upgraded."""
+    """Check that members match their manifests, and have the same version once the control plane is upgraded."""
     names = {member.id: member.name for member in etcd.members}
     running = {names.get(status.id, ""): status.version for status in etcd.statuses}
     mixed = len(set(running.values())) > 1
@@ -57,17 +57,17 @@ def _check_versions(reader: ClusterReader, step: Step[GateParams], etcd: EtcdFac
         manifest = host.manifests.get("etcd")
         version = running.get(manifest.flag("name") or host.node, "") if manifest else ""
         if manifest and version and not _same(manifest.version, parse(version)):
-            yield f"etcd of {host.node} is {version}, and its manifest's is {manifest.version}"
+            yield f"etcd on {host.node} is running {version}, but its manifest has {manifest.version}"
     servers = [server for host in hosts if (server := host.manifests.get("kube-apiserver"))]
     wanted = wanted_version(step)
-    # A control plane on trial has the new API server, and still the old etcd.
+    # In a trial, a node has the new API server but still the old etcd.
     if mixed and wanted and all(server.version == wanted for server in servers) and not running_trial(servers):
         versions = ", ".join(sorted(running.values()))
-        yield f"every control plane is at {wanted}, and members of etcd are {versions}"
+        yield f"all control plane nodes are at {wanted}, but the etcd members run {versions}"
 
 
 def _same(manifest: Version | None, running: Version | None) -> bool:
-    """Compare the version in an image's tag with the one that runs. A custom tag may be no version of etcd."""
+    """Compare the version in an image's tag with the running one. A custom tag may not be an etcd version."""
     if manifest is None or running is None or manifest.major != running.major:
         return True
     return (manifest.minor, manifest.patch) == (running.minor, running.patch)

@@ -1,4 +1,4 @@
-"""Read a cluster of kubeadm for its upgrade: hosts, etcd, the versions on the way, and what the checks need."""
+"""Read what the upgrade of a kubeadm cluster depends on: hosts, etcd, available versions, and preflight facts."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from orchestrator.programs.files.locations import ReleaseFiles
 from orchestrator.steps.stage_files import StageFilesParams
 from orchestrator.steps.static_pods import find_misplaced_data
 from orchestrator.upgrade import offers
-from orchestrator.upgrade.gate_rehearsal import rehearse_gates
+from orchestrator.upgrade.early_health_check import find_failing_checks
 from orchestrator.upgrade.offers import NodePackages
 from orchestrator.upgrade.options import UpgradeOptions
 from orchestrator.upgrade.preflight import distribution
@@ -43,12 +43,12 @@ from orchestrator.upgrade.steps import KubeadmParams
 
 @dataclass(frozen=True, slots=True)
 class KubeadmCluster:
-    """What was read of the cluster and its hosts."""
+    """The state of the cluster and its hosts."""
 
     nodes: tuple[Node, ...]
-    hosts: Mapping[str, HostFacts]  # hosts that answered
-    unreachable: Mapping[str, OrchestratorError]  # node -> why its host did not answer
-    control_planes: tuple[str, ...]  # if a host did not answer, its Node object decides
+    hosts: Mapping[str, HostFacts]  # reachable hosts
+    unreachable: Mapping[str, OrchestratorError]  # node -> why its host is unreachable
+    control_planes: tuple[str, ...]  # for an unreachable host, according to its Node object
     selected: tuple[str, ...]  # nodes to upgrade
     current: Version  # the version of the oldest API server
     etcd: EtcdFacts
@@ -56,7 +56,7 @@ class KubeadmCluster:
 
     @property
     def planes(self) -> list[HostFacts]:
-        """The hosts of control planes that answered."""
+        """The reachable control plane hosts."""
         return [self.hosts[name] for name in self.control_planes if name in self.hosts]
 
 
@@ -66,7 +66,7 @@ class KubeadmCluster:
 def read_cluster(
     app: Connection, survey: HostSurvey, selected: tuple[str, ...], found: ClusterServices
 ) -> KubeadmCluster:
-    """Read etcd and kubeadm's settings. Raise an error if this upgrade cannot be judged, or is not supported."""
+    """Read etcd and kubeadm's settings. Raise an error if the cluster cannot be checked, or is not supported."""
     nodes, hosts, unreachable = survey.nodes, survey.hosts, survey.unreachable
 
     control_planes = tuple(node.name for node in nodes if (hosts.get(node.name) or node).control_plane)
@@ -80,7 +80,7 @@ def read_cluster(
 
 
 def _check_answers(needed: Sequence[str], unreachable: Mapping[str, OrchestratorError]) -> None:
-    """Raise the first error if none of these hosts answered."""
+    """Raise the first error if none of these hosts is reachable."""
     errors = [unreachable[name] for name in needed if name in unreachable]
     if errors and len(errors) == len(needed):
         raise merge_errors(errors)
@@ -89,7 +89,7 @@ def _check_answers(needed: Sequence[str], unreachable: Mapping[str, Orchestrator
 def _check_supported(hosts: Mapping[str, HostFacts], found: ClusterServices) -> None:
     services.check_reached(found)
     if other := distribution.other_installation(hosts):
-        raise Refused(f"kubeadm does not run this cluster: {other.evidence}", remedy=other.remedy)
+        raise Refused(f"this cluster is not managed by kubeadm: {other.evidence}", remedy=other.remedy)
 
 
 # ---- versions -------------------------------------------------------------------------------------------------------
@@ -100,8 +100,8 @@ def _current_version(hosts: Mapping[str, HostFacts], control_planes: Sequence[st
     unknown = [name for name, version in versions.items() if version is None]
     if unknown or not control_planes:
         raise Refused(
-            f"the version of the API server is not known on {', '.join(unknown) or 'any host'}",
-            remedy="see that kube-apiserver runs there, from /etc/kubernetes/manifests",
+            f"cannot determine the API server's version on {', '.join(unknown) or 'any host'}",
+            remedy="make sure that kube-apiserver is running there, from /etc/kubernetes/manifests",
         )
     return min(version for version in versions.values() if version)
 
@@ -109,7 +109,7 @@ def _current_version(hosts: Mapping[str, HostFacts], control_planes: Sequence[st
 def read_packages(
     reader: ClusterReader, state: KubeadmCluster, files: ReleaseFiles, to: str, nodes: Sequence[str]
 ) -> NodePackages:
-    """Ask what nodes are offered, from the current minor version to the wanted one."""
+    """Find the versions available to each node, from the current minor version up to the target."""
     current, wanted = state.current, parse_target(to, state.current)
     minors = [f"{current.major}.{number}" for number in range(current.minor, max(current.minor, wanted.minor) + 1)]
     found = offers.read_offers(reader, [state.hosts[name] for name in nodes if name in state.hosts], files, minors, to)
@@ -119,8 +119,8 @@ def read_packages(
 def find_path(
     state: KubeadmCluster, options: UpgradeOptions, wanted: Version, packages: NodePackages
 ) -> tuple[UpgradePath, str]:
-    """Return the versions on the way, and the next minor version if no repository offers it."""
-    # Versions that all nodes are offered are preferred. If only some nodes are offered one, that is a finding.
+    """Return the upgrade path, and the next minor version if no repository offers it."""
+    # Prefer versions that are available to all nodes. A version that only some nodes can get is a finding.
     missing = ""
     by_node = [{v for offer in minors.values() for v in offer.versions} for minors in packages.values()]
     common = set.intersection(*by_node) if by_node else set()
@@ -132,11 +132,11 @@ def find_path(
     except Refused as err:
         if options.files:
             known = ", ".join(map(str, sorted(offered)))
-            text = f"{', '.join(options.files)} has no Kubernetes {options.to or minor(wanted)}"
-            remedy = "where neither a path nor stable-MINOR.txt tells the version, name it whole, such as --to 1.37.2"
-            raise Refused(text, remedy=f"it has {known}" if known else remedy) from err
+            text = f"{', '.join(options.files)} does not contain Kubernetes {options.to or minor(wanted)}"
+            remedy = "if neither a path nor stable-MINOR.txt shows the version, pass it in full, such as --to 1.37.2"
+            raise Refused(text, remedy=f"available versions: {known}" if known else remedy) from err
         for text in dict.fromkeys(o.error for minors in packages.values() for o in minors.values() if o.error):
-            err.add_note(f"the package manager says: {text}")
+            err.add_note(f"the package manager reported: {text}")
         raise
     kubelets = [
         state.hosts[n.name].kubelet if n.name in state.hosts else parse(n.kubelet_version)
@@ -166,7 +166,7 @@ def situation(
     files: ReleaseFiles,
     path: UpgradePath,
 ) -> Situation:
-    """Run the checks of the new kubeadm on the hosts, and read all else that the preflight judges."""
+    """Run the new kubeadm's checks on the hosts, and read everything else that the preflight checks need."""
     reader, hosts, current = app.reader, state.hosts, state.current
     first, last = (path[0].to, path[-1].to) if path else (None, None)
     control_planes = [name for name in state.control_planes if name in hosts]
@@ -179,7 +179,7 @@ def situation(
     imported = {
         image for step in plan.steps_of(StageFilesParams) for each in step.params.images for image in each.names
     }
-    # In the middle of an upgrade, manifests differ from those of another kubeadm without being edited.
+    # In the middle of an upgrade, unedited manifests differ from what the other kubeadm version would write.
     comparable = [name for name in checks if name in control_planes and hosts[name].kubeadm == hosts[name].server]
     options = [option for step in plan.steps_of(KubeadmParams) for option in step.params.options]
     patches = next((option.partition("=")[2] for option in options if option.startswith("--patches=")), "")
@@ -202,11 +202,11 @@ def situation(
         proxy=reader.component_configuration("kube-proxy") if last else "",
         upgrading=state.selected,
     )
-    serving = [name for name in control_planes if not facts.api_problems[name]]  # the others are findings already
+    serving = [name for name in control_planes if not facts.api_problems[name]]  # the others are already findings
     return replace(
         facts,
         membership=survey_membership(reader, hosts_to_check_for_stale_members(facts)),
-        failing_gates=rehearse_gates(reader, app.clock, serving) if path and serving else {},
+        failing_gates=find_failing_checks(reader, app.clock, serving) if path and serving else {},
     )
 
 
@@ -221,7 +221,7 @@ def _diff(reader: ClusterReader, hosts: Mapping[str, HostFacts], patches: str, n
 
 
 def _addons(reader: ClusterReader, hosts: Mapping[str, HostFacts], patches: str, names: Sequence[str]) -> str:
-    """Have one control plane say what kubeadm would make of the cluster's addons; "" if it does not answer."""
+    """Ask one control plane node what kubeadm would do to the addons; "" if it is unreachable."""
     try:
         return reader.ask(names[0], queries.ADDONS, str(hosts[names[0]].server), patches) if names else ""
     except OrchestratorError:

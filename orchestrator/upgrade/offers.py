@@ -1,4 +1,4 @@
-"""Ask what the hosts can be upgraded to: their repositories, and `--files` for hosts without packages."""
+"""Find the versions that hosts can be upgraded to: their repositories, and `--files` for hosts without packages."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from orchestrator.text import names
 
 #: Node -> minor version -> what its repository offers.
 NodePackages = Mapping[str, Mapping[str, AvailablePackages]]
-#: The errors of kubeadm's preflight with the reason why it could not run, the images that the node needs, and the
-#: reason why these could not be listed.
+#: The errors of kubeadm's preflight and why it could not run; the images that the node needs; and why
+#: those could not be listed.
 KubeadmChecks = tuple[tuple[tuple[kubeadm.PreflightError, ...], str], tuple[str, ...], str]
 
 
@@ -30,20 +30,20 @@ def check_files_given(hosts: Sequence[HostFacts], locations: Sequence[str]) -> N
     if plain and not locations:
         raise Refused(
             f"Kubernetes is not installed from packages on {names(plain)}",
-            remedy="name the new programs: --files https://dl.k8s.io/release\n"
-            f"or {FORMS}" + ("\nor upgrade only the other nodes with --nodes" if len(plain) < len(hosts) else ""),
+            remedy="say where the new binaries are: --files https://dl.k8s.io/release\n"
+            f"or {FORMS}" + ("\nor leave out these nodes with --skip-node" if len(plain) < len(hosts) else ""),
         )
     if locations and not plain:
         raise Refused(
-            f"--files is for hosts without packages, and {names([host.node for host in hosts])} have packages",
-            remedy="leave --files out; without a network, give these hosts a mirror or a file: repository",
+            f"--files is for hosts without packages, but packages are used on {names([host.node for host in hosts])}",
+            remedy="remove --files; if these hosts are air-gapped, give them a mirror or a file: repository",
         )
 
 
 def read_offers(
     reader: ClusterReader, hosts: Sequence[HostFacts], files: ReleaseFiles, minors: Sequence[str], to: str
 ) -> NodePackages:
-    """Ask what each host is offered of these minor versions. `to` is the version that the user asked for."""
+    """Find the patches of these minor versions that each host can get. `to` is the version that the user asked for."""
     plain = files.versions("kubelet", [*minors, to] if to else minors)
 
     def ask(pair: tuple[int, str]) -> AvailablePackages:
@@ -64,8 +64,8 @@ def read_offers(
 def files_to_send(
     host: HostFacts, files: ReleaseFiles, path: UpgradePath, *, upgraded: bool
 ) -> dict[Version, StageFilesParams]:
-    """Return the verified files that a host without packages gets for each version on the way."""
-    # kubeadm upgrades kube-proxy and CoreDNS for the whole cluster, so nodes that wait need their images, too.
+    """Return the verified files that a host without packages gets for each version of the upgrade path."""
+    # kubeadm upgrades kube-proxy and CoreDNS for the whole cluster, so unselected nodes need their images, too.
     if host.source != FILES.name or not files.shown:
         return {}
     staged = {}

@@ -1,4 +1,4 @@
-"""What the user asks of an upgrade."""
+"""The options of an upgrade."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from orchestrator.upgrade.trial.facts import TrialPhase
 
 @dataclass(frozen=True, slots=True)
 class HookCommand:
-    """A command of the user, before or after each node."""
+    """A user's command that runs before or after each node."""
 
     argv: tuple[str, ...]
     timeout_s: float
@@ -29,22 +29,23 @@ class UpgradeOptions(MaintenanceOptions):
     """The options of `upgrade plan`, `upgrade apply` and `upgrade finish`."""
 
     to: str = ""  # a minor or a patch version; "" for the newest patch of the next minor version
-    files: tuple[str, ...] = ()  # where the programs for hosts without packages are
+    skipped: tuple[str, ...] = ()  # nodes and other hosts to leave out
+    files: tuple[str, ...] = ()  # where to find the binaries for hosts without packages
     workers: WorkerOrder = WorkerOrder.EACH_HOP
     pause_after: str = ""  # one of `PAUSES`, or ""
     before: HookCommand | None = None
     after: HookCommand | None = None
-    hosts: HostOptions | None = None  # updates and reboots of the hosts; None to leave them alone
-    options: tuple[str, ...] = ()  # further options of kubeadm
+    hosts: HostOptions | None = None  # OS updates and reboots; None for neither
+    options: tuple[str, ...] = ()  # extra kubeadm flags
     renews: bool = True  # kubeadm renews certificates
-    close_connections: bool = True  # close connections to servers of a control plane that stop
-    kubeadm_timeout_s: float = planner.KUBEADM_S  # kubeadm is ended on a node after this time
+    close_connections: bool = True  # close connections to an API server or etcd that is shutting down
+    kubeadm_timeout_s: float = planner.KUBEADM_S  # kubeadm is killed after this time
     trial: TrialPhase = TrialPhase.NONE
     trusted_keys: tuple[str, ...] = ()  # fingerprints of new signing keys of the package repository
-    confirm_key: Callable[[str], bool] | None = None  # asks about another such key; None if nobody can answer
-    detour: bool = True  # in a trial, another API server gets the new connections of the one that restarts
-    # What `prepare` adds:
+    confirm_key: Callable[[str], bool] | None = None  # asks about any other new key; None without a terminal
+    detour: bool = True  # in a trial, redirect new connections while an API server restarts
+    # Filled in by `prepare`:
     trial_since: float | None = None  # when the trial began
     configuration: str = ""  # kubeadm's ClusterConfiguration, as YAML
-    proxy_server: str = ""  # the URL on loopback at which kube-proxy reaches the API, if it does
+    proxy_server: str = ""  # kube-proxy's API server URL, if that is on loopback
     replacements: tuple[Replacement, ...] = ()  # the workers that are replaced instead of upgraded

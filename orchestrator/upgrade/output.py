@@ -1,29 +1,31 @@
-"""The preflight findings and the plan of an upgrade, as text and as JSON."""
+"""The preflight findings and the steps of an upgrade, as text and as JSON."""
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import groupby
 from typing import Any
 
+from orchestrator.accepting import FLAG
 from orchestrator.engine.plan import Plan, Step
-from orchestrator.kube.versions import Version
 from orchestrator.output.bodies import build
 from orchestrator.output.console import verb
-from orchestrator.output.text import count, wrapped
+from orchestrator.output.text import wrapped
 from orchestrator.system import output as systems
-from orchestrator.text import names
+from orchestrator.text import elapsed, names
 from orchestrator.upgrade import schema
 from orchestrator.upgrade.command import PreparedUpgrade
-from orchestrator.upgrade.preflight.all_checks import HIDING
-from orchestrator.upgrade.preflight.facts import Finding
+from orchestrator.upgrade.preflight.facts import Finding, Severity
 from orchestrator.upgrade.services import output as services
 from orchestrator.upgrade.trial import output as trials
-from orchestrator.upgrade.trial.facts import TrialPhase
 
-#: (step, node) -> seconds; and (step, kind of node) -> seconds, for nodes without a time of their own.
+#: (step, node) -> seconds; and (step, node role) -> seconds, as a fallback for nodes that have not run the step.
 Durations = dict[tuple[str, str], float]
+
+#: Notes that are shown even without `-v`, because they report the result of a check that took a while.
+_ALWAYS_SHOWN = frozenset({"DataTried"})
+_MAX_DETAIL_LINES = 40
 
 
 def step_name(step: Step[Any]) -> str:
@@ -37,7 +39,7 @@ def node_kind(step: Step[Any], plan: Plan) -> str:
 
 
 def durations(runs: Iterable[tuple[Plan, Mapping[str, float]]]) -> Durations:
-    """Return how long steps took when they last changed something. The oldest run comes first."""
+    """Return how long each step took the last time that it changed something. `runs` is ordered oldest first."""
     seconds: Durations = {}
     for plan, took in runs:
         for step in plan.steps():
@@ -48,7 +50,7 @@ def durations(runs: Iterable[tuple[Plan, Mapping[str, float]]]) -> Durations:
 
 
 def last_duration(step: Step[Any], plan: Plan, took: Durations) -> float | None:
-    """Return how long the step took last on this node, or else on another node of its kind."""
+    """Return how long the step last took on this node, or else on another node with the same role."""
     name = step_name(step)
     seconds = took.get((name, step.node), took.get((name, node_kind(step, plan))))
     return None if seconds is None else round(seconds, 1)
@@ -81,72 +83,65 @@ def finding_list(findings: Iterable[Finding], accepted: Collection[str]) -> list
     return [build(schema.UpgradeFinding, f, accepted=f.check in accepted) for f in findings]
 
 
-def findings_text(findings: Sequence[Finding], accepted: Collection[str]) -> str:
-    """Return the findings with their remedies. Equal findings of several nodes become one."""
-    lines = []
+def is_accepted(finding: Finding, accepted: Collection[str]) -> bool:
+    """Return whether a finding would block the run, had the user not accepted it."""
+    return finding.severity is Severity.ERROR and finding.check in accepted
+
+
+def is_hidden_note(finding: Finding) -> bool:
+    """Return whether a finding is a note that only `-v` shows."""
+    return finding.severity is Severity.NOTE and finding.check not in _ALWAYS_SHOWN
+
+
+def group_findings(findings: Iterable[Finding]) -> list[list[Finding]]:
+    """Group the findings that differ only in their node."""
     groups: defaultdict[tuple[str, ...], list[Finding]] = defaultdict(list)
     for finding in findings:
         groups[finding.severity, finding.check, finding.text, finding.remedy, finding.detail].append(finding)
-    for (severity, check, text, remedy, detail), same in groups.items():
-        suffix = ", accepted" if check in accepted else ""
-        lines += wrapped(f"{severity.upper()}  {check}{suffix} ({names([f.where for f in same])}): {text}", 4)
-        if remedy and check not in accepted:
-            lines += [f"    hint: {line}" for line in remedy.splitlines()]
-        lines += [f"    | {line}" for line in detail.splitlines()[:40]]
+    return list(groups.values())
+
+
+def findings_text(
+    findings: Sequence[Finding], accepted: Collection[str], *, verbose: bool = True, can_accept: bool = True
+) -> str:
+    """Return the findings with their hints. Identical findings on several nodes are shown once.
+
+    Without `verbose`, notes, accepted errors and the details of warnings are left out. `can_accept` is false for
+    commands that have no `--accept`.
+    """
+    lines = []
+    for group in group_findings(findings):
+        finding = group[0]
+        waived = is_accepted(finding, accepted)
+        if not verbose and (waived or is_hidden_note(finding)):
+            continue
+        name = f"{finding.check}, accepted" if waived else finding.check
+        lines += wrapped(f"{finding.severity.upper()}  {name} ({names([f.where for f in group])}): {finding.text}", 4)
+        if verbose or finding.severity is not Severity.WARNING:
+            lines += [f"    | {line}" for line in finding.detail.splitlines()[:_MAX_DETAIL_LINES]]
+        if waived:
+            continue
+        for number, line in enumerate(finding.remedy.splitlines()):
+            lines.append(f"    hint: {line}" if number == 0 else f"      {line}")
+        if can_accept and finding.severity is Severity.ERROR:
+            lines.append(f"    to continue anyway: {_accept_flag(finding)}")
     return "\n".join(lines)
 
 
-def trial_lines(upgrade: PreparedUpgrade, now: float) -> list[str]:
-    """Say that a trial is on, and what the plan does with one."""
-    said = [f"a trial is {trials.describe(upgrade.trial, now)}"] if upgrade.trial else []
-    if upgrade.hops and upgrade.phase is TrialPhase.BEGIN:
-        said.append(
-            f"API servers, controller managers and schedulers get {upgrade.hops[0].to}, and behave like the version "
-            "before. etcd stays, because it cannot go back a minor version. Kubelets and addons wait for "
-            "`upgrade finish`, too."
-        )
-    if upgrade.phase is TrialPhase.FINISH:
-        said.append("this ends the trial: afterwards there is no way back without a loss of data")
-    return [line for text in said for line in wrapped(text, 0)]
+def accept_flags(unaccepted: Sequence[Finding]) -> tuple[str, ...]:
+    """Return the `--accept` flags that would let the run start; () if a finding cannot be accepted."""
+    if any(finding.severity is not Severity.ERROR for finding in unaccepted):
+        return ()
+    return tuple(dict.fromkeys(_accept_flag(finding) for finding in unaccepted))
 
 
-def table(upgrade: PreparedUpgrade, took: Durations) -> str:
-    """Return the result of `upgrade plan`: the steps, then the findings."""
-    if upgrade.trial and not upgrade.phase:
-        return findings_text(upgrade.findings, ())
-    recognised = [*services.table(upgrade.services), ""] if upgrade.services else []
-    if not upgrade.hops and not upgrade.etcd and upgrade.work.idle and not upgrade.renews_keys:
-        hiding = [f for f in upgrade.findings if f.check in (*HIDING, "RepositoryKey")]
-        lines = [*recognised, nothing_to_do(upgrade.current, upgrade.behind, hiding)]
-        return "\n".join([*lines, findings_text(hiding, upgrade.accepted)] if hiding else lines)
-    hops = (f"{h.to}{'' if h.workers else ' (control planes only)'}" for h in upgrade.hops)
-    why = f" ({upgrade.why})" if upgrade.why else ""
-    lines = [*recognised, *services.etcd_line(upgrade.services, upgrade.etcd)]
-    lines += [f"Kubernetes {' → '.join([str(upgrade.current), *hops])}; strategy {upgrade.strategy}{why}", ""]
-    lines += [*waves(upgrade.plan, took), ""]
-    total_s = 0.0
-    for wave in upgrade.plan.waves:  # the lanes of a wave run at once
-        lanes_s = (sum(last_duration(step, upgrade.plan, took) or 0.0 for step in lane.steps) for lane in wave.lanes)
-        total_s += max(lanes_s, default=0.0)
-    if total_s:
-        lines.append(f"about {total_s / 60:.0f} min, by the last times of these steps")
-    lines.append(_summary(upgrade.findings, upgrade.accepted))
-    if upgrade.findings:
-        lines.append(findings_text(upgrade.findings, upgrade.accepted))
-    return "\n".join(lines)
-
-
-def nothing_to_do(current: Version, behind: Sequence[str], hiding: Sequence[Finding] = ()) -> str:
-    """Say that there is nothing to do, unless `hiding` findings may hide a newer version."""
-    if any(f.severity.value in ("forbidden", "error") for f in hiding):
-        return f"the cluster is at {current}; there may be a newer version:"
-    if behind:
-        return f"the selected nodes are at {current} already: nothing to do; older nodes are {names(behind)}"
-    return f"the cluster is at {current} already: nothing to do"
+def _accept_flag(finding: Finding) -> str:
+    # Not `accept_flag`, which would drop the dashes from kubeadm's names, such as `Port-6443`.
+    return f"{FLAG} {finding.check}"
 
 
 def waves(plan: Plan, took: Durations) -> list[str]:
-    """Return a line for all nodes of a wave that have the same steps."""
+    """List all steps of a plan. Nodes with the same steps in a wave share a line."""
     lines = []
     for number, wave in enumerate(plan.waves, start=1):
         groups: defaultdict[str, list[str]] = defaultdict(list)
@@ -158,7 +153,7 @@ def waves(plan: Plan, took: Durations) -> list[str]:
 
 
 def _describe_all(steps: Sequence[Step[Any]], plan: Plan, took: Durations) -> str:
-    """Name steps in their order; those that may turn out to be needless are in brackets."""
+    """List steps in order, with the conditional ones in parentheses."""
     parts = []
     for depends, group in groupby(steps, key=lambda step: bool(step.params.only_if)):
         text = " → ".join(_describe(step, plan, took) for step in group)
@@ -168,33 +163,19 @@ def _describe_all(steps: Sequence[Step[Any]], plan: Plan, took: Durations) -> st
 
 def _describe(step: Step[Any], plan: Plan, took: Durations) -> str:
     text, mark = verb(step.action), step.id.partition(":")[2]
-    if step.action == "cluster.gate":
-        text = f"gate {mark}".rstrip()
-    elif step.action == "packages.prefetch" and not step.params.images:
-        text = "fetch packages"
+    if step.action == "packages.prefetch" and not step.params.images:
+        text = "download packages"
     elif step.action == "kubeadm.upgrade":
-        text += f" {step.params.mode}"
+        text = f"kubeadm upgrade {step.params.mode}"
     elif step.action == "service.switch":
         text = f"switch {mark} to {step.params.version}"
     elif step.action == "hook.run":
-        text = f"hook {mark}"
+        text = f"{mark}-node hook"
     seconds = last_duration(step, plan, took) or 0.0
-    return text if seconds < 1 else f"{text} ({seconds:.0f} s)"
-
-
-def _summary(findings: Sequence[Finding], accepted: Collection[str]) -> str:
-    """Count the findings by severity, such as `1 error, 2 warnings`. Equal findings of several nodes count once."""
-    different = {(f.severity, f.check, f.text, f.remedy, f.detail): f for f in findings}.values()
-    counts = Counter("accepted" if f.check in accepted else f.severity.value for f in different)
-    if not counts:
-        return "nothing prevents it"
-    adjectives = ("accepted", "forbidden")
-    return ", ".join(f"{n} {word}" if word in adjectives else count(n, word) for word, n in counts.items())
+    return text if seconds < 1 else f"{text} ({elapsed(seconds)})"
 
 
 def refusal(unaccepted: Sequence[Finding], what: str = "the upgrade") -> tuple[str, str]:
-    """Return why an upgrade, or another run, does not start, and a remedy."""
-    errors = dict.fromkeys(f.check for f in unaccepted if f.severity.value == "error")
-    flags = " ".join(f"--accept {check}" for check in errors)
-    remedy = "fix these" + (f"; to accept what is fine as it is: {flags}" if flags else "")
-    return f"{what} does not start; nothing was changed\n{findings_text(unaccepted, ())}", remedy
+    """Return the message and the hint for an upgrade, or another run, that preflight checks block."""
+    message = f"preflight checks block {what}; nothing was changed\n{findings_text(unaccepted, ())}"
+    return message, "fix the problems above, then run the command again"

@@ -1,7 +1,7 @@
-"""The plan of a Kubernetes upgrade: control planes one after another, then workers.
+"""The plan of a Kubernetes upgrade: control plane nodes one at a time, then workers.
 
-The plan has all steps of a node, also finished ones: their `decide` says Done. Only workers on which everything is
-upgraded are left out.
+The plan contains all steps of a node, even finished ones: their `decide` returns Done. Only fully upgraded workers are
+left out.
 """
 
 from __future__ import annotations
@@ -56,15 +56,15 @@ class UpgradeNode:
 
     name: str
     control_plane: bool
-    etcd: bool = True  # the node has a member of etcd
+    etcd: bool = True  # the node has an etcd member
     etcd_leader: bool = False
     uses_own_api_server: bool = True  # its kubelet uses only the API server of the same host
     upgrade: bool = True
     at: Version | None = None  # the version of all components on the node; None if they differ
-    host: HostTask | None = None  # updates and a reboot of the host, in the same drain
-    packages: bool = True  # its programs come from packages
+    host: HostTask | None = None  # OS updates and a reboot, during the same drain
+    packages: bool = True  # its binaries come from packages
     container: bool = False  # its host is a container
-    #: Version -> the programs and images that a host without packages gets from this machine.
+    #: Version -> the binaries and images that a host without packages gets from this machine.
     files: Mapping[Version, StageFilesParams] = field(default_factory=dict)
 
 
@@ -75,21 +75,21 @@ def upgrade(
     first: Callable[[PlanBuilder], None] = lambda _: None,
     builder: type[UpgradeBuilder] | None = None,
 ) -> Plan:
-    """Plan the upgrade, from a snapshot of etcd to the last worker. Workers are upgraded in the order of `nodes`.
+    """Plan the upgrade, from the etcd snapshot to the last worker. Workers are upgraded in the order of `nodes`.
 
-    `first` adds the steps for an etcd that kubeadm does not run. A trial has a `builder` of its own.
+    `first` adds the steps for an etcd that kubeadm does not manage. A trial has its own `builder`.
     """
     if path and not any(node.upgrade for node in nodes) and not options.replacements:
-        raise BadUsage("no node is to be upgraded", remedy="name nodes of the cluster with --nodes")
+        raise BadUsage("no node is selected for the upgrade", remedy="pass node names, or none to upgrade all nodes")
     plan = (builder or UpgradeBuilder)(nodes, options)
     first(plan.build)
     for stage in path:
         plan.upgrade_to(stage.to, with_workers=stage.workers)
-    # The hosts of nodes that the upgrade of Kubernetes does not drain.
+    # OS updates for the nodes that the Kubernetes upgrade does not drain.
     steps, others = replace(plan.steps, reason="operating system updates"), in_order(plan.hosts.values())
     download(steps, others, others)
     maintain(steps, others)
-    if options.replacements:  # kubelets may not be newer than API servers, so control planes come first
+    if options.replacements:  # kubelets must not be newer than API servers, so this comes last
         plan.replace_workers(path[-1].to)
     return plan.build.plan("upgrade", f"{plan.title} {path[-1].to}" if path else "upgrade")
 
@@ -106,11 +106,11 @@ class UpgradeBuilder:
         self.nodes = nodes
         self.options = options
         self.pause_after = options.pause_after  # "" after the pause
-        #: Node -> what is to be done on its host, until the plan has it.
+        #: Node -> its OS work that is not in the plan yet.
         self.hosts = {node.name: node.host for node in nodes if node.upgrade and node.host and not node.host.idle}
 
     def node_steps(self, node: UpgradeNode) -> Iterator[Step[Any]]:
-        """Upgrade a node. A gate waits until the cluster is healthy, but for what was down already at the baseline."""
+        """Upgrade a node. Health checks ignore anything that was already failing at the baseline."""
         # Source: kubeadm's documentation, "Upgrading kubeadm clusters": apply, drain, kubelet, uncordon.
         name, steps, options, control_plane = node.name, self.steps, self.options, node.control_plane
         gate = partial(steps.gate, name, version=str(self.to))
@@ -125,7 +125,7 @@ class UpgradeBuilder:
         if control_plane and self.kubelets_last:
             yield gate("static-pods", "components", "api", "etcd", lasting=True)
         if control_plane:
-            # A kubelet that lost its watch with the API server's restart ends no pods: a drain would only wait.
+            # A kubelet that lost its watch with the API server's restart terminates no pods: a drain would hang.
             yield gate("followed", "leaders", "watches", drain=msgspec.to_builtins(options.flags))
         if behind(node, self.to):
             host = self.hosts.pop(name, HostTask(name, reboot=False))  # by default, nothing is done there
@@ -136,7 +136,7 @@ class UpgradeBuilder:
             yield from install(steps, host)  # all other updates
             yield self.kubelet(drain)
             yield from reboot(steps, host)
-            # The first start of a new kubelet restarts the static pods of a control plane again.
+            # The first start of a new kubelet restarts the static pods again.
             yield gate("upgraded", *steps.node_checks(name), lasting=control_plane)
             yield steps.uncordon(name)
             yield from self.hook(name, "after", options.after)
@@ -144,19 +144,19 @@ class UpgradeBuilder:
         yield self.build.step(name, TidyParams(), FILE_S)
 
     def upgrade_to(self, to: Version, *, with_workers: bool) -> None:
-        """Upgrade control planes one after another, then workers, `max_unavailable` at a time."""
+        """Upgrade control plane nodes one at a time, then workers, `max_unavailable` at a time."""
         control_planes = [node for node in control_plane_order(self.nodes) if node.upgrade]
         # Workers that an earlier run upgraded are not drained again.
         workers = [n for n in self.nodes if not n.control_plane and n.upgrade and with_workers and behind(n, to)]
         if not control_planes and not workers:
             return
         self.to = to
-        self.after: dict[str, str] = {}  # control plane -> the step that upgrades it
+        self.after: dict[str, str] = {}  # control plane node -> the step that upgrades it
         self.kubeadm = {node.name: self.kubeadm_steps(node) for node in (*control_planes, *workers)}
         # A kubelet that uses any API server has to wait for all of them. Source: "Version Skew Policy", kubelet.
         self.kubelets_last = not all(node.uses_own_api_server for node in control_planes)
         self.prepare([*control_planes, *workers])
-        # A step is made when a wave takes it. What a wave leaves of a node's steps is for a later one.
+        # Steps are generated lazily. Whatever a wave does not consume of a node's steps goes into a later wave.
         wave, size, waiting = self.build.wave, self.options.max_unavailable, []
         early = self.early_workers(workers[:size])
         for node in control_planes:
@@ -183,7 +183,7 @@ class UpgradeBuilder:
         return () if self.pause_after or self.options.before else workers
 
     def replace_workers(self, to: Version) -> None:
-        """Replace workers by new machines, `max_unavailable` at a time."""
+        """Replace workers with new machines, `max_unavailable` at a time."""
         options, size = self.options, self.options.max_unavailable
         request = AddRequest(str(to), self.steps.control_planes, accept=options.accept)
         for start in range(0, len(options.replacements), size):
@@ -192,13 +192,13 @@ class UpgradeBuilder:
             self.pause("first-worker", batch[0].new.name)
 
     def pause(self, after: str, node: str) -> None:
-        """Stop the run here, if the user wants that and it has not stopped before."""
+        """Add the pause that the user asked for, if this is its stage and the plan has none yet."""
         if self.pause_after == after:
             self.pause_after = ""
             self.build.add(node, PauseParams(why=f"after the {after.replace('-', ' ')}"), None)
 
     def prepare(self, nodes: Sequence[UpgradeNode]) -> None:
-        """Take a snapshot of etcd, and download packages and images while all nodes are in service."""
+        """Take an etcd snapshot, and download packages and images while all nodes are in service."""
         member = next((node for node in nodes if node.control_plane and node.etcd), None)
 
         def steps(node: UpgradeNode) -> Iterator[Step[Any]]:
@@ -254,12 +254,12 @@ class UpgradeBuilder:
     def applied(self) -> bool:
         """Return whether an earlier run finished `kubeadm upgrade apply`."""
         # Then kubeadm's configuration has the new version. kubeadm writes it before addons and kubelet settings, so
-        # everything on one control plane has to be upgraded, too. Source: kubeadm 1.36, `cmd/upgrade/apply.go`, the
+        # everything on one control plane node has to be upgraded, too. Source: kubeadm 1.36, `cmd/upgrade/apply.go`, the
         # order of phases.
         configuration = self.options.configuration
-        upgraded = with_version(configuration, str(self.to))
+        has_version = bool(configuration) and with_version(configuration, str(self.to)) == configuration
         complete = any(node.control_plane and not behind(node, self.to) for node in self.nodes)
-        return complete and upgraded == configuration != ""
+        return complete and has_version
 
     def kubelet(self, drain: Step[DrainParams]) -> Step[KubeletParams]:
         """Upgrade the kubelet of a node after its drain."""
@@ -275,14 +275,14 @@ class UpgradeBuilder:
         return self.build.step(drain.node, params, PACKAGE_S)
 
     def hook(self, node: str, when: str, hook: HookCommand | None) -> Iterator[Step[Any]]:
-        """Run a command of the user, if there is one."""
+        """Run the user's hook, if there is one."""
         if hook:
             params = HookParams(argv=hook.argv, run_timeout_s=hook.timeout_s, on_node=hook.on_node)
             yield self.build.step(node, params, hook.timeout_s + PATCH_S, f":{when}")
 
 
 def _until(end: str, steps: Iterator[Step[Any]]) -> Iterator[Step[Any]]:
-    """Take steps up to the one whose id ends with `end`."""
+    """Take steps up to the one whose ID ends with `end`."""
     found = False
     while not found:
         yield (step := next(steps))
@@ -295,12 +295,12 @@ def behind(node: UpgradeNode, to: Version) -> bool:
 
 
 def control_plane_order(nodes: Sequence[UpgradeNode]) -> tuple[UpgradeNode, ...]:
-    """Return the control planes in the order of their upgrade: the leader of etcd comes last."""
+    """Return the control plane nodes in upgrade order: the etcd leader comes last."""
     return tuple(sorted((node for node in nodes if node.control_plane), key=lambda node: node.etcd_leader))
 
 
 def check(strategy: str, pause_after: str) -> None:
-    """Check two options before the cluster is read."""
+    """Validate two options before the cluster is read."""
     check_strategy(strategy)
     if pause_after not in ("", *PAUSES):
         raise BadUsage(f'invalid --pause-after "{pause_after}"', remedy=f"use one of {', '.join(PAUSES)}")

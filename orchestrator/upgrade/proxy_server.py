@@ -34,12 +34,12 @@ class ProxyServerParams(Params, frozen=True):
 
 
 class KeepProxyServer:
-    """Put the URL back if kubeadm has replaced it."""
+    """Restore the URL if kubeadm has replaced it."""
 
     params = ProxyServerParams
 
     def probe(self, reader: ClusterReader, step: Step[ProxyServerParams]) -> Facts:
-        """Read the URL; "" if the API server does not answer."""
+        """Read the URL; "" if the API server does not respond."""
         return {"server": sections(reader.ask(step.node, READ_PROXY_SERVER)).text("server")}
 
     def decide(self, facts: Facts, step: Step[ProxyServerParams], previous: Past) -> Decision:
@@ -53,5 +53,5 @@ class KeepProxyServer:
         run.guard()
         host = writer.host(step.node)
         done = host.run(["sh", "-c", SET_PROXY_SERVER, "sh", step.params.server], timeout_s=90.0, repeatable=True)
-        check_result(host, done, remedy=f"see that kubectl works on {step.node}, then resume")
+        check_result(host, done, remedy=f"make sure that kubectl works on {step.node}, then resume")
         writer.host(step.node)  # drops cached facts

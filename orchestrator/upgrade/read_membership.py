@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.decoding import decoder
@@ -64,7 +65,7 @@ def _read_membership(reader: ClusterReader, host: str) -> Membership:
 
 
 def _parse_membership(answer: Sections) -> Membership:
-    remedy = "orchestrator etcd status"
+    remedy = suggest.orchestrator("etcd status")
     if "failed" in answer:
         raise FactUnreadable(answer.text("failed"), remedy=remedy)
     member_list = answer.text("members")
@@ -74,7 +75,7 @@ def _parse_membership(answer: Sections) -> Membership:
         member_id = decoder(_MemberListResponse).decode(member_list.encode()).header.member_id
         pages = {int(page.words[0]): base64.b64decode(page.text) for page in answer.get("page", ())}
     except (msgspec.MsgspecError, ValueError) as err:
-        raise FactUnreadable(f"cannot parse the host's answer: {err}", remedy=remedy) from err
+        raise FactUnreadable(f"cannot parse the host's output: {err}", remedy=remedy) from err
     if len(pages.get(0, b"")) not in bbolt.PAGE_SIZES:
         raise FactUnreadable("dd or base64 cannot read member/snap/db", remedy=remedy)
     stored, removed_ids = read_membership_buckets(_sparse_file(pages))

@@ -11,7 +11,7 @@ from orchestrator.upgrade.try_data.schema import TriedData
 
 
 class HopShape(Shape):
-    """One of the versions of an upgrade."""
+    """One version on the upgrade path."""
 
     to: str  # The version.
     workers: bool  # Whether workers get this version, too.
@@ -20,56 +20,56 @@ class HopShape(Shape):
 class UpgradeFinding(Shape):
     """The result of a preflight check."""
 
-    check: str  # The name, which `--accept` takes.
-    severity: str  # `forbidden`: cannot be accepted; `error`: has to be solved or accepted; `warning`; `note`.
+    check: str  # The name of the check, for `--accept`.
+    severity: str  # `forbidden`: cannot be accepted; `error`: must be fixed or accepted; `warning`; `note`.
     where: str  # A node, or `cluster`.
-    text: str  # What was seen.
-    remedy: str  # What to do.
-    detail: str  # More about it, such as a diff. Often empty.
+    text: str  # What the check found.
+    remedy: str  # How to fix it. Empty if no action is needed.
+    detail: str  # Details, such as a diff. Often empty.
     accepted: bool  # Whether `--accept` named it.
 
 
 class PlannedStep(Shape):
     """A step of a plan."""
 
-    wave: int  # From 1. The steps of a wave run on several nodes at the same time.
+    wave: int  # Starts at 1. The steps of a wave run on several nodes at the same time.
     node: str  # The node.
     action: str  # As in [Step](#step).
     id: str  # As in [Step](#step).
-    #: Seconds that the step last took on this node, or on another one of its kind. Null if this machine does not know.
+    #: Seconds that the step last took on this node, or on another with the same role. Null if there is no earlier run.
     last_took_s: float | None = msgspec.field(name="lastTookS")
 
 
 class RecognisedService(Shape):
-    """A component that runs as a service of systemd."""
+    """A component that runs as a systemd service."""
 
     host: str  # A node, or the name of another host.
     component: str  # `etcd`, `kube-apiserver`, `kube-controller-manager`, `kube-scheduler`, `kubelet` or `kube-proxy`.
-    unit: str  # The unit of systemd.
-    state: str  # As systemd says it, such as `active (running)`.
-    version: str  # Of the process, or else of the program. Empty if it is not known.
-    program: str  # The path of the program.
-    user: str  # The user of the process.
+    unit: str  # The systemd unit.
+    state: str  # As systemd reports it, such as `active (running)`.
+    version: str  # The version of the process, or else of the binary. Empty if unknown.
+    program: str  # The path of the binary.
+    user: str  # The user that the process runs as.
     files: list[str]  # The unit's files, and the component's configuration file.
-    flags: dict[str, str]  # The flags without dashes; of etcd also its variables or its file. Secrets are `***`.
+    flags: dict[str, str]  # Flags without dashes; for etcd, also its environment or config file. Secrets are `***`.
 
 
 class UpgradePlan(Document):
     """The result of `upgrade plan`."""
 
     current: str  # The version of the oldest API server.
-    hops: list[HopShape]  # The versions in their order. Empty if there is nothing to do.
+    hops: list[HopShape]  # The upgrade path, in order. Empty if there is nothing to do.
     strategy: str  # `rolling`, `all-at-once` or `replace`.
-    strategy_why: str  # Why `--strategy auto` chose this strategy, else empty.
-    behind: list[str]  # If there is nothing to do: older nodes that are not in the arguments, with their versions.
-    findings: list[UpgradeFinding]  # The findings of the preflight checks, the worst first.
+    strategy_why: str  # Why `--strategy auto` chose this strategy. Otherwise empty.
+    behind: list[str]  # If there is nothing to do: older nodes that were not selected, with their versions.
+    findings: list[UpgradeFinding]  # The findings of the preflight checks, most severe first.
     steps: list[PlannedStep]  # The steps in the order in which they may start.
-    #: What runs as a service, if etcd or the API servers do. Else empty.
+    #: The systemd services, if etcd or the API servers run as such. Otherwise empty.
     services: list[RecognisedService] = msgspec.field(default_factory=list)
-    #: The versions that an etcd that is a service goes through, before Kubernetes.
+    #: The upgrade path of etcd, if it runs as a service. It is upgraded before Kubernetes.
     etcd_hops: list[str] = msgspec.field(default_factory=list)
-    #: With `--try-data`: an entry for each new version. Else empty.
+    #: With `--try-data`: an entry for each new version. Otherwise empty.
     tried_data: list[TriedData] = msgspec.field(default_factory=list)
-    #: With `--os-packages` or `--reboot`: what else is done to the hosts. Else null.
+    #: With `--os-packages` or `--reboot`: the OS updates and reboots. Otherwise null.
     hosts: list[HostUpdatesShape] | None = None
-    trial: TrialShape | None = None  # The trial that is on. Null without one.
+    trial: TrialShape | None = None  # The trial in progress. Null if there is none.

@@ -1,7 +1,8 @@
-"""Read what the preflight of every upgrade needs, whatever starts the components."""
+"""Read what every upgrade's preflight checks need, whether the components are static pods or services."""
 
 from __future__ import annotations
 
+import difflib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -28,16 +29,16 @@ from orchestrator.upgrade.preflight.facts import Situation
 
 @dataclass(frozen=True, slots=True)
 class HostSurvey:
-    """What the hosts of a cluster answered."""
+    """The facts collected from a cluster's hosts."""
 
     nodes: tuple[Node, ...]
-    hosts: Mapping[str, HostFacts]  # hosts that answered
+    hosts: Mapping[str, HostFacts]  # reachable hosts
     clocks: Mapping[str, float]  # host -> seconds that its clock is ahead of this machine's
-    unreachable: Mapping[str, OrchestratorError]  # node -> why its host did not answer
+    unreachable: Mapping[str, OrchestratorError]  # node -> why its host is unreachable
 
 
 def survey_hosts(app: Connection, nodes: tuple[Node, ...]) -> HostSurvey:
-    """Ask the hosts of all nodes."""
+    """Collect facts from the hosts of all nodes."""
 
     def read(node: Node) -> tuple[HostFacts, float]:
         host = parse_look(node.name, app.reader.ask(node.name, queries.EXAMINE))
@@ -50,18 +51,19 @@ def survey_hosts(app: Connection, nodes: tuple[Node, ...]) -> HostSurvey:
 
 
 def read_clock(app: Connection, host: str) -> float:
-    """Return how far a host's clock is ahead. Its connection has to be open, so that the answer comes fast."""
+    """Return how far a host's clock is ahead. The connection must already be open, to keep latency low."""
     before = app.clock.wall()
     answer = app.reader.ask(host, queries.CLOCK)
     return parse_clock(host, answer, (before, app.clock.wall()))
 
 
 def select_hosts(known: tuple[str, ...], names: Sequence[str]) -> tuple[str, ...]:
-    """Return the hosts that `--nodes` names, in the order of `known`; all without names."""
+    """Return the named hosts in the order of `known`; all hosts if there are no names."""
     for name in names:
         if name not in known:
-            remedy = f"known nodes: {', '.join(known[:20])}"
-            raise BadUsage(f"there is no node {name!r}; nothing was changed", remedy=remedy)
+            close = difflib.get_close_matches(name, known)
+            remedy = f"did you mean {' or '.join(close)}?" if close else f"the nodes are {', '.join(known[:20])}"
+            raise BadUsage(f'node "{name}" not found; nothing was changed', remedy=remedy)
     return tuple(name for name in known if name in names) if names else known
 
 
@@ -69,7 +71,7 @@ def parse_target(to: str, current: Version) -> Version:
     """Parse `--to`. Without one, the target is the next minor version."""
     wanted = parse(to) if to else Version(current.major, current.minor + 1, 0)
     if wanted is None:
-        raise BadUsage(f'invalid --to "{to}"', remedy="a minor or a patch version, such as --to 1.37 or --to 1.37.2")
+        raise BadUsage(f'invalid --to "{to}"', remedy="use a minor or patch version, such as 1.37 or 1.37.2")
     return wanted
 
 
@@ -93,7 +95,7 @@ def read_situation(
         manifest_diffs={},
         pods=facts.pods,
         budgets=facts.budgets,
-        # A forecast does without controllers, the gates do not: so the refusal is raised here.
+        # The forecast can do without workloads, but health checks cannot, so raise the permission error here.
         workloads=reader.workloads() if "workloads" in facts.unread else facts.workloads,
         forecast=surveyed.forecast,
         refused_pods={
@@ -124,7 +126,7 @@ def _unreadable_objects(
 
 
 def _deprecated_apis(reader: ClusterReader, control_planes: Sequence[str]) -> tuple[str, ...] | None:
-    """Return the deprecated APIs that clients requested from any API server; None if no API server says."""
+    """Return the deprecated APIs that clients requested from any API server; None if no API server reports them."""
 
     def ask(name: str) -> tuple[str, ...]:
         answer = sections(reader.ask(name, queries.REQUESTED))["requested"]

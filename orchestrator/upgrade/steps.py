@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -22,14 +23,18 @@ from orchestrator.kube.versions import Version, parse
 from orchestrator.shell import script
 from orchestrator.steps import packages, static_pods
 from orchestrator.steps.poll import poll_until_clear
+from orchestrator.text import elapsed, names
 
 #: How long to wait for mirror pods. Source: a kubelet syncs each pod at least that often.
 MIRROR_PODS_S = 120.0
-#: Runs kubeadm on a control plane.
+#: Runs kubeadm on a control plane node.
 RUN_KUBEADM = script(__file__, "run_kubeadm.sh")
-#: Follows an installation, and restarts the kubelet while connections are closed.
+#: Runs a command while this node's API traffic is redirected to another API server.
 WITH_DETOUR = ("sh", "-c", script(__file__, "with_detour.sh"), "sh")
+#: Runs after an installation: restarts the kubelet, and closes stale connections.
 RESTART_KUBELET = script(__file__, "restart_kubelet.sh")
+#: Source: kubeadm 1.36, `phases/upgrade/staticpods.go`, `upgradeComponent`.
+_COMPONENT = re.compile(r'\[upgrade/staticpods\] Preparing for "([\w-]+)" upgrade')
 
 
 class KubeadmParams(Params, frozen=True):
@@ -38,20 +43,20 @@ class KubeadmParams(Params, frozen=True):
     ACTION = "kubeadm.upgrade"
 
     version: str
-    mode: str  # `apply` on the first control plane, `node` on the others and on workers
+    mode: str  # `apply` on the first control plane node, `node` on the others and on workers
     accept: tuple[str, ...]  # names of kubeadm's preflight checks that may fail
-    options: tuple[str, ...]  # further options of kubeadm
-    after: dict[str, str]  # control plane -> the id of the step that upgrades it
-    kubeadm: str  # the id of the step that installs kubeadm
-    limit_s: float  # kubeadm is ended after this time
-    close_connections: bool = True  # close connections to servers of a control plane that stop
+    options: tuple[str, ...]  # extra kubeadm flags
+    after: dict[str, str]  # control plane node -> the ID of the step that upgrades it
+    kubeadm: str  # the ID of the step that installs kubeadm
+    limit_s: float  # kubeadm is killed after this time
+    close_connections: bool = True  # close connections to an API server or etcd that is shutting down
     #: The minor version that the static pods have to emulate afterwards; "" for none, None if it does not matter.
     emulated: str | None = None
-    detour: bool = False  # another API server gets the new connections of this one meanwhile
+    detour: bool = False  # redirect new connections while this API server restarts
 
 
 class UpgradeWithKubeadm:
-    """Upgrade a control plane's static pods, or the kubelet configuration of a worker."""
+    """Upgrade the static pods of a control plane node, or the kubelet configuration of a worker."""
 
     params = KubeadmParams
 
@@ -70,30 +75,30 @@ class UpgradeWithKubeadm:
         }
 
     def decide(self, facts: Facts, step: Step[KubeadmParams], previous: Past) -> Decision:
-        """Blocked without the right kubeadm, or if the version skew policy forbids the upgrade."""
+        """Blocked without the right kubeadm, or if the version skew policy does not allow the upgrade."""
         version = packages.target_version(step)
         succeeded = facts["trace"] == "ended" and facts["rc"] == 0
         new_kubelet = set(facts["kubelet"].values()) == {str(version)}
         if facts["control_plane"]:
             outdated = outdated_components(facts, dict.fromkeys(CONTROL_PLANE, str(version)))
-            astray = [name for name, emulated in facts.get("emulated", {}).items() if emulated != step.params.emulated]
-            if succeeded and astray:
-                return _wrong_emulation(step, astray)
-            outdated = outdated or astray
-            # New static pods are not all that kubeadm changes, so its command has to succeed. If another run started
-            # that, only a new kubelet shows that it did: the kubelet is installed afterwards.
+            wrong = [name for name, emulated in facts.get("emulated", {}).items() if emulated != step.params.emulated]
+            if succeeded and wrong:
+                return _wrong_emulation(step, wrong)
+            outdated = outdated or wrong
+            # kubeadm changes more than the static pods, so it has to exit successfully. If another run started it,
+            # the only evidence is a new kubelet, which is installed afterwards.
             upgraded_before = step.params.mode == "node" and facts["trace"] == "absent" and new_kubelet
             if not outdated and (succeeded or upgraded_before):
                 return Done(f"static pods run {version}")
-            work = f"{', '.join(outdated) or 'its settings'} to {version}"
+            work = f"{', '.join(outdated) or 'kubeadm configuration'} to {version}"
         else:
             if succeeded or new_kubelet:
-                return Done(f"kubelet configuration is of {version}")
-            work = f"the kubelet configuration to {version}"
+                return Done(f"kubelet configuration is at {version}")
+            work = f"kubelet configuration to {version}"
         if facts["kubeadm"] != str(version) and facts["trace"] != "running":
             return Blocked(
-                f"{step.node}: kubeadm is {facts['kubeadm'] or 'not installed'}, and cannot upgrade to {version}",
-                f"install kubeadm {version} on {step.node}, or resume, which does it",
+                f"{step.node}: cannot upgrade to {version} because kubeadm is {facts['kubeadm'] or 'not installed'}",
+                f"resume the run to install kubeadm {version}, or install it on {step.node} yourself",
                 until=step.params.kubeadm,
                 then=work,
             )
@@ -118,9 +123,13 @@ class UpgradeWithKubeadm:
         elif writer.layout(step.node).extra_path:  # the script puts kubeadm on the PATH
             argv = ["sh", "-c", RUN_KUBEADM, "sh", "no", *argv]
         lines: list[str] = []
+        api_down = is_only_control_plane(step)
+        announce_api_downtime(step, run)
 
         def report(line: str) -> None:
             lines.append(line)
+            if component := _COMPONENT.search(line):
+                run.emit("step.progress", doing=f"replacing {component[1]}", api_down=api_down)
             if line.startswith("[upgrade"):
                 run.emit("kubeadm.said", line=line[:300])
 
@@ -130,7 +139,7 @@ class UpgradeWithKubeadm:
             done = packages.run_job(writer, step, argv, run, timeout_s=timeout_s, restart=restart, on_line=report)
         except (CommandTimedOut, CommandVanished) as err:
             if isinstance(err, CommandTimedOut):
-                err.add_note(f"kubeadm was ended after {timeout_s:g} s (--kubeadm-timeout)")
+                err.add_note(f"kubeadm timed out after {elapsed(timeout_s)} (--kubeadm-timeout)")
             err.add_note(_describe(writer, step.node, "\n".join(lines)))
             err.remedy = static_pods.recovery_commands(step, run.run, control_plane=control_plane)
             raise
@@ -139,11 +148,22 @@ class UpgradeWithKubeadm:
             raise CommandFailed(_failure(writer, step, done), remedy=remedy, rc=done.rc)
 
 
+def is_only_control_plane(step: Step[Any]) -> bool:
+    """Return whether the API goes down when the step restarts its node's API server or etcd."""
+    return tuple(step.params.control_planes) == (step.node,)
+
+
+def announce_api_downtime(step: Step[Any], run: StepContext) -> None:
+    """Have the progress display show API errors as expected until the step ends."""
+    if is_only_control_plane(step):
+        run.emit("step.progress", api_down=True)
+
+
 def _wrong_emulation(step: Step[KubeadmParams], components: Iterable[str]) -> Blocked:
     wanted = f"--emulated-version={step.params.emulated}" if step.params.emulated else "no --emulated-version"
     return Blocked(
         f"{step.node}: kubeadm has finished, but {', '.join(components)} should have {wanted}",
-        f"correct --patches and the manifests in /etc/kubernetes/manifests on {step.node}, then resume",
+        f"fix --patches and the manifests in /etc/kubernetes/manifests on {step.node}, then resume",
     )
 
 
@@ -159,29 +179,31 @@ def _failure(reader: ClusterReader, step: Step[KubeadmParams], done: Completed) 
 
 
 def _describe(reader: ClusterReader, node: str, output: str) -> str:
-    """Describe what kubeadm changed, by its output, and what the node runs now."""
+    """Describe what kubeadm changed, according to its output, and what the node runs now."""
     progress = parse_progress(output)
-    changes = "kubeadm replaced no manifest\n" if output else ""
+    changes = "kubeadm did not replace any manifest\n" if output else ""
     if progress.replaced:
-        names = ", ".join(path.rpartition("/")[2] for path in progress.replaced)
+        files = ", ".join(path.rpartition("/")[2] for path in progress.replaced)
         restored = "and restored them" if progress.recovered else "and did not restore them"
         # Source: kubeadm 1.36, `rollbackOldManifests`: if a component after etcd fails, the new etcd stays.
-        if progress.recovered and "etcd.yaml" in names and len(progress.replaced) > 1:
+        if progress.recovered and "etcd.yaml" in files and len(progress.replaced) > 1:
             restored += ", except etcd.yaml"
-        changes = f"kubeadm replaced {names} {restored}; copies: {', '.join(sorted(set(progress.replaced.values())))}\n"
+        changes = (
+            f"kubeadm replaced {files} {restored}; backups: {', '.join(sorted(set(progress.replaced.values())))}\n"
+        )
     return changes + static_pods.describe_static_pods(reader, node)
 
 
 def _missing_mirror_pods(reader: ClusterReader, node: str) -> str:
-    """Return the static pods whose mirror pods are outdated; "" if there are none, or the host does not answer."""
+    """Return the static pods whose mirror pods are outdated; "" if there are none, or the host is unreachable."""
     # kubeadm reads the hash of a mirror pod, replaces the manifest, and waits until the hash is another one. After a
-    # rollback, an outdated mirror pod may already have the hash of the new manifest: kubeadm would wait for five
-    # minutes in vain. Source: kubeadm 1.36, `apiclient.WaitForStaticPodHashChange`; seen.
+    # rollback, an outdated mirror pod may already have the hash of the new manifest: kubeadm would wait five
+    # minutes and fail. Source: kubeadm 1.36, `apiclient.WaitForStaticPodHashChange`; seen.
     try:
         outdated = static_pods.outdated_static_pods(reader, node)
     except HostError:
         return ""
-    return f"not of their manifests yet, or without current mirror pods: {', '.join(outdated)}" if outdated else ""
+    return f"static pods or their mirror pods are out of date: {', '.join(outdated)}" if outdated else ""
 
 
 def kubeadm_command(step: Step[KubeadmParams]) -> list[str]:
@@ -195,13 +217,13 @@ def kubeadm_command(step: Step[KubeadmParams]) -> list[str]:
 
 
 def outdated_components(facts: Facts, wanted: Mapping[str, str]) -> list[str]:
-    """Return the components whose manifest or process has another version than wanted, with what runs."""
+    """Return the components whose manifest or process has the wrong version, each with its running version."""
     outdated = {*other_versions(facts["manifests"], wanted), *other_versions(facts["components"], wanted)}
     return [f"{name} {facts['components'].get(name, 'not running')}" for name in wanted if name in outdated]
 
 
 def other_versions(versions: Mapping[str, str], wanted: Mapping[str, str]) -> list[str]:
-    """Return the components with another version than wanted. An image of etcd has a build number: `3.6.8-0`."""
+    """Return the components with the wrong version. etcd's image tag includes a build number: `3.6.8-0`."""
 
     def matches(name: str) -> bool:
         version = versions.get(name, "")
@@ -213,38 +235,38 @@ def other_versions(versions: Mapping[str, str], wanted: Mapping[str, str]) -> li
 
 
 def _earlier_attempt(facts: Facts) -> str:
-    ended = f"kubeadm failed before, with exit code {facts['rc']}" if facts["rc"] else "kubeadm succeeded before"
+    ended = f"the last attempt failed with exit code {facts['rc']}" if facts["rc"] else "the last attempt succeeded"
     attempts = {
-        "running": "kubeadm runs already",
-        "vanished": "kubeadm was interrupted before",
-        "late": "kubeadm took too long before",
+        "running": "kubeadm is already running",
+        "vanished": "the last attempt was interrupted",
+        "late": "the last attempt timed out",
         "ended": ended,
     }
     return f" ({attempts[facts['trace']]})" if facts["trace"] in attempts else ""
 
 
 def _server_versions(reader: ClusterReader, control_planes: Iterable[str]) -> dict[str, str]:
-    """Return control plane -> the version of its API server, the older one of manifest and process; "" without one."""
+    """Return each node's API server version: the older of manifest and process, or "" if it has neither."""
     return {name: str(packages.host_facts(reader, name).server or "") for name in control_planes}
 
 
 def _skew(facts: Facts, step: Step[KubeadmParams], version: Version, work: str) -> Blocked | None:
-    """Return why the version skew policy forbids the upgrade, if it does."""
+    """Return why the version skew policy blocks the upgrade, if it does."""
     # API servers are within one minor version of each other. Workers follow all API servers: `kubeadm upgrade node`
     # takes its settings from the upgraded cluster. Source: Kubernetes "Version Skew Policy".
     for name, text in facts["servers"].items():
         server = parse(text)
         if server is None:
-            return Blocked(f"{name}: the version of its API server is not known", f"see why it is down on {name}")
+            return Blocked(f"{name}: cannot determine the API server's version", f"find out why it is down on {name}")
         if facts["control_plane"] and abs(server.minor - version.minor) > 1:
             return Blocked(
-                f"{step.node}: to {version} while the API server of {name} is {server}: one minor version apart is the"
-                " most that is allowed",
-                f"upgrade {name} to a neighbouring minor version first",
+                f"{step.node}: cannot upgrade to {version} while the API server on {name} is {server}: API servers "
+                "must be within one minor version of each other",
+                f"first upgrade {name} to within one minor version of {version}",
             )
         if not facts["control_plane"] and server.line < version.line:
             return Blocked(
-                f"{step.node}: to {version} while the API server of {name} is {server}: workers follow",
+                f"{step.node}: cannot upgrade a worker to {version} while the API server on {name} is {server}",
                 f"upgrade {name} first",
                 until=step.params.after.get(name, ""),
                 then=work,
@@ -253,14 +275,14 @@ def _skew(facts: Facts, step: Step[KubeadmParams], version: Version, work: str) 
 
 
 class KubeletParams(packages.PackagesParams, frozen=True):
-    """The kubelet's packages, and the drain before."""
+    """The kubelet's packages, and the drain that precedes their upgrade."""
 
     ACTION = "kubelet.upgrade"
 
-    after: dict[str, str]  # control plane -> the id of the step that upgrades it
+    after: dict[str, str]  # control plane node -> the ID of the step that upgrades it
     drain: DrainParams  # the parameters of the node's drain
-    drained: str  # the id of the drain's step
-    close_connections: bool = True  # close connections to servers of a control plane that stop
+    drained: str  # the ID of the drain step
+    close_connections: bool = True  # close connections to an API server or etcd that is shutting down
 
 
 class UpgradeKubelet:
@@ -288,24 +310,26 @@ class UpgradeKubelet:
         version, before = packages.target_version(step), previous.get(step.id, facts)
         problem = packages.package_problem(facts, tuple(step.params.packages), version, before["held"])
         if not problem and facts["running"] == str(version) and not facts["replaced"]:
-            return Done(f"{version} runs")
+            return Done(f"{version} is running")
         work = f"kubelet {facts['running'] or 'not running'} to {version}"
         for name, text in facts["servers"].items():
             server = parse(text)
             if server is None or server.line < version.line:
                 return Blocked(
-                    f"{step.node}: kubelet {version} would be newer than the API server of {name} ({text or '?'})",
+                    f"{step.node}: kubelet {version} would be newer than the API server on {name} ({text or 'unknown'})",
                     f"upgrade {name} first",
                     until=step.params.after.get(name, ""),
                     then=work,
                 )
         if not facts["unschedulable"]:
-            reason = f"{step.node} takes new pods: it is not cordoned"
+            reason = f"{step.node} is no longer cordoned"
         elif facts["left"]:
-            reason = f"{step.node} is not drained: {len(facts['left'])} pods are on it, {', '.join(facts['left'][:5])}"
+            reason = f"{step.node} is not drained; still running: {names(facts['left'])}"
         else:
             return Needed(work)
-        return Blocked(reason, "resume, which cordons and drains the node", until=step.params.drained, then=work)
+        return Blocked(
+            reason, "resume the run to cordon and drain the node again", until=step.params.drained, then=work
+        )
 
     def apply(self, writer: ClusterWriter, step: Step[KubeletParams], facts: Facts, run: StepContext) -> None:
         then = RESTART_KUBELET if step.params.close_connections else ""
@@ -326,10 +350,11 @@ def kubelet_state(reader: ClusterReader, step: Step[Any]) -> dict[str, Any]:
 def install_and_restart(
     writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext, *, command: str, remedy: str = ""
 ) -> None:
-    """Install the step's packages. If the kubelet restarts a member of etcd, wait until the others do not need it."""
+    """Install the step's packages. If that restarts an etcd member, first wait until quorum does not depend on it."""
     # The first start of a kubelet with another minor version restarts static pods: see `steps.health_gate`.
     running = parse(facts["running"])
     if running is None or running.line != packages.target_version(step).line:
         wait_for_quorum_without(writer, step, facts, run)
+        announce_api_downtime(step, run)
     run.guard()
     packages.install(writer, step, facts, run, command=command, remedy=remedy)

@@ -1,4 +1,4 @@
-# Run a command that restarts this host's API server. Meanwhile another one that is ready gets its new connections.
+# Run a command that restarts this host's API server. Until it is back, new connections go to a ready peer.
 # Source: Kubernetes, `pkg/controlplane/reconcilers`: the EndpointSlice `kubernetes` has the addresses of all API servers.
 . ./at_exit.sh; . ./cluster/facts/ask_api.sh; . ./steps/detour.sh
 find_peer() {
@@ -17,6 +17,6 @@ service=$(api -n default get service kubernetes -o 'jsonpath={.spec.clusterIP}')
 detour "${port:-6443}" "$service" "$peer" 2> /dev/null || { end_detour; exec "$@"; }
 sleep 1  # for the requests that have just arrived
 "$@" || exit
-# The next gate reports a server that is still not ready.
+# The next health check reports a server that is still not ready.
 end=$(($(date +%s) + 120))
 until api get --raw /readyz > /dev/null || [ "$(date +%s)" -ge "$end" ]; do sleep 1; done

@@ -1,1 +1,1 @@
-"""What is checked before an upgrade touches the first node. Pure."""
+"""The checks that run before an upgrade touches the first node. Pure."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from orchestrator.accepting import accepted_names
+from orchestrator.drain.params import AT_RISK
 from orchestrator.upgrade.preflight import addons as checks_addons
 from orchestrator.upgrade.preflight import applications as checks_applications
 from orchestrator.upgrade.preflight import cluster as checks_cluster
@@ -18,6 +20,28 @@ _CHECKS = (
     *checks_addons.CHECKS,
     *checks_applications.CHECKS,
 )
+#: Our checks that can report an error. docs/reference/checks.md describes them.
+ACCEPTABLE = (
+    "AddonRefused", "AddonReturns", "CertificatesUnread", "CgroupV1", "ClockSkew", "ClusterConfiguration", "CreateJob",
+    "DataDamaged", "DataNotCreatable", "DataRefused", "DataUnreadable", "DiskSpace", "EditedAddons", "EditedManifests",
+    "EtcdHealth", "EtcdMemberUnknown", "EtcdQuorum", "EtcdSize", "EtcdUnknown", "EtcdV2", "EtcdVersion", "FlagsRefused",
+    "FstabDevice", "HealthCheck", "Hostname", "ImagesUnknown", "KubeadmPreflight", "KubeletConfig", "LockedFeatureGates",
+    "ManifestsNotCompared", "MountedByHand", "NoService", "NodesReady", "NotEnabled", "NotPackaged", "OtherAuthority",
+    "PackageLock", "Packaged", "ProgramUnknown", "RebootDaemonAtWork", "RemovedApis", "RemovedFeatureGates",
+    "RemovedFlags", "Repository", "ServiceDown", "SharedProgram", "ShutdownBlocked", "ShutdownPlanned", "Skew",
+    "StrayManifest", "SwapOn", "SwapReturns", "SystemVerification", "UnfinishedPackages", "UnitChanged",
+    "UnreadableObjects", "WouldNotStart",
+)  # fmt: skip
+
+
+def accepted_checks(values: Collection[str] | None) -> tuple[str, ...]:
+    """Return the checks that `--accept` names, without `ApplicationsAtRisk`, which drains handle.
+
+    Our names may be typed in any spelling. Other names are kept as typed, because they may be kubeadm's.
+    """
+    typed = [item.strip() for value in values or () for item in value.split(",") if "=" not in item]
+    names = accepted_names(values, (*typed, *ACCEPTABLE, AT_RISK), limited=(AT_RISK,))
+    return tuple(name for name in names if name != AT_RISK)
 
 
 def findings(situation: Situation) -> tuple[Finding, ...]:
@@ -26,19 +50,19 @@ def findings(situation: Situation) -> tuple[Finding, ...]:
 
 
 def worst_first(found: Iterable[Finding]) -> tuple[Finding, ...]:
-    """Sort findings by severity, then the cluster's come first, then by node. Equal ones become one."""
+    """Remove duplicates, and sort by severity, then by node. Cluster-wide findings come before those of nodes."""
     order, unique = list(Severity), dict.fromkeys(found)
     return tuple(sorted(unique, key=lambda f: (order.index(f.severity), f.where != CLUSTER, f.where, f.check, f.text)))
 
 
 #: Findings that may hide a newer version: with nothing to do, only these count.
 HIDING = frozenset({"NoFiles", "EtcdStays", "HostUnknown", "Repository"})
-#: Findings that count without a newer version, too: updates and reboots of the hosts still drain nodes.
-ALWAYS = HIDING | {checks_applications.AT_RISK}
+#: Findings that count without a newer version, too: OS updates and reboots still drain nodes.
+ALWAYS = HIDING | {AT_RISK}
 
 
 def unaccepted(findings: Iterable[Finding], accepted: Collection[str]) -> tuple[Finding, ...]:
-    """Return the findings that forbid the upgrade. `accepted` has names of checks."""
+    """Return the findings that block the upgrade. `accepted` contains check names."""
     return tuple(
         f
         for f in findings

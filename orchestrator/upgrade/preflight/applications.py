@@ -1,47 +1,51 @@
-"""Preflight checks of what the drains do to applications, by the forecast of the plan. Pure."""
+"""Preflight checks of what the drains will do to workloads, according to the forecast. Pure."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
+from orchestrator import suggest
+from orchestrator.drain.params import AT_RISK
 from orchestrator.forecast.facts import ApplicationForecast, Fate, Verdict
 from orchestrator.forecast.output import refusal
 from orchestrator.text import names
 from orchestrator.upgrade.preflight.facts import CLUSTER, Finding, Severity, Situation
 
-AT_RISK = "ApplicationsAtRisk"
-#: The warnings: name, verdicts, what is said of the applications, and the remedy.
+_RISK = "would block a drain or lose data"
+#: The warnings: check, verdicts, what happens to the workloads, and the hint.
 _WARNINGS = (
-    (AT_RISK, (Verdict.LOST, Verdict.NEVER), "would not get through the drains", "accepted by --despite or --force"),
-    ("ApplicationsUnknown", (Verdict.UNKNOWN,), "may not get through the drains", "watch them during the upgrade"),
-    ("ApplicationsWait", (Verdict.WAITS,), "make a drain wait", "see that --drain-timeout is long enough"),
-    ("ApplicationsDown", (Verdict.DOWN,), "are down meanwhile", "add replicas on other nodes, or tell their users"),
+    (AT_RISK, (Verdict.LOST, Verdict.NEVER), _RISK, "you have accepted this with --accept or --force"),
+    ("ApplicationsUnknown", (Verdict.UNKNOWN,), "may not be rescheduled", "watch them during the upgrade"),
+    ("ApplicationsWait", (Verdict.WAITS,), "will delay a drain", "make sure that --drain-timeout is long enough"),
+    ("ApplicationsDown", (Verdict.DOWN,), "will have downtime", "add replicas on other nodes, or warn their users"),
 )
 
 
 def applications(situation: Situation) -> Iterator[Finding]:
-    """Find applications that stop the upgrade, that make it wait, or that are down meanwhile."""
+    """Find workloads that block the upgrade, delay it, or will have downtime."""
     forecast = situation.forecast
     if stopping := [each for each in forecast.applications if each.stops]:
-        yield _finding(AT_RISK, Severity.FORBIDDEN, stopping, "would not get through the drains", refusal(forecast)[1])
-    # The finding PodsRefused has the applications with refusals.
+        yield _finding(AT_RISK, Severity.FORBIDDEN, stopping, _RISK, refusal(forecast)[1])
+    # Workloads with pods that a drain refuses to evict are reported as PodsRefused.
     others = [each for each in forecast.applications if not each.stops and not each.refusals]
     for check, verdicts, what, remedy in _WARNINGS:
         if found := [each for each in others if each.fate.verdict in verdicts]:
             yield _finding(check, Severity.WARNING, found, what, remedy)
     for note in forecast.notes:
-        yield Finding("ForecastIncomplete", Severity.NOTE, CLUSTER, note, "orchestrator doctor    # lists permissions")
+        remedy = f"to check your permissions: {suggest.orchestrator('doctor')}"
+        yield Finding("ForecastIncomplete", Severity.NOTE, CLUSTER, note, remedy)
 
 
 def _finding(check: str, severity: Severity, found: Sequence[ApplicationForecast], what: str, remedy: str) -> Finding:
-    text = f"applications that {what}: {names([each.name for each in found])}"
-    detail = "\n".join(f"{each.name}: {each.fate.verdict}: {each.fate.why}" for each in found)
-    return Finding(check, severity, CLUSTER, text, remedy, detail)
+    workloads = tuple(each.name for each in found)
+    text = f"workloads that {what}: {names(workloads)}"
+    detail = "\n".join(f"{each.name}: {each.fate.verdict.shown}: {each.fate.why}" for each in found)
+    return Finding(check, severity, CLUSTER, text, remedy, detail, workloads)
 
 
 def room(situation: Situation) -> Iterator[Finding]:
-    """Find pods that no other node takes while their node is out of service."""
+    """Find pods that cannot be scheduled elsewhere while their node is drained."""
     if situation.at_once:
         return  # that is nearly all pods, and no surprise
     pending: defaultdict[str, list[Fate]] = defaultdict(list)
@@ -50,13 +54,13 @@ def room(situation: Situation) -> Iterator[Finding]:
             pending[fate.node].append(fate)
     for node, fates in pending.items():
         if stuck := [fate for fate in fates if not fate.lacks]:
-            text = f"{_so_many(stuck)} can run on no other node: {names(sorted(fate.name for fate in stuck))}"
-            remedy = "add a node; or --strategy all-at-once: they are down during the upgrade of this node"
+            text = f"{_so_many(stuck)} cannot run on any other node: {names(sorted(fate.name for fate in stuck))}"
+            remedy = "add a node, or use --strategy all-at-once and expect downtime while this node is upgraded"
             yield Finding("NowhereToGo", Severity.WARNING, node, text, remedy)
         if short := [fate for fate in fates if fate.lacks]:
             listed = sorted(f"{fate.name} ({', '.join(fate.lacks)})" for fate in short)
-            text = f"{_so_many(short)} fit on no other node: {names(listed)}"
-            remedy = "add a node, lower requests, or upgrade fewer nodes at once (--max-unavailable)"
+            text = f"{_so_many(short)} will not fit on any other node: {names(listed)}"
+            remedy = "add a node, lower their resource requests, or reduce --max-unavailable"
             yield Finding("NoRoom", Severity.WARNING, node, text, remedy, "\n".join(listed))
 
 

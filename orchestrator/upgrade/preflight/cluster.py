@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
 from orchestrator.drain.filters import EMPTY_DIR, NO_CONTROLLER
@@ -16,7 +17,7 @@ from orchestrator.text import names as named
 from orchestrator.upgrade.preflight import stale_members
 from orchestrator.upgrade.preflight.facts import CLUSTER, Finding, Severity, Situation
 
-#: Shares of etcd's quota. etcd takes no writes beyond the quota, and an upgrade writes.
+#: Fractions of etcd's quota. etcd rejects writes beyond the quota, and an upgrade needs to write.
 QUOTA_WARNING, QUOTA_ERROR = 0.8, 0.95
 #: The first version of Kubernetes whose kubeadm installs etcd 3.6.
 ETCD_36_SINCE = (1, 34)
@@ -32,22 +33,22 @@ _BROKEN_BUDGET = "its controller cannot work it out"
 
 
 def servers(situation: Situation) -> Iterator[Finding]:
-    """Check the API server of each control plane."""
+    """Check the API server on each control plane node."""
     planes = situation.planes
     for host in planes:
-        if problem := situation.api_problems.get(host.node, "it was not asked"):
+        if problem := situation.api_problems.get(host.node, "it was not checked"):
             text = f"the API server is not healthy: {problem}"
             remedy = (
-                f"on {host.node}: crictl ps -a --name kube-apiserver; "
-                "kubectl --kubeconfig=/etc/kubernetes/admin.conf get --raw '/readyz?verbose'"
+                f"run on {host.node}: `crictl ps -a --name kube-apiserver`\n"
+                "and: `kubectl --kubeconfig=/etc/kubernetes/admin.conf get --raw '/readyz?verbose'`"
             )
             yield Finding("ApiServer", Severity.FORBIDDEN, host.node, text, remedy)
     unreachable = any(node.control_plane and node.name in situation.unreachable for node in situation.nodes)
     if len(planes) == 1 and not unreachable and planes[0].node in situation.upgrading and situation.hops:
-        times = "once" if len(situation.hops) == 1 else f"{len(situation.hops)} times"
+        times = "" if len(situation.hops) == 1 else f", {len(situation.hops)} times"
         # Measured on hosts with two cores.
-        text = f"the only control plane: the API is down for 15 to 45 s, {times}; workloads go on"
-        yield Finding("SingleControlPlane", Severity.NOTE, planes[0].node, text, "nothing to do; tell users of the API")
+        text = f"this is the only control plane node: expect 15-45s of API downtime{times}; pods keep running"
+        yield Finding("SingleControlPlane", Severity.NOTE, planes[0].node, text, "warn users of the API")
 
 
 def nodes(situation: Situation) -> Iterator[Finding]:
@@ -56,11 +57,12 @@ def nodes(situation: Situation) -> Iterator[Finding]:
         upgraded = node.name in situation.upgrading
         if not node.ready:
             text = f"the node is not Ready ({node.ready_reason or 'no reason given'})"
-            remedy = f"kubectl describe node {node.name}; on the node: journalctl -u kubelet"
+            remedy = f"check `{suggest.kubectl('describe node', node.name)}`, and `journalctl -u kubelet` on the node"
             yield Finding("NodesReady", Severity.ERROR if upgraded else Severity.WARNING, node.name, text, remedy)
         if node.unschedulable and upgraded:
-            text = "the node is cordoned, and stays cordoned after the upgrade"
-            yield Finding("Cordoned", Severity.NOTE, node.name, text, f"to change that: kubectl uncordon {node.name}")
+            text = "the node is cordoned, and will stay cordoned after the upgrade"
+            remedy = f"to uncordon it: {suggest.kubectl('uncordon', node.name)}"
+            yield Finding("Cordoned", Severity.NOTE, node.name, text, remedy)
 
 
 # ---- etcd -----------------------------------------------------------------------------------------------------------
@@ -72,40 +74,40 @@ def etcd(situation: Situation) -> Iterator[Finding]:
     static = any("etcd" in host.manifests for host in planes)
     if not facts.members:
         if static:
-            text = "no member of etcd answers, though control planes have members"
-            remedy = "on a control plane: crictl ps -a --name etcd"
+            text = "etcd runs on the control plane nodes, but no member responds"
+            remedy = "run on a control plane node: `crictl ps -a --name etcd`"
             yield Finding("EtcdHealth", Severity.FORBIDDEN, CLUSTER, text, remedy)
         elif planes:
-            text = "etcd is not on the control planes: this upgrade does not check or upgrade it, and takes no snapshot"
-            remedy = f"check etcd, and take a snapshot:\n{_snapshot_command(planes[0])}"
+            text = "etcd is external, so it will not be checked, backed up or upgraded"
+            remedy = f"check etcd, then take a snapshot on {planes[0].node}:\n`{_snapshot_command(planes[0])}`"
             yield Finding("ExternalEtcd", Severity.WARNING, CLUSTER, text, remedy)
         return
     for alarm in facts.alarms:
-        remedy = "remove the cause, then etcdctl alarm disarm; for NOSPACE first: etcdctl compact, etcdctl defrag"
-        yield Finding("EtcdAlarm", Severity.FORBIDDEN, CLUSTER, f"etcd raised the alarm {alarm}", remedy)
+        remedy = "fix the cause (for NOSPACE: `etcdctl compact`, `etcdctl defrag`), then run `etcdctl alarm disarm`"
+        yield Finding("EtcdAlarm", Severity.FORBIDDEN, CLUSTER, f"etcd has an active alarm: {alarm}", remedy)
     for trouble in members.find_problems(facts):
-        remedy = f"repair that member first: crictl logs of its etcd; {_etcdctl(planes)} member list"
+        remedy = f"repair that member first; check its log with `crictl logs`, and run:\n{_etcdctl(planes)} member list"
         if lost := next((m for m in facts.members if not m.started and m.label in trouble), None):
             urls = ", ".join(lost.peer_urls)
-            remedy = f"if the join of {urls} failed: {_etcdctl(planes)} member remove {lost.id:x}"
+            remedy = f"if {urls} failed to join, remove it:\n{_etcdctl(planes)} member remove {lost.id:x}"
         yield Finding("EtcdHealth", Severity.ERROR, CLUSTER, f"etcd: {trouble}", remedy)
     yield from _etcd_sizes(situation)
     if static:
         yield from _quorum(situation)
         yield from _etcd_versions(situation)
     elif planes:
-        text = "etcd is no static pod: kubeadm does not upgrade or copy etcd, and this upgrade takes no snapshot"
-        yield Finding(
-            "ExternalEtcd", Severity.WARNING, CLUSTER, text, "take a snapshot first: orchestrator etcd backup"
-        )
+        text = "etcd is not a static pod, so it will not be backed up or upgraded"
+        remedy = f"take a snapshot first: {suggest.orchestrator('etcd backup')}"
+        yield Finding("ExternalEtcd", Severity.WARNING, CLUSTER, text, remedy)
 
 
 def _etcdctl(planes: Sequence[HostFacts]) -> str:
-    """Return a command that runs etcdctl in a pod of etcd, with the flags of its manifest."""
+    """Return a command that runs etcdctl in an etcd pod, with the flags of its manifest."""
     host = next((host for host in planes if "etcd" in host.manifests), None)
     if host is None:
         return "etcdctl"
-    return f"kubectl -n kube-system exec etcd-{host.node} -- {etcdctl_with_tls(host.manifests['etcd'].flag)}"
+    in_pod = suggest.kubectl("-n kube-system exec", f"etcd-{host.node}")
+    return f"{in_pod} -- {etcdctl_with_tls(host.manifests['etcd'].flag)}"
 
 
 def etcdctl_with_tls(etcd_flag: Callable[[str], str | None]) -> str:
@@ -122,11 +124,11 @@ def _snapshot_command(host: HostFacts) -> str:
     flags = {"endpoints": "etcd-servers", "cacert": "etcd-cafile", "cert": "etcd-certfile", "key": "etcd-keyfile"}
     values = {name: server.flag(flag).partition(",")[0] if server else "" for name, flag in flags.items()}
     options = " ".join(f"--{name}={value}" for name, value in values.items() if value)
-    return f"etcdctl {options} snapshot save pre-upgrade.db, on {host.node}"
+    return f"etcdctl {options} snapshot save pre-upgrade.db"
 
 
 def _quorum(situation: Situation) -> Iterator[Finding]:
-    """Check that the others are a quorum while one member restarts: the upgrade restarts each."""
+    """Check that etcd keeps its quorum while one member restarts, because the upgrade restarts each one."""
     facts = situation.etcd
     voters = {m.id for m in facts.members if not m.learner}
     healthy = {s.id for s in facts.statuses if facts.health.get(s.endpoint, "it was not asked") == ""}
@@ -134,11 +136,11 @@ def _quorum(situation: Situation) -> Iterator[Finding]:
     if not problem or (len(voters) == 1 and voters <= healthy):
         return  # the finding SingleControlPlane covers a single member
     if voters <= healthy:  # two members: the API is down while one of them restarts, and nothing breaks
-        remedy = "add a third control plane, or accept that the API is down for a minute with each of them"
+        remedy = "add a third control plane node, or expect a minute of API downtime for each of the two"
         yield Finding("EtcdQuorum", Severity.ERROR, CLUSTER, problem, remedy)
     else:
         health = f"{_etcdctl(situation.planes)} endpoint health --cluster"
-        remedy = f"repair all members before the upgrade: {health}"
+        remedy = f"repair all members before the upgrade; to check them:\n{health}"
         yield Finding("EtcdQuorum", Severity.FORBIDDEN, CLUSTER, problem, remedy)
 
 
@@ -151,10 +153,10 @@ def _etcd_sizes(situation: Situation) -> Iterator[Finding]:
         if share >= QUOTA_WARNING:
             severity = Severity.ERROR if share >= QUOTA_ERROR else Severity.WARNING
             text = (
-                f"the database of {status.endpoint} has {size(status.db_size_bytes)}, {share:.0%} of its quota of "
-                f"{size(quota_bytes)}; {size(status.in_use_bytes)} are in use"
+                f"the database of {status.endpoint} is {size(status.db_size_bytes)}, {share:.0%} of its quota of "
+                f"{size(quota_bytes)}; {size(status.in_use_bytes)} is in use"
             )
-            remedy = "etcdctl defrag, one member after another; or a larger --quota-backend-bytes"
+            remedy = "run `etcdctl defrag` on one member at a time, or raise --quota-backend-bytes"
             yield Finding("EtcdSize", severity, CLUSTER, text, remedy)
 
 
@@ -170,7 +172,8 @@ def hosts_to_check_for_stale_members(situation: Situation) -> tuple[str, ...]:
 def _etcd_versions(situation: Situation) -> Iterator[Finding]:
     if hosts_to_check_for_stale_members(situation):
         # Source: kubeadm 1.33 installs etcd 3.5.21 or later (`constants.go`).
-        commands = stale_members.RepairCommands(_etcdctl(situation.planes), "orchestrator upgrade apply --to 1.33")
+        patch_upgrade = str(suggest.orchestrator("upgrade apply --to 1.33"))
+        commands = stale_members.RepairCommands(_etcdctl(situation.planes), patch_upgrade)
         yield from stale_members.findings(situation.etcd, situation.membership, commands)
 
 
@@ -188,14 +191,14 @@ def skew(situation: Situation) -> Iterator[Finding]:
     remaining = {(v.part.node, v.part.component) for v in (_violations(stages[-1][1]) if stages else present)}
     for violation in present:
         part, severity = violation.part, _severity(violation, Severity.ERROR)
-        remedy = f"{POLICY}; change that version, or accept the skew if this upgrade ends it"
+        remedy = f"change that version, unless this upgrade resolves the skew; see {POLICY}"
         if (
             part.component == "kube-proxy"
             and part.version.line > oldest
             and (part.node, part.component) not in remaining
         ):
-            # So it is after the rollback of a control plane, and that must not forbid the next upgrade.
-            severity, remedy = Severity.WARNING, "nothing to do: this upgrade ends the skew"
+            # This is the normal state after a rollback, and must not block the next upgrade.
+            severity, remedy = Severity.WARNING, "this upgrade resolves the skew"
         yield Finding("Skew", severity, part.node, str(violation), remedy)
     reported = {(v.part.node, v.part.component, v.allowed) for v in present}
     for stage, parts in stages:
@@ -203,7 +206,7 @@ def skew(situation: Situation) -> Iterator[Finding]:
             key = (violation.part.node, violation.part.component, violation.allowed)
             if key not in reported:
                 reported.add(key)
-                remedy = f"{POLICY}; upgrade all nodes (no --nodes), and workers with each hop"
+                remedy = f"upgrade all nodes, with --workers each-hop; see {POLICY}"
                 severity = _severity(violation, Severity.FORBIDDEN)
                 yield Finding("SkewOnTheWay", severity, violation.part.node, f"{stage}: {violation}", remedy)
 
@@ -214,7 +217,7 @@ def _severity(violation: Violation, severity: Severity) -> Severity:
 
 
 def _parts_now(situation: Situation) -> _Parts:
-    """Return what runs. For a host that did not answer, the API has the version of the kubelet."""
+    """Return what runs. For an unreachable host, use the kubelet version that the API reports."""
     parts = [part for host in situation.hosts.values() for part in _host_parts(host)]
     unreachable = [node for node in situation.nodes if node.name in situation.unreachable]
     kubelets = {node.name: parse(node.kubelet_version) for node in unreachable}
@@ -223,15 +226,15 @@ def _parts_now(situation: Situation) -> _Parts:
 
 
 def _stages(situation: Situation, parts: _Parts) -> Iterator[tuple[str, _Parts]]:
-    """Return what runs after each stage of the plan: a control plane, its kubelet, the workers of a hop."""
-    # Source: kubeadm 1.31 and later upgrades kube-proxy on all nodes with the last control plane.
+    """Return what runs after each stage of the plan: a control plane node, its kubelet, the workers."""
+    # Source: kubeadm 1.31 and later upgrades kube-proxy on all nodes with the last control plane node.
     all_planes = {host.node for host in situation.planes} <= set(situation.upgrading)
     for hop in situation.hops:
         for host in (h for h in situation.touched if h.control_plane):
             parts = _upgraded(parts, hop.to, {host.node}, CONTROL_PLANE)
-            yield f"with the control plane of {host.node} at {hop.to}", parts
+            yield f"with the control plane on {host.node} at {hop.to}", parts
             parts = _upgraded(parts, hop.to, {host.node}, PACKAGED)
-            yield f"with the kubelet of {host.node} at {hop.to}", parts
+            yield f"with the kubelet on {host.node} at {hop.to}", parts
         if all_planes:
             parts = _upgraded(parts, hop.to, set(situation.hosts), ("kube-proxy",))
             yield f"with kube-proxy at {hop.to}", parts
@@ -252,7 +255,7 @@ def _upgraded(parts: _Parts, to: Version, nodes: set[str], components: tuple[str
 
 
 def _violations(parts: _Parts) -> tuple[Violation, ...]:
-    """Return violations of the policy, except parts of a control plane that are newer only than another API server."""
+    """Return violations of the policy, except components that are only newer than another node's API server."""
     # Source: kubeadm connects the kubelet, controller manager and scheduler of a control plane to its own API server,
     # and its documentation upgrades one control plane after another.
     own = {part.node: part.version for part in parts.values() if part.component == "kube-apiserver"}
@@ -283,20 +286,20 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
         if running := host.running or host.kubelet:
             by_minor[minor(running)].append(host.node)
         if host.running and host.kubelet and (host.replaced or host.running != host.kubelet):
-            text = f"kubelet {host.running} runs, and {host.kubelet} is installed"
-            remedy = f"systemctl restart kubelet on {host.node}; drain the node first if the minor versions differ"
+            text = f"kubelet {host.kubelet} is installed, but {host.running} is still running"
+            remedy = f"run `systemctl restart kubelet` on {host.node}; drain it first if the minor versions differ"
             yield Finding("KubeletNotRestarted", Severity.WARNING, host.node, text, remedy)
     if len(by_minor) > 1:
         versions = "; ".join(f"{version}: {named(names)}" for version, names in sorted(by_minor.items()))
-        text = f"kubelets have several minor versions: {versions}"
-        yield Finding("MixedVersions", Severity.NOTE, CLUSTER, text, "nothing to do: this upgrade ends that")
+        text = f"the kubelets have different minor versions: {versions}"
+        yield Finding("MixedVersions", Severity.NOTE, CLUSTER, text, "")
 
 
 # ---- pods -----------------------------------------------------------------------------------------------------------
 
 
 def pods(situation: Situation) -> Iterator[Finding]:
-    """Find budgets that allow no eviction, pods that a drain refuses, and workloads with one replica."""
+    """Find PDBs that allow no evictions, pods that a drain refuses, and workloads with one replica."""
     moving = [p for p in situation.pods if p.node in situation.upgrading and not p.finished and not p.mirror]
     blocking = [
         f"{b.key} ({b.healthy} ready, {b.needed} needed)"
@@ -304,11 +307,11 @@ def pods(situation: Situation) -> Iterator[Finding]:
         if b.allowed <= 0 and any(b.covers(p) for p in moving)
     ]
     if blocking:
-        text = f"disruption budgets that allow no eviction now: {named(blocking)}"
-        remedy = "add replicas, or relax the budget; a drain waits until its timeout"
+        text = f"PDBs that currently allow no evictions: {named(blocking)}"
+        remedy = "add replicas or relax the PDB; otherwise the drain waits until it times out"
         if situation.at_once:
-            text += "; all-at-once ignores budgets and deletes their pods"
-            remedy = "--strategy rolling, which waits for budgets"
+            text += "; all-at-once ignores PDBs and deletes their pods"
+            remedy = "use --strategy rolling, which respects PDBs"
         yield Finding("NoDisruptionAllowed", Severity.WARNING, CLUSTER, text, remedy)
     yield from _at_once(situation, moving)
     for node, refused in sorted(situation.refused_pods.items()):
@@ -320,12 +323,12 @@ def pods(situation: Situation) -> Iterator[Finding]:
         if w.wanted == 1 and w.controller is None and w.kind in ("Deployment", "StatefulSet")
     ]
     if single and situation.hops:
-        text = f"{len(single)} workloads have one replica, and are down while it moves: {named(single)}"
-        yield Finding("SingleReplica", Severity.NOTE, CLUSTER, text, "add a replica if that is too long")
+        text = f"workloads with a single replica, which may be down while it is rescheduled: {named(single)}"
+        yield Finding("SingleReplica", Severity.NOTE, CLUSTER, text, "add a replica to avoid that")
 
 
 def _at_once(situation: Situation, moving: list[Pod]) -> Iterator[Finding]:
-    """Find workloads that are down as a whole while all workers are out of service together."""
+    """Find workloads that lose all of their pods when all workers are drained together."""
     if not situation.at_once or not situation.hops:
         return
     planes = {host.node for host in situation.planes}
@@ -341,10 +344,10 @@ def _at_once(situation: Situation, moving: list[Pod]) -> Iterator[Finding]:
     moved = [p for p in moving if p.controller is None or p.controller.kind != "DaemonSet"]
     staying = {workload(p) for p in situation.pods if p.node not in leaving and p.node and p.ready}
     down = sorted({workload(p) for p in moved if p.node in leaving} - staying)
-    effect = f"{len(down)} of all workloads will be down: {named(down)}" if down else "every workload keeps some pods"
-    text = f"out of service at the same time, disruption budgets ignored: {named(sorted(leaving))}; {effect}"
+    effect = f"these workloads will be down: {named(down)}" if down else "every workload keeps some pods"
+    text = f"drained at the same time, ignoring PDBs: {named(sorted(leaving))}; {effect}"
     detail = "\n".join(down) if len(down) > NAMES else ""
-    yield Finding("AllAtOnce", Severity.WARNING, CLUSTER, text, "to avoid that: --strategy rolling", detail)
+    yield Finding("AllAtOnce", Severity.WARNING, CLUSTER, text, "to avoid this, use --strategy rolling", detail)
 
 
 def _refused(node: str, refused: dict[str, tuple[str, ...]]) -> Finding:
@@ -359,12 +362,12 @@ def _refused(node: str, refused: dict[str, tuple[str, ...]]) -> Finding:
     }
     remedies = [f"add {' '.join(sorted(flags))}"] if flags else []
     if several:
-        remedies.append("leave each pod to one budget")
+        remedies.append("make sure that only one PDB selects each pod")
     if broken:
-        remedies.append("let the budget select only pods of Deployments and the like, not those of Jobs")
+        remedies.append("make the PDB select only pods of scalable workloads such as Deployments, not Jobs")
     if "" in flags:
-        remedies = ["move or delete these pods by hand"]
-    text = f"the drain would refuse {len(listed)} of its pods, and the upgrade would stop: {named(listed)}"
+        remedies = ["move or delete these pods manually"]
+    text = f"{len(listed)} of its pods would block the drain: {named(listed)}"
     return Finding("PodsRefused", Severity.FORBIDDEN, node, text, "\n".join(remedies), "\n".join(listed))
 
 

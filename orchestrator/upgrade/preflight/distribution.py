@@ -1,4 +1,4 @@
-"""Recognise clusters that kubeadm does not manage: by their hosts; `kube/managed.py` goes by their nodes. Pure."""
+"""Detect clusters that kubeadm does not manage, from their hosts. `kube/managed.py` looks at their nodes. Pure."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ GUIDE = "https://kubernetes.io/docs/tasks/administer-cluster/cluster-upgrade/"
 
 def other_installation(hosts: Mapping[str, HostFacts]) -> ManagedCluster | None:
     """Return whether Cluster API manages the machines, or the components were installed without kubeadm."""
-    # kubeadm runs the API server as a static pod, so control planes, which `hosts` has to include, have its manifest.
-    # Further API servers on such hosts belong to applications, such as clusters of tenants.
+    # kubeadm runs the API server as a static pod, so control plane hosts, which `hosts` must include, have its manifest.
+    # Any other API servers on those hosts belong to workloads, such as tenant clusters.
     machines = [pair for host in hosts.values() for pair in host.machines.items()]
     if machines:
         node, machine = machines[0]
         return ManagedCluster(
             "Cluster API",
-            f"Cluster API does: {node} is its machine {machine}, and it replaces machines to upgrade them",
+            f"{node} is the Cluster API machine {machine}, and Cluster API upgrades by replacing machines",
             "in the management cluster, set the version in spec.topology of its Cluster, or in its KubeadmControlPlane "
             "and then in its MachineDeployments (https://cluster-api.sigs.k8s.io/tasks/upgrading-clusters)",
         )
@@ -33,5 +33,5 @@ def other_installation(hosts: Mapping[str, HostFacts]) -> ManagedCluster | None:
         evidence = f"none of {len(hosts)} hosts has kubeadm, or a manifest in /etc/kubernetes/manifests"
     else:
         return None
-    remedy = f'upgrade its components by hand, control planes first: {GUIDE}, "manual deployments"'
-    return ManagedCluster("a cluster that was installed by hand", evidence, remedy)
+    remedy = f'upgrade its components manually, starting with the control plane: {GUIDE}, "manual deployments"'
+    return ManagedCluster("a manually installed cluster", evidence, remedy)

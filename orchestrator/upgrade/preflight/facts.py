@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from orchestrator.kube.versions import UpgradePath, Version
     from orchestrator.upgrade.preflight.removed_apis import RemovedFeature
 
-#: `Finding.where` of findings about no single node.
+#: `Finding.where` of findings about the whole cluster.
 CLUSTER = "cluster"
 
 
@@ -25,9 +25,9 @@ class Severity(StrEnum):
     """What a finding means for the upgrade, worst first."""
 
     FORBIDDEN = "forbidden"
-    """Forbids the upgrade."""
+    """Blocks the upgrade, and cannot be accepted."""
     ERROR = "error"
-    """Forbids the upgrade until somebody fixes it, or accepts it by name."""
+    """Blocks the upgrade until it is fixed, or accepted by name."""
     WARNING = "warning"
     NOTE = "note"
 
@@ -40,8 +40,9 @@ class Finding:
     severity: Severity
     where: str  # a node, or `cluster`
     text: str  # what is wrong, with numbers
-    remedy: str
+    remedy: str  # "" if no action is needed
     detail: str = ""  # further lines, such as a diff
+    workloads: tuple[str, ...] = ()  # the workloads that a forecast finding is about
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,14 +68,14 @@ class Situation:
     """The cluster and its hosts before an upgrade, and what the plan does to them."""
 
     nodes: tuple[Node, ...]
-    hosts: Mapping[str, HostFacts]  # node -> facts of its host, if that answered
+    hosts: Mapping[str, HostFacts]  # node -> facts of its host, if it is reachable
     etcd: EtcdFacts
     api_problems: Mapping[str, str]  # control plane -> what is wrong with its API server; "" if nothing is
     #: Node -> minor version, as `1.37` -> what the repository of that version offers.
     available: Mapping[str, Mapping[str, AvailablePackages]]
     #: Node -> errors of kubeadm's preflight, and why it could not run; "" if it ran.
     kubeadm_checks: Mapping[str, tuple[tuple[PreflightError, ...], str]]
-    manifest_diffs: Mapping[str, str]  # control plane -> the diff of manifests that were edited by hand; "" if none was
+    manifest_diffs: Mapping[str, str]  # control plane -> the diff of manually edited manifests; "" if there is none
     pods: tuple[Pod, ...]
     budgets: tuple[Budget, ...]
     workloads: tuple[Workload, ...]
@@ -100,20 +101,20 @@ class Situation:
     proxy: str | None = ""  # the configuration of kube-proxy, likewise
     #: Kinds of objects that the new version cannot read, and their number. None if this user may not read it.
     unreadable_objects: tuple[tuple[RemovedFeature, int], ...] | None = ()
-    #: Node -> why its host did not answer, and a remedy.
+    #: Node -> why its host is unreachable, and a hint.
     unreachable: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     missing_minor: str = ""  # the next minor version, if no repository offers it; else ""
-    at_once: bool = False  # all workers are out of service together, and drains ignore disruption budgets
+    at_once: bool = False  # all workers are out of service together, and drains ignore PDBs
     #: Control plane -> why its manifests could not be compared, or not all of them.
     not_compared: Mapping[str, str] = field(default_factory=dict)
-    #: Control plane -> on which data kubeadm would start its etcd, if not on the present ones, and a remedy.
+    #: Control plane -> the wrong data directory that kubeadm would start etcd on, and a hint.
     misplaced_data: Mapping[str, tuple[str, str]] = field(default_factory=dict)
-    readiness: tuple[Finding, ...] = ()  # what a boot would change on the hosts, and others who work there
-    addons: str = ""  # the answer of `queries.ADDONS`; "" if no control plane is upgraded, or could be asked
+    readiness: tuple[Finding, ...] = ()  # what a reboot would break, and other work on the hosts
+    addons: str = ""  # the output of `queries.ADDONS`; "" if no control plane node is upgraded or reachable
     renews: bool = True
     skips_etcd: bool = False  # kubeadm leaves etcd alone, as at the start of a trial
     importing: frozenset[str] = frozenset()  # nodes that get images from `--files`
-    #: Control plane node, or `CLUSTER` -> the checks of later health gates that fail already.
+    #: Control plane node, or `CLUSTER` -> the later health checks that are already failing.
     failing_gates: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     #: Node -> seconds that its clock is ahead of this machine's.
     clocks: Mapping[str, float] = field(default_factory=dict)
@@ -131,5 +132,5 @@ class Situation:
 
     @property
     def planes(self) -> tuple[HostFacts, ...]:
-        """Hosts of all control planes."""
+        """The hosts of all control plane nodes."""
         return tuple(host for host in self.hosts.values() if host.control_plane)

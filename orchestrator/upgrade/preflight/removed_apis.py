@@ -1,6 +1,6 @@
 """Flags, feature gates and API versions that each minor version of Kubernetes removed or locked. Pure.
 
-A component does not start with an unknown flag or feature gate, and a removed API version answers 404. Users have to
+A component does not start with an unknown flag or feature gate, and a removed API version returns 404. Users have to
 change these before the upgrade.
 
 Source of all lists: the code of Kubernetes 1.28 to 1.38, compared version by version, and its changelogs
@@ -19,7 +19,7 @@ from orchestrator.kube.versions import Version
 
 @dataclass(frozen=True, slots=True)
 class RemovedFeature:
-    """A removed flag, feature gate or API, or a locked feature gate that has another value."""
+    """A removed flag, feature gate or API, or a locked feature gate that is set to the other value."""
 
     name: str  # a flag with its dashes, a feature gate, or `GROUP/VERSION/RESOURCE`
     since: str  # the first minor version without the feature, as `1.37`
@@ -58,7 +58,7 @@ FLAGS: Mapping[str, Mapping[int, tuple[str, ...]]] = {
         ),
         37: ("--concurrent-service-syncs",),
     },
-    # Source: etcd's guides of upgrades to 3.6 and 3.7; kubeadm brings 3.6 with 1.34, 3.7 with 1.37. See `EXPERIMENTAL`.
+    # Source: etcd's upgrade guides for 3.6 and 3.7; kubeadm brings 3.6 with 1.34, 3.7 with 1.37. See `EXPERIMENTAL`.
     "etcd": {
         34: _names(
             """--enable-v2 --experimental-enable-v2v3 --proxy --proxy-dial-timeout --proxy-failure-wait
@@ -264,7 +264,7 @@ UNREADABLE: Mapping[int, tuple[str, ...]] = {
 
 
 def unreadable(now: Version, target: Version) -> tuple[RemovedFeature, ...]:
-    """Return the kinds of objects that have to be deleted on the way."""
+    """Return the kinds of objects that must be deleted before the upgrade."""
     removed = {name: since for since, names in _between(UNREADABLE, now, target) for name in names}
     return tuple(RemovedFeature(name, f"1.{since}") for name, since in removed.items())
 

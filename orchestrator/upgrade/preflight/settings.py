@@ -9,6 +9,7 @@ from typing import Any
 
 import yaml
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, Manifest
 from orchestrator.kube.versions import KUBEADM_UPGRADE, Version, minor, parse
@@ -21,8 +22,8 @@ KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
 #: kubeadm writes this file in each upgrade, and takes removed flags out.
 KUBELET_ENV = "/var/lib/kubelet/kubeadm-flags.env"
 #: In each upgrade, kubeadm writes `KUBELET_CONFIG` from this ConfigMap.
-KUBELET_MAP = "kubectl edit configmap kubelet-config -n kube-system"
-KUBEADM_MAP = "kubectl edit configmap kubeadm-config -n kube-system"
+KUBELET_MAP = suggest.kubectl("edit configmap kubelet-config -n kube-system")
+KUBEADM_MAP = suggest.kubectl("edit configmap kubeadm-config -n kube-system")
 #: First versions of Kubernetes. Source: changelog of 1.35 (#134298). #139121 announced the end of containerd 1.x for
 #: 1.38, but the kubelet 1.38 starts with it: `getCgroupDriverFromCRI` in `cmd/kubelet/app/server.go`.
 CGROUP_V1_FAILS, CONTAINERD_1_WARNS = (1, 35), (1, 36)
@@ -34,7 +35,7 @@ _ETCD_FLAGS = re.compile(
     "peer-client-cert-auth|snapshot-count|feature-gates|watch-progress-notify-interval|"
     "experimental-initial-corrupt-check|experimental-watch-progress-notify-interval)"
 )
-_UNIT = "what `systemctl cat kubelet` shows"
+_UNIT = "the kubelet's unit (`systemctl cat kubelet`)"
 _FLAG = re.compile(r"(?<![\w-])--[a-zA-Z][\w-]*(?:=[^\s\"']*)?")
 #: Section of ClusterConfiguration -> component.
 _SECTIONS = {
@@ -62,12 +63,12 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
             yield _removed("RemovedFlags", host.node, "kubelet flag", removed, remedy)
         if _kubelet_config(host) is None:
             path = host.layout.kubelet_config
-            text = f"{path} is not valid YAML: it may have settings that the new kubelet does not know"
-            yield Finding("KubeletConfig", Severity.ERROR, host.node, text, f"see {path} on {host.node}")
+            text = f"{path} is not valid YAML, so it cannot be checked for removed settings"
+            yield Finding("KubeletConfig", Severity.ERROR, host.node, text, f"fix {path} on {host.node}")
         yield from _kubelet_gates(situation, host, target)
         if replaced := _replaced_settings(situation, host):
-            text = f"the upgrade replaces the kubelet's own settings by the cluster's: {', '.join(replaced)}"
-            remedy = f"to keep them: {KUBELET_MAP}; or patches (--patches DIR, target kubeletconfiguration)"
+            text = f"the upgrade will overwrite this node's kubelet settings with the cluster's: {', '.join(replaced)}"
+            remedy = f"to keep them, use --patches (target kubeletconfiguration), or run: {KUBELET_MAP}"
             yield Finding("KubeletSettings", Severity.WARNING, host.node, text, remedy)
 
 
@@ -96,7 +97,7 @@ def _reads_kubeadm_config(host: HostFacts) -> bool:
 def _kubelet_config_place(host: HostFacts) -> str:
     """Return where a setting has to be changed so that the host's kubelet has it after the upgrade."""
     if _reads_kubeadm_config(host):
-        return f"the kubelets' ConfigMap: {KUBELET_MAP}"
+        return f"the kubelet ConfigMap: {KUBELET_MAP}"
     return f"{host.layout.kubelet_config} on {host.node}"
 
 
@@ -122,7 +123,7 @@ def proxies(situation: Situation) -> Iterator[Finding]:
     # Source: kubeadm does not change the ConfigMap; kube-proxy 1.36 exits with "unrecognized feature gate".
     gates = (_mapping(situation.proxy or "") or {}).get("featureGates") or {}
     for removed in removed_apis.gates(gates, situation.target) if situation.target else ():
-        remedy = f"remove {removed.name}: kubectl edit configmap kube-proxy -n kube-system"
+        remedy = f"remove {removed.name}: {suggest.kubectl('edit configmap kube-proxy -n kube-system')}"
         yield _removed("RemovedFeatureGates", CLUSTER, "kube-proxy feature gate", removed, remedy)
 
 
@@ -133,24 +134,30 @@ def components(situation: Situation) -> Iterator[Finding]:
         return
     configuration = _mapping(situation.configuration) or {}
     if not configuration:
-        text = "kubeadm's ClusterConfiguration is missing or not valid: kubeadm upgrades nothing without it"
-        remedy = "kubectl get configmap kubeadm-config -n kube-system -o yaml; kubeadm init phase upload-config"
+        text = "kubeadm's ClusterConfiguration is missing or invalid, and kubeadm cannot upgrade without it"
+        remedy = (
+            f"to inspect it: {suggest.kubectl('get configmap kubeadm-config -n kube-system -o yaml')}\n"
+            "to recreate it, run `kubeadm init phase upload-config` on a control plane node"
+        )
         yield Finding("ClusterConfiguration", Severity.ERROR, CLUSTER, text, remedy)
-    remedy = f"remove {{}} from ClusterConfiguration: {KUBEADM_MAP}"
     for removed in removed_apis.gates(configuration.get("featureGates") or {}, target, kubeadm=True):
-        yield _removed("RemovedFeatureGates", CLUSTER, "kubeadm feature gate", removed, remedy.format(removed.name))
+        yield _removed("RemovedFeatureGates", CLUSTER, "kubeadm feature gate", removed, _remove_hint(removed))
     reported: set[tuple[str, str]] = set()
     for section, component in _SECTIONS.items():
         arguments = _extra_args((configuration.get(section) or {}).get("extraArgs"))
         for check, kind, removed in _removed_from(component, arguments, target):
             reported.add((component, removed.name))
-            yield _removed(check, CLUSTER, kind, removed, remedy.format(removed.name))
+            yield _removed(check, CLUSTER, kind, removed, _remove_hint(removed))
     for host in situation.touched:
         for component in CONTROL_PLANE:
             for check, kind, removed in _removed_from(component, _arguments(host.manifests.get(component)), target):
                 if (component, removed.name) not in reported:
                     where = f"remove {removed.name} from /etc/kubernetes/manifests/{component}.yaml on {host.node}"
                     yield _removed(check, host.node, kind, removed, where)
+
+
+def _remove_hint(removed: RemovedFeature) -> str:
+    return f"remove {removed.name} from the ClusterConfiguration: {KUBEADM_MAP}"
 
 
 def _removed_from(component: str, arguments: list[str], target: Version) -> Iterator[tuple[str, str, RemovedFeature]]:
@@ -165,11 +172,11 @@ def _removed_from(component: str, arguments: list[str], target: Version) -> Iter
 
 
 def _removed(check: str, where: str, kind: str, removed: RemovedFeature, remedy: str) -> Finding:
-    text = f"{kind} {removed.name} was removed in {removed.since}, and keeps the new version from starting"
+    text = f"{kind} {removed.name} was removed in {removed.since}, and the new version will not start with it"
     if removed.locked is not None:
         check, (value, other) = "LockedFeatureGates", ("true", "false") if removed.locked else ("false", "true")
-        text = f"{kind} {removed.name}={other} keeps the new version from starting"
-        text += f": since {removed.since}, only {value} is allowed"
+        text = f"{kind} {removed.name}={other} prevents the new version from starting"
+        text += f": it is locked to {value} since {removed.since}"
     return Finding(check, Severity.ERROR, where, text, remedy)
 
 
@@ -202,7 +209,7 @@ def _switches(arguments: Iterable[str], flag: str) -> dict[str, bool]:
 
 
 def _arguments(manifest: Manifest | None) -> list[str]:
-    """Return a static pod's flags: kubeadm writes one a line."""
+    """Return a static pod's flags: kubeadm writes one per line."""
     return re.findall(r"^\s*- [\"']?(--[^\s\"']+)", manifest.text if manifest else "", re.MULTILINE)
 
 
@@ -238,7 +245,7 @@ def _mapping(text: str) -> Mapping[str, Any] | None:
 
 
 def etcd(situation: Situation) -> Iterator[Finding]:
-    """Find flags that etcd does not know any more, and flags that were added to its manifest by hand.
+    """Find flags that etcd has removed, and flags that were manually added to its manifest.
 
     kubeadm writes the manifest of etcd without comparing it.
     """
@@ -246,8 +253,7 @@ def etcd(situation: Situation) -> Iterator[Finding]:
     local = ((_mapping(situation.configuration) or {}).get("etcd") or {}).get("local") or {}
     extra = dict.fromkeys(_extra_args(local.get("extraArgs")))
     for removed in removed_apis.flags(extra, situation.target, "etcd") if situation.target else ():
-        remedy = f"remove {removed.name} from ClusterConfiguration: {KUBEADM_MAP}"
-        yield _removed("RemovedFlags", CLUSTER, "etcd flag", removed, remedy)
+        yield _removed("RemovedFlags", CLUSTER, "etcd flag", removed, _remove_hint(removed))
     configured = {flag_name(argument) for argument in extra}
     for host in situation.touched if situation.hops else ():
         arguments = _arguments(host.manifests.get("etcd"))
@@ -260,17 +266,14 @@ def etcd(situation: Situation) -> Iterator[Finding]:
         others = [a for a in arguments if a not in extra]
         edited = [a for a in others if flag_name(a) in configured or not _set_by_kubeadm(a, fixed)]
         if edited:
-            text = f"etcd.yaml was edited by hand: kubeadm would overwrite {', '.join(edited)}"
-            remedy = (
-                f"add these flags to etcd.local.extraArgs of ClusterConfiguration: {KUBEADM_MAP}; or accept that they "
-                "are lost: --accept EditedManifests"
-            )
+            text = f"kubeadm would overwrite manual edits of etcd.yaml: {', '.join(edited)}"
+            remedy = f"to keep them, add these flags to etcd.local.extraArgs:\n{KUBEADM_MAP}"
             yield Finding("EditedManifests", Severity.ERROR, host.node, text, remedy, "\n".join(edited))
 
 
 def etcd_data(situation: Situation) -> Iterator[Finding]:
-    """Find members of etcd that kubeadm would start on other data: all changes since those would be lost."""
-    # Source: kubeadm 1.37, `performEtcdStaticPodUpgrade`: the manifest is written anew for each version, with
+    """Find etcd members that kubeadm would start on a stale data directory, which would lose all later changes."""
+    # Source: kubeadm 1.37, `performEtcdStaticPodUpgrade`: the manifest is rewritten for each version, with
     # `etcd.local.dataDir`. Kubernetes' guide to restore etcd changes only the volume in the manifest.
     for node, (text, remedy) in situation.misplaced_data.items() if situation.hops else ():
         if node in situation.upgrading:
@@ -287,21 +290,23 @@ def _set_by_kubeadm(argument: str, fixed: Mapping[str, tuple[str, ...]]) -> bool
 
 def apis(situation: Situation) -> Iterator[Finding]:
     """Find API versions that clients request, or objects were written in, and that were removed or will be."""
-    # Source: the API server's metric `apiserver_requested_deprecated_apis`. It does not name the clients.
+    # Source: the API server's metric `apiserver_requested_deprecated_apis`. It does not identify the clients.
     target = situation.target
     if target is None:
         return
     hidden = {
         "the deprecated APIs that clients request (/metrics of the API server)": situation.deprecated_requests,
-        "the API versions in which objects were written (a list of them)": situation.removed_api_uses,
+        "the API versions in which objects were written (list permission)": situation.removed_api_uses,
         "the number of objects that the new version cannot read (/metrics)": situation.unreadable_objects,
     }
     for content in [content for content, facts in hidden.items() if facts is None]:
-        text = f"this user may not read {content}: uses of removed API versions are not known"
-        yield Finding("ApisUnread", Severity.NOTE, CLUSTER, text, "`orchestrator help rbac` lists the permission")
+        text = f"cannot check for removed APIs: you are not allowed to read {content}"
+        remedy = f"`{suggest.orchestrator('help rbac')}` lists the permission"
+        yield Finding("ApisUnread", Severity.NOTE, CLUSTER, text, remedy)
     for kind, count in situation.unreadable_objects or ():
         text = f"there are {count} {kind.name}, which {kind.since} cannot read"
-        remedy = f"delete them now, and create them again later: kubectl delete {kind.name} --all --all-namespaces"
+        delete = suggest.kubectl("delete", kind.name, "--all", "--all-namespaces")
+        remedy = f"delete them now, and recreate them after the upgrade: {delete}"
         yield Finding("UnreadableObjects", Severity.ERROR, CLUSTER, text, remedy)
     # Objects are served in other versions. The client that wrote them will write again.
     for use in situation.removed_api_uses or ():
@@ -322,10 +327,10 @@ def _requested(request: str, target: Version) -> Finding:
     removed = removed_apis.apis([name], target)
     since = removed[0].since if removed else release
     instead = removed[0].instead if removed else ""
-    remedy = f'use {instead or "its newer version"}; audit log lines with "k8s.io/deprecated":"true" name the clients'
+    remedy = f"use {instead or 'its newer version'}; to find the clients, search the audit log for k8s.io/deprecated"
     version = parse(since)
     if version is None:
-        text = f"clients request {name}, which is deprecated; no release is known that removes it"
+        text = f"clients request {name}, which is deprecated; its removal is not scheduled yet"
         return Finding("DeprecatedApis", Severity.NOTE, CLUSTER, text, remedy)
     if version.line <= target.line:
         text = f"clients request {name}, which was removed in {since}"
@@ -345,20 +350,20 @@ def starts(situation: Situation) -> Iterator[Finding]:
     runtimes = {node.name: node.container_runtime for node in situation.nodes}
     for host in situation.touched:
         if host.swap and not _disabled(situation, host, "failSwapOn", "--fail-swap-on"):
-            text = "swap is on: the kubelet does not start unless it is configured to"
+            text = "swap is enabled, and the kubelet is configured not to start with swap"
             # Source: systemd-gpt-auto-generator(8): swap partitions need no line in /etc/fstab.
-            remedy = f"swapoff -a && systemctl mask swap.target; or failSwapOn: false in {_kubelet_config_place(host)}"
+            remedy = f"run `swapoff -a && systemctl mask swap.target` on the node\nor set `failSwapOn: false` in {_kubelet_config_place(host)}"
             yield Finding("SwapOn", Severity.ERROR, host.node, text, remedy)
         runtime = runtimes.get(host.node, "")
         if host.control_plane and runtime and not runtime.startswith("containerd://"):
-            text = f"the container runtime is {runtime}, and control plane nodes can be upgraded only with containerd"
-            remedy = f"upgrade the control plane with kubeadm, then the workers with --nodes: {KUBEADM_UPGRADE}"
+            text = f"the container runtime is {runtime}, but control plane upgrades require containerd"
+            remedy = f"upgrade the control plane with kubeadm, then select only the workers here: {KUBEADM_UPGRADE}"
             yield Finding("Runtime", Severity.FORBIDDEN, host.node, text, remedy)
         if host.cgroup == "v1":
             yield _cgroup_v1(situation, host, target)
         if runtime.startswith("containerd://1.") and target.line >= CONTAINERD_1_WARNS:
-            text = f"the container runtime is {runtime}, which Kubernetes will not support for long"
-            remedy = "upgrade containerd to 2.x: apt-get install containerd.io, or from github.com/containerd"
+            text = f"the container runtime is {runtime}, which Kubernetes has deprecated"
+            remedy = "upgrade containerd to 2.x, with `apt-get install containerd.io` or from github.com/containerd"
             yield Finding("Containerd", Severity.WARNING, host.node, text, remedy)
 
 
@@ -371,14 +376,14 @@ def _disabled(situation: Situation, host: HostFacts, key: str, flag: str) -> boo
 
 
 def _cgroup_v1(situation: Situation, host: HostFacts, target: Version) -> Finding:
-    remedy = "boot with systemd.unified_cgroup_hierarchy=1, on a system that has cgroup v2"
+    remedy = "boot with systemd.unified_cgroup_hierarchy=1, on an OS that supports cgroup v2"
     if host.source == "dnf":  # Source: RHEL 8, "Managing, monitoring, and updating the kernel": it boots with v1
-        remedy = "grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1, then reboot"
+        remedy = "run `grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1`, then reboot"
     if target.line < CGROUP_V1_FAILS or _disabled(situation, host, "failCgroupV1", "--fail-cgroupv1"):
-        text = "the host uses cgroup v1, which Kubernetes will not support for long"
+        text = "the host uses cgroup v1, which Kubernetes has deprecated"
         return Finding("CgroupV1", Severity.WARNING, host.node, text, remedy)
-    text = "the host uses cgroup v1: the kubelet of 1.35 and later does not start unless it is configured to"
-    remedy += f"; until then failCgroupV1: false in {_kubelet_config_place(host)}"
+    text = "the host uses cgroup v1, on which kubelet 1.35 and later does not start by default"
+    remedy += f"\nor set `failCgroupV1: false` in {_kubelet_config_place(host)}"
     return Finding("CgroupV1", Severity.ERROR, host.node, text, remedy)
 
 

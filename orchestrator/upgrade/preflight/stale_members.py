@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from orchestrator import suggest
 from orchestrator.etcd.members import EtcdFacts, Member
 from orchestrator.kube.versions import Version, parse
 from orchestrator.text import names
@@ -23,19 +24,10 @@ SELF_REPAIRING = Version(3, 5, 26)
 #: Source: https://etcd.io/blog/2025/upgrade_from_3.5_to_3.6_issue
 _OVERWRITES_MEMBERS = Version(3, 5, 20)
 
-# Source: etcd 3.5.21, `etcdutl/snapshot`: a restore empties both buckets. `member remove` does not help, because it
-# rejects a member that is not in the v2 store.
-_RESTORE = (
-    "upgrade etcd to 3.5.26 or later first, or restore a fresh backup\n"
-    "(brief API downtime; changes made after the backup are lost;\n"
-    "if backups are encrypted, add -i KEY_FILE):\n"
-    "orchestrator etcd backup && orchestrator etcd restore last"
-)
-
 
 @dataclass(frozen=True, slots=True)
 class RepairCommands:
-    """The parts of the remedies that depend on how etcd is installed."""
+    """The parts of the hints that depend on how etcd is installed."""
 
     etcdctl: str  # runs etcdctl against the cluster
     patch_upgrade: str  # how to upgrade etcd to a later patch release of 3.5
@@ -50,7 +42,7 @@ class _Difference:
 
 
 def members_to_check(etcd: EtcdFacts) -> tuple[Member, ...]:
-    """Return the members that may have a stale v3 copy. If there are any, this includes members that do not answer."""
+    """Return the members that may have a stale v3 copy. If there are any, this includes members that do not respond."""
     old_ids = _ids_older_than(etcd, SELF_REPAIRING)
     if not old_ids:
         return ()
@@ -77,7 +69,7 @@ def findings(etcd: EtcdFacts, survey: MembershipSurvey, commands: RepairCommands
         text = f"could not check {names(unchecked)} for a stale member list, which can break etcd 3.6"
         remedy = (
             "make sure that each member is running and its host is reachable:\n"
-            "orchestrator etcd status\n"
+            f"{suggest.orchestrator('etcd status')}\n"
             "etcd 3.5.26 and later do not need this check"
         )
         reasons = [f"{host}: {reason}" for host, reason in survey.failures.items()]
@@ -111,10 +103,21 @@ def _differences(membership: Membership) -> Iterator[_Difference]:
 def _remedy(etcd: EtcdFacts, differences: Sequence[_Difference], commands: RepairCommands) -> str:
     """Return the least disruptive fix that removes all differences."""
     if any(difference.voter is None for difference in differences):
-        return _RESTORE
+        return _restore_hint()
     if _ids_older_than(etcd, _OVERWRITES_MEMBERS):
         return f"upgrade etcd to 3.5.20 or later, then check again:\n{commands.patch_upgrade}"
     # Source: etcd 3.5.21, `UpdateRaftAttributes`: every member writes the whole entry to its database.
     voters = dict.fromkeys(difference.voter for difference in differences if difference.voter)
     updates = [f"{commands.etcdctl} member update {m.id:x} --peer-urls={','.join(m.peer_urls)}" for m in voters]
-    return "\n".join(["have etcd write these entries again; nothing restarts:", *updates])
+    return "\n".join(["make etcd rewrite these entries (nothing restarts):", *updates])
+
+
+def _restore_hint() -> str:
+    # Source: etcd 3.5.21, `etcdutl/snapshot`: a restore empties both buckets. `member remove` does not help, because it
+    # rejects a member that is not in the v2 store.
+    return (
+        "upgrade etcd to 3.5.26 or later first, or restore a fresh backup\n"
+        "(brief API downtime; changes made after the backup are lost;\n"
+        "if backups are encrypted, add -i KEY_FILE):\n"
+        f"{suggest.orchestrator('etcd backup')} && {suggest.orchestrator('etcd restore last')}"
+    )

@@ -1,1 +1,1 @@
-"""`upgrade rollback`: one control plane back to its former version."""
+"""`upgrade rollback`: return a control plane node to its previous version."""

@@ -1,9 +1,11 @@
-"""What every rollback of kubeadm's control planes reads and checks first."""
+"""The checks that precede every rollback of a kubeadm control plane node."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
 
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import HostFacts, parse_api, parse_at_work, parse_look
 from orchestrator.cluster.facts.kubeadm import KubeadmBackup, parse_kept
@@ -12,37 +14,39 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version, parse
+from orchestrator.text import names
 
 #: The value of --accept that skips `check_kubectl`.
 MISSING_KUBECTL = "missing-kubectl"
 
 
 def read_control_plane(reader: ClusterReader, node: str, query: Query) -> tuple[HostFacts, tuple[KubeadmBackup, ...]]:
-    """Return a host by `LOOK` or `EXAMINE`, and what kubeadm kept there. Raise if it cannot go back now."""
+    """Return a host's facts and kubeadm's backups. Raise Refused if commands are still running there."""
     answer = reader.ask(node, queries.KEPT)
     if running := parse_at_work(answer):
         raise Refused(
-            f"{node}: commands still run there: {', '.join(running)}",
-            remedy="wait; or find their run with `orchestrator runs`, and continue it: `orchestrator resume RUN`",
+            f"{node}: commands are still running: {', '.join(running)}",
+            remedy=f"wait for them, or find their run with `{suggest.orchestrator('runs')}` and resume it",
         )
     return parse_look(node, reader.ask(node, query)), parse_kept(answer)
 
 
 def check_kubectl(reader: ClusterReader, node: str, to: Version, accept: Collection[str]) -> None:
-    """Raise if the node that sets the version in kubeadm's configuration has no kubectl to do that with."""
+    """Raise if the node that will update kubeadm's configuration has no kubectl."""
     if not reader.layout(node).kubectl and MISSING_KUBECTL not in accept:
         raise Refused(
             f"{node} has no kubectl, which a rollback needs to change kubeadm's configuration; nothing was changed",
             remedy=f"install kubectl {to} on {node}: https://kubernetes.io/docs/tasks/tools/\n"
-            f"or roll back the static pods now, and resume once it is there: --accept {MISSING_KUBECTL}",
+            "or roll back the static pods now, and resume once kubectl is installed",
+            with_flags=(accept_flag(MISSING_KUBECTL),),
         )
 
 
 def warn_about_gate(reader: ClusterReader, node: str, others: Iterable[str], say: Callable[[str], None]) -> None:
-    """Warn if the last health check cannot pass. That is no reason to refuse: this node may be the first to recover."""
+    """Warn if the last health check cannot pass. Do not refuse: this node may be the first to recover."""
     for other in others:
         if problem := parse_api(reader.ask(other, queries.API, "0"))[0]:
-            say(f"warning: after {node} is rolled back, the run waits for the API server of {other}: {problem}")
+            say(f"warning: after {node} is rolled back, the run will wait for the API server on {other}: {problem}")
 
 
 def check_kubelets(nodes: Iterable[Node], to: Version, who: str) -> None:
@@ -50,17 +54,17 @@ def check_kubelets(nodes: Iterable[Node], to: Version, who: str) -> None:
     newer = [f"{n.name} ({n.kubelet_version})" for n in nodes if (v := parse(n.kubelet_version)) and v.line > to.line]
     if newer:
         raise Refused(
-            f"{who} cannot go back to {to}: kubelets would be newer than its API server: {', '.join(newer[:10])}",
-            remedy="continue the upgrade instead: `orchestrator upgrade apply`",
+            f"cannot roll back {who} to {to}: these kubelets would be newer than the API server: {names(newer, 10)}",
+            remedy=f"continue the upgrade instead: {suggest.orchestrator('upgrade apply')}",
         )
 
 
 def check_spare_programs(host: HostFacts, to: Version) -> None:
-    """Raise if a host without packages no longer has the programs of that version."""
+    """Raise if a host without packages no longer has the binaries of that version."""
     changed = [name for name, program in host.packages.items() if program.version != to]
     missing = [name for name in changed if (name, str(to)) not in host.spare_programs]
     if host.source == "files" and missing:
         raise Refused(
-            f"{host.node}: {', '.join(missing)} of {to} is not kept there; nothing was changed",
-            remedy=f"on {host.node}, put each into the directory .orchestrator/{to} beside the present program",
+            f"{host.node}: the {to} binaries are missing: {', '.join(missing)}; nothing was changed",
+            remedy=f"on {host.node}, put each one into .orchestrator/{to}, in the directory of the current binary",
         )

@@ -1,10 +1,11 @@
-"""Prepare the rollback of a control plane to the version that it had before its last upgrade."""
+"""Prepare the rollback of a control plane node to the version before its last upgrade."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.emulation import configured_trial
@@ -66,8 +67,8 @@ def prepare(
     choice: SettingsChoice = _DEFAULT_CHOICE,
     say: Callable[[str], None],
 ) -> PreparedRollback:
-    """Check that a control plane can go back, and make the plan. Without a `node`, a trial goes back as a whole."""
-    # If its API server is the only one and is down, the addresses of hosts come from an earlier run on this machine.
+    """Check that a node can be rolled back, and build the plan. Without a `node`, roll back the whole trial."""
+    # If the only API server is down, host addresses come from an earlier run on this machine.
     reader = app.reader
     say("reading the cluster")
     try:
@@ -76,7 +77,7 @@ def prepare(
         nodes, down = reader.nodes(), None
     except ApiUnreachable as err:
         if not node:
-            err.remedy = "if the only API server is down, name its node: orchestrator upgrade rollback NODE"
+            err.remedy = f"if the only API server is down, pass its node: {suggest.orchestrator(_COMMAND, 'NODE')}"
             raise
         nodes, down = (), err
     app.machines.add_nodes(nodes)
@@ -108,7 +109,7 @@ def _prepare_node(
     planes = (node,) if cached else tuple(n.name for n in nodes if n.control_plane)
     by_name = {n.name: n for n in nodes}
     if node not in by_name:
-        raise BadUsage(f"there is no node {node!r}", remedy=f"known nodes: {', '.join(by_name)}")
+        raise BadUsage(f'node "{node}" not found', remedy=f"the nodes are {', '.join(by_name)}")
     if cached:
         refuse_unfinished(reader, _COMMAND, [node])
     host, kept, to = _target(reader, node, nodes, cached=cached is not None)
@@ -116,9 +117,9 @@ def _prepare_node(
     if cached:
         _check_only_member(node, etcd, cached)
         if cached.unseen:
-            say(f"not reached: {', '.join(cached.unseen)}; no kubelet there may be newer than {to}")
+            say(f"warning: cannot reach {', '.join(cached.unseen)}; make sure that no kubelet there is newer than {to}")
     if kept and kept.only_etcd and _needs_old_data(host, kept, etcd):
-        say(f"etcd of {node} stays at its version: the older one would need older data, without later changes")
+        say(f"etcd on {node} keeps its version, because downgrading it would lose data")
         kept = kept.without_etcd()
     _check_data_directory(reader, host, kept)
     check_spare_programs(host, to)
@@ -142,7 +143,7 @@ def _prepare_node(
         etcd=str(kept.etcd or "") if kept else "",
         settings=all(parse_api(reader.ask(n, queries.API, "0"))[1] == to for n in others),
         packages=host.source != "files",
-        away=bool(cached),
+        api_down=bool(cached),
         address=network_address(by_name[node]),
         provider=provider_of(by_name[node]),
         keep_settings=choice.keeps,
@@ -154,7 +155,7 @@ def _prepare_node(
 
 
 def _concerned(nodes: Sequence[Node], node: str) -> list[str]:
-    """Return the node that goes back; without a name, all control plane nodes."""
+    """Return the node to roll back; without a name, all control plane nodes."""
     return [each.name for each in nodes if each.name == node or (each.control_plane and not node)]
 
 
@@ -162,32 +163,33 @@ def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> Non
     """Raise if etcd may have other members: their API servers may be up, and they have the cluster's data."""
     if len(etcd.members) > 1:
         raise Refused(
-            f"{node} is one of {len(etcd.members)} members of etcd, and no API server answers",
-            remedy="use another control plane's API server: --kubeconfig; orchestrator etcd status shows the members",
+            f"{node} is one of {len(etcd.members)} etcd members, and no API server is responding",
+            remedy="point --kubeconfig at the API server of another control plane node\n"
+            f"to list the members: {suggest.orchestrator('etcd status')}",
         )
     if not etcd.members and cached.over:
         raise Refused(
-            f"{node}: neither its API server nor etcd answers, and since {cached.source} other control planes may have "
-            "joined the cluster",
-            remedy=f"see etcd's log on {node}; if it is the only member, {BY_HAND}",
+            f"{node}: neither the API server nor etcd is responding, and other control plane nodes may have joined "
+            f"since {cached.source}",
+            remedy=f"check etcd's log on {node}; if it is the only member, {BY_HAND}",
         )
 
 
 def _target(
     reader: ClusterReader, node: str, nodes: tuple[Node, ...], *, cached: bool
 ) -> tuple[HostFacts, RollbackTarget | None, Version]:
-    """Return the control plane as it is, the files to restore, and their version."""
+    """Return the host's facts, the files to restore, and their version."""
     host, backups = read_control_plane(reader, node, queries.LOOK)
-    # An interrupted rollback may have left the host without a manifest of the API server.
+    # An interrupted rollback may have left the host without an API server manifest.
     if not host.control_plane and not cached:
         raise BadUsage(
-            f"{node} is no control plane: only those can go back",
-            remedy="a worker's kubelet may be up to three minor versions older; to go on, resume the upgrade",
+            f"{node} is a worker, and only control plane nodes can be rolled back",
+            remedy="resume the upgrade, or leave the node as it is: a kubelet may be up to three minor versions behind",
         )
     kept = _kept(host, backups)
     to = kept.version if kept else host.server
     if to is None:
-        raise Refused(f"{node}: the version before the upgrade is not known", remedy=f"see {BACKUPS} there")
+        raise Refused(f"{node}: cannot determine the previous version", remedy=f"check {BACKUPS} on {node}")
     check_kubelets([n for n in nodes if n.name != node and not n.control_plane], to, node)
     return host, kept, to
 
@@ -199,24 +201,24 @@ def _kept(host: HostFacts, kept: tuple[KubeadmBackup, ...]) -> RollbackTarget | 
     if before or (newest and host.kubeadm and host.kubeadm > newest):
         return before
     raise Refused(
-        f"{host.node}: no whole set of manifests older than {newest} is in {BACKUPS}",
-        remedy="restore a snapshot of etcd, or continue the upgrade: `orchestrator upgrade plan`",
+        f"{host.node}: {BACKUPS} has no complete set of manifests older than {newest}",
+        remedy=f"restore an etcd snapshot, or continue the upgrade: {suggest.orchestrator('upgrade plan')}",
     )
 
 
 def _check_data_directory(reader: ClusterReader, host: HostFacts, kept: RollbackTarget | None) -> None:
-    """Raise if etcd's older manifest has another data directory: etcd was restored by hand since, or lost its data."""
+    """Raise if etcd's older manifest uses a different data directory, for example after a manual restore."""
     path = kept.files.get("etcd", "") if kept else ""
     if other := find_other_data(reader, host, path):
         raise Refused(
-            f"{host.node}: etcd's data are in {other.now}; the manifest from before the upgrade would start it on "
+            f"{host.node}: etcd's data is in {other.now}, but the manifest from before the upgrade would start it on "
             f"{other.then}, {other.state}",
-            remedy=f"to keep the present data, on {host.node}: sed -i 's#{other.then}$#{other.now}#' {path}",
+            remedy=f"to keep the current data, run on {host.node}: `sed -i 's#{other.then}$#{other.now}#' {path}`",
         )
 
 
 def _needs_old_data(host: HostFacts, kept: RollbackTarget, etcd: EtcdFacts) -> bool:
-    """Return whether the older etcd cannot read the present data."""
+    """Return whether the older etcd cannot read the current data."""
     # Source: etcd refuses data whose storage version is newer than itself; with members of several versions, the
     # storage version is that of the oldest.
     running = host.components.get("etcd") or (host.manifests["etcd"].version if "etcd" in host.manifests else None)
@@ -235,15 +237,15 @@ def _old_data(
         return "", ()
     if len(etcd.members) > 1:
         raise Refused(
-            f"{node}: all members of etcd run a version whose data etcd {kept.etcd} cannot read",
-            remedy="continue the upgrade; or restore the snapshot from before the upgrade on all members",
+            f"{node}: all etcd members have been upgraded, and etcd {kept.etcd} cannot read their data",
+            remedy="continue the upgrade, or restore the pre-upgrade snapshot on all members",
         )
     if not kept.data:
-        text = f"{node}: kubeadm kept no data of etcd {kept.etcd}"
+        text = f"{node}: kubeadm has no backup of the etcd {kept.etcd} data"
         raise Refused(text, remedy="restore a snapshot from before the upgrade")
     restore_tool.require_for_image(reader, node, kept.files["etcd"])
     time = kept.data.rpartition("kubeadm-backup-etcd-")[2].partition("/")[0]
     return kept.data, (
-        f"all changes to the cluster since {time}: etcd's data go back to the copy of that time",
-        "newer pods: those of that time replace them, maybe all of an application at once",
+        f"all changes since {time}, when kubeadm backed up etcd",
+        "Newer pods are replaced by the pods from that time, possibly all replicas of a workload at once",
     )

@@ -1,8 +1,8 @@
-"""Choose the files to restore among those that kubeadm kept on a control plane. Pure.
+"""Choose the files to restore from kubeadm's backups on a control plane node. Pure.
 
 An upgrade may have needed several runs of kubeadm. Each run keeps only the files that it replaced itself.
 Source: kubeadm 1.36, `phases/upgrade/staticpods.go`: each run has its own directory, and leaves a component alone whose
-manifest is current; it copies the data of etcd when it starts, even if etcd is upgraded already. Seen: kubeadm was
+manifest is current; it copies the data of etcd when it starts, even if etcd is already upgraded. Seen: kubeadm was
 killed after the API server and ran again; then two directories had two manifests each.
 """
 
@@ -20,7 +20,7 @@ ETCD = "etcd"
 
 @dataclass(frozen=True, slots=True)
 class RollbackTarget:
-    """The files to restore on a control plane."""
+    """The files to restore on a control plane node."""
 
     version: Version  # the version of Kubernetes
     files: Mapping[str, str]  # component -> the path of its kept manifest, if it was replaced
@@ -37,21 +37,21 @@ class RollbackTarget:
 
 
 def latest_version(now: Mapping[str, Version | None]) -> Version | None:
-    """Return the latest version of Kubernetes among a control plane's manifests."""
+    """Return the latest version of Kubernetes among a node's manifests."""
     return max((v for name in CONTROL_PLANE if (v := now.get(name))), default=None)
 
 
 def rollback_target(
     kept: Sequence[KubeadmBackup], now: Mapping[str, Version | None], kubeadm: Version | None
 ) -> RollbackTarget | None:
-    """Return the files from before the last upgrade; None if the kept ones make no whole set.
+    """Return the files from before the last upgrade; None if the backups are incomplete.
 
-    The target is the latest older version of which every component was kept, or still runs. There may be files of other
-    versions: kubeadm may have run with other options, or to another patch.
+    The target is the latest older version for which every component is backed up or still running. Backups of other
+    versions may exist, because kubeadm may have run with other options, or for another patch.
 
-    `kept` has the latest run of kubeadm first. `now` has the version of each component's manifest, without a vendor's
-    suffix. If the installed `kubeadm` is newer than all manifests, its upgrade replaced only that of etcd, or restored
-    the others; then kept files of Kubernetes are from an upgrade before.
+    `kept` is ordered newest first. `now` has the version of each component's manifest, without a vendor's
+    suffix. If the installed `kubeadm` is newer than all manifests, its upgrade replaced only etcd's, or restored
+    the others. In that case, the Kubernetes backups are from an earlier upgrade.
     """
     newest = latest_version(now)
     if newest is None:

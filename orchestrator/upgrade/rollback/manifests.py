@@ -1,6 +1,6 @@
-"""Work out the manifest that a static pod gets in a rollback: the older version, with today's settings. Pure.
+"""Work out the manifest that a static pod gets in a rollback: the older version, with the current settings. Pure.
 
-Everything in today's manifest counts as a setting, except the image, the marks of a trial, and what kubeadm itself
+Everything in the current manifest counts as a setting, except the image, the marks of a trial, and what kubeadm itself
 writes differently from one version to the next. Source for the latter: kubeadm 1.30 to 1.38, `phases/controlplane`
 and `phases/etcd/local.go`.
 """
@@ -25,7 +25,7 @@ _PROBES = ("livenessProbe", "readinessProbe", "startupProbe")
 _PROBE_PORT, _NAMED_PORTS_SINCE = "probe-port", (1, 34)
 #: The controller manager had this volume until 1.35.
 _FLEXVOLUME = "flexvolume-dir"
-#: The start of a flag of etcd 3.6 -> the same for etcd 3.5.
+#: The prefix of an etcd 3.6 flag -> its equivalent in etcd 3.5.
 _ETCD_3_5_FLAGS = {
     "--feature-gates=InitialCorruptCheck=": "--experimental-initial-corrupt-check=",
     "--watch-progress-notify-interval=": "--experimental-watch-progress-notify-interval=",
@@ -41,11 +41,11 @@ class OlderManifest:
     text: str
     image: str
     flags: tuple[str, ...]  # such as `--v=2`
-    changes: tuple[str, ...]  # how its settings differ from kubeadm's copy, one a line; () if there is no copy
+    changes: tuple[str, ...]  # how its settings differ from kubeadm's copy, one per line; () if there is no copy
 
 
-def with_todays_settings(current: str, copy: str) -> OlderManifest:
-    """Combine today's manifest with kubeadm's copy of the older one. Raise ValueError if one is not a pod.
+def with_current_settings(current: str, copy: str) -> OlderManifest:
+    """Combine the current manifest with kubeadm's copy of the older one. Raise ValueError if one is not a pod.
 
     If no setting differs, the text is exactly that of the copy.
     """
@@ -66,7 +66,7 @@ def with_todays_settings(current: str, copy: str) -> OlderManifest:
 
 
 def without_copy(current: str, version: Version) -> OlderManifest:
-    """Take today's manifest back to a version of Kubernetes. Raise ValueError if it is not a pod."""
+    """Convert the current manifest to an older Kubernetes version. Raise ValueError if it is not a pod."""
     pod = _load(current)
     _end_trial(pod)
     container = _container(pod)
@@ -151,7 +151,7 @@ def _use_old_etcd_flags(container: dict[str, Any], old: dict[str, Any]) -> None:
     words += [word for word in old["command"] if word.startswith(_ETCD_BOOTSTRAP_FLAGS)]
     for new_start, old_start in _ETCD_3_5_FLAGS.items():
         if any(word.startswith(old_start) for word in old["command"]):
-            # With more gates than kubeadm's, the flag stays, and the check of flags reports it.
+            # With more gates than kubeadm's, the flag stays, and the flag check reports it.
             words = [word if "," in word else word.replace(new_start, old_start) for word in words]
     container["command"] = words
 

@@ -1,4 +1,4 @@
-"""The plan of a rollback: one control plane goes back to the version before its last upgrade."""
+"""The plan of a rollback: one control plane node returns to the version before its last upgrade."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.drain.cordon import CordonParams, RestoreCordonStateParams
 from orchestrator.drain.maintenance_plan import GATE_S, LASTS_S, PATCH_S
 from orchestrator.drain.params import DrainParams
@@ -31,40 +32,40 @@ KIND = "rollback"
 
 @dataclass(frozen=True, slots=True)
 class RollbackRequest:
-    """How a control plane goes back."""
+    """The parameters of a control plane node's rollback."""
 
     name: str  # the name of the plan
     owner: str  # the owner of the cordon
     planes: tuple[str, ...]
     flags: DrainParams  # the parameters of the drain
     drain_timeout_s: float | None
-    data: str  # a copy of the etcd member's data that replaces the present data; "" to keep those
-    snapshot: bool  # take a snapshot of etcd first
+    data: str  # a copy of the etcd member's data that replaces the current data; "" to keep it
+    snapshot: bool  # take an etcd snapshot first
     etcd: str  # the version of etcd's manifest, if that is restored; else ""
     settings: bool  # set the cluster's version in kubeadm's ClusterConfiguration
-    address: str = ""  # the node's address and provider id, for a release while the API server is down
+    address: str = ""  # the node's address and provider ID, to undo the run while the API server is down
     provider: str = ""
-    keep_settings: bool = False  # the older version gets the settings of today's manifests
+    keep_settings: bool = False  # the older version keeps the settings of the current manifests
     lacks_images: bool = False  # the kubelet has deleted images of the older version
-    packages: bool = True  # the programs come from packages
-    away: bool = False  # the only API server is down: pods cannot be drained, and the run's lock is on the node's disk
+    packages: bool = True  # the binaries come from packages
+    api_down: bool = False  # the only API server is down: no drain is possible, and the lock is on the node's disk
 
 
-def way_back(plan: Plan, previous: Past, err: Exception) -> str:
-    """Return the command for a rollback if an upgrade ended because the only API server is down; else ""."""
+def rollback_hint(plan: Plan, previous: Past, err: Exception) -> str:
+    """Suggest a rollback if an upgrade stopped because the only API server is down; else ""."""
     steps: list[Step[Any]] = [*plan.steps_of(KubeadmParams), *plan.steps_of(SwitchParams)]
     only = [s.node for s in steps if s.id in previous and s.params.control_planes == (s.node,)]
-    away = isinstance(err, ApiUnreachable) or (isinstance(err, LeaseLost) and err.unanswered)
-    if not only or not away:
+    api_down = isinstance(err, ApiUnreachable) or (isinstance(err, LeaseLost) and err.unanswered)
+    if not only or not api_down:
         return ""
-    return f"orchestrator upgrade rollback {only[0]}    # if its API server stays down; works without it"
+    return f"if the API server stays down, roll back: {suggest.orchestrator('upgrade rollback', only[0])}"
 
 
 def rollback(node: str, to: Version, kept: RollbackTarget | None, request: RollbackRequest) -> Plan:
-    """Plan the rollback of a control plane: kubelet, static pods (unless nothing was `kept`), kubeadm."""
-    # The kubelet comes first, because it may not be newer than its API server. While the API server is down, pods stay
+    """Plan the rollback of a control plane node: kubelet, static pods (unless nothing was `kept`), kubeadm."""
+    # The kubelet comes first, because it must not be newer than its API server. While the API server is down, pods stay
     # on the node: a kubelet that restarts leaves them running.
-    build = PlanBuilder(plan=request.name, without_api=request.away)
+    build = PlanBuilder(plan=request.name, without_api=request.api_down)
     step, version, planes = partial(build.step, node), str(to), request.planes
 
     def steps() -> Iterator[Step[Any]]:
@@ -73,7 +74,7 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
         if request.lacks_images:
             yield step(PrefetchParams(version=version, packages=("kubeadm",), images=True), upgrade.FETCH_S)
         cordon = step(CordonParams(owner=request.owner, reason=f"back to {version}"), PATCH_S)
-        if not request.away:
+        if not request.api_down:
             yield cordon
             yield from wait_for_jobs(build, node, request.flags)
             yield step(msgspec.structs.replace(request.flags, cordon=cordon.id), request.drain_timeout_s)
@@ -106,9 +107,9 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
         yield step(gate, GATE_S, ":back")
         if request.settings:
             yield step(KubeadmSettingsParams(version=version), upgrade.FILE_S)
-        if not request.away:
+        if not request.api_down:
             yield step(RestoreCordonStateParams(cordon=cordon.id, owner=request.owner), PATCH_S)
         yield step(TidyParams(), upgrade.FILE_S)
 
     build.wave(steps())
-    return build.plan(KIND, f"take {node} back to {to}")
+    return build.plan(KIND, f"roll back {node} to {to}")

@@ -1,5 +1,5 @@
 # $1 … kubeadm's copies of manifests
-# Prints them, today's manifests, and the host's images. An interrupted rollback may have moved a manifest aside.
+# Prints them, the current manifests, and the host's images. An interrupted rollback may have moved a manifest aside.
 . ./cluster/facts/frame.sh; . ./cluster/facts/places.sh
 for file; do
   if [ -f "$file" ]; then head copy "$(basename -- "$file" .yaml)"; body < "$file"; fi

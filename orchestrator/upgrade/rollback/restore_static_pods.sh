@@ -1,11 +1,11 @@
-# $1 copy of etcd's data, "" to keep the present data; $2 name of the plan; $3 … manifests, or a directory of them
-# Nothing is deleted. Replaced manifests are moved into a directory of the plan, replaced data beside the data directory.
-# - A file in the plan's `kept/` is used instead of the given manifest of that name: it has today's settings.
+# $1 copy of etcd's data, "" to keep the current data; $2 name of the plan; $3 … manifests, or a directory of them
+# Nothing is deleted. Replaced manifests are moved into a directory of the plan, replaced data next to the data directory.
+# - A file in the plan's `kept/` is used instead of the given manifest of that name: it has the current settings.
 # - The kubelet reads every file of its directory that does not begin with a dot. So a manifest is copied to a name with a
 #   dot, and renamed.
 # - The data directory is that of the older manifest. A mount point cannot be renamed: then its content is moved.
-# - The older etcd's restore tool restores the copy, with a revision above any that clients have seen: they would hear
-#   nothing on a watch from a revision that does not exist yet. The data are replaced when no etcd and no API server runs.
+# - The older etcd's restore tool restores the copy, with a revision above any that clients have seen: a watch from a
+#   revision that does not exist yet gets no events. The data is replaced while etcd and the API server are stopped.
 #   Source: etcd's documentation, "Disaster recovery", and `etcdutl snapshot restore --help`.
 set -eu; umask 077
 data=$1 mark=$2
@@ -22,16 +22,16 @@ for given; do
   if [ -d "$given" ]; then for file in "$given"/*.yaml; do collect "$file"; done
   elif [ -f "$keep/kept/${given##*/}" ]; then collect "$keep/kept/${given##*/}"
   elif [ -f "$given" ]; then collect "$given"
-  elif [ ! -f "$backup/$(basename -- "$given")" ]; then echo "$given is gone" >&2; exit 7; fi
+  elif [ ! -f "$backup/$(basename -- "$given")" ]; then echo "$given is missing" >&2; exit 7; fi
 done
-# If etcd's data are replaced, the API server is killed after 4 s: its clients start again anyway.
+# If etcd's data is replaced, the API server is killed after 4 s: its clients have to start over anyway.
 gone() {
   for name in "$@"; do end_by_hand TERM "$name"; done
   i=0 closed=0
   for name in "$@"; do
     patience=60; if [ -n "$data" ] && [ "$name" = kube-apiserver ]; then patience=8; fi
     while runs "$name"; do
-      i=$((i + 1)); [ "$i" -lt 240 ] || { echo "$name does not end" >&2; exit 5; }
+      i=$((i + 1)); [ "$i" -lt 240 ] || { echo "$name did not stop" >&2; exit 5; }
       [ "$i" -lt "$patience" ] || end_by_hand KILL "$name"
       # An API server that has closed its port only waits for watches. Requests in flight get 2 s.
       if [ "$name" = kube-apiserver ] && ! listens 2> /dev/null; then closed=$((closed + 1)); fi
@@ -53,7 +53,7 @@ restored() {
 }
 if [ -n "$data" ] && [ ! -e "$keep/data-replaced" ]; then
   live=$(data_of "$backup/etcd.yaml")
-  [ -n "$live" ] || { echo "$backup/etcd.yaml does not say where etcd's data are" >&2; exit 6; }
+  [ -n "$live" ] || { echo "$backup/etcd.yaml does not specify etcd's data directory" >&2; exit 6; }
   inside=; beside=$live.; if mountpoint -q "$live"; then inside=yes; beside=$live/.; fi
   new=${beside}new-$mark before=${beside}before-$mark
   [ -e "$keep/data-restored" ] || { restored "$new"; sync -f -- "$new"; : > "$keep/data-restored"; }

@@ -7,6 +7,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from posixpath import basename
 
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.facts.kubeadm import BACKUPS, image_in
@@ -20,7 +22,7 @@ from orchestrator.upgrade.rollback.manifests import OlderManifest
 
 READ_MANIFESTS = define("rollback-manifests", script(__file__, "read_manifests.sh"), 30.0)
 ASK_ABOUT_FLAGS = define("rollback-flags", script(__file__, "ask_about_flags.sh"), 120.0)
-#: The value of --accept that skips the check of flags.
+#: The value of --accept that skips the flag check.
 UNKNOWN_FLAGS = "unknown-flags"
 #: Flags whose values are names that the binary's help lists.
 _LISTS = ("--feature-gates", "--enable-admission-plugins", "--disable-admission-plugins")
@@ -32,39 +34,44 @@ class SettingsChoice:
 
     keep: bool | None = None  # None: keep them, unless they may be why the API server is down
     accept: Collection[str] = ()
-    command: str = "orchestrator upgrade rollback"  # for remedies
+    node: str = ""  # as typed; "" for a whole trial
+
+    def command(self, flag: str) -> suggest.Suggestion:
+        """Return the typed command with `--keep-settings` or `--old-settings`."""
+        words = (self.node, flag) if self.node else (flag,)
+        return suggest.orchestrator("upgrade rollback", *words).keeping_options()
 
     @property
     def keeps(self) -> bool:
-        """Whether the older version gets today's settings."""
+        """Whether the older version keeps the current settings."""
         return self.keep is not False
 
 
 @dataclass(frozen=True, slots=True)
 class NodeManifests:
-    """The manifests of a control plane node that goes back, by component."""
+    """The manifests of a control plane node that is being rolled back, by component."""
 
     node: str
     version: Version  # of Kubernetes, after the rollback
-    returning: tuple[str, ...]  # the components that go back
+    returning: tuple[str, ...]  # the components to roll back
     current: Mapping[str, str]
     copies: Mapping[str, str]  # kubeadm's, from before the upgrade
     images: frozenset[str]  # on the host; empty if they cannot be listed
 
-    def with_todays_settings(self) -> dict[str, OlderManifest]:
+    def with_current_settings(self) -> dict[str, OlderManifest]:
         """Return the manifests that are not simply kubeadm's copies. Raise Refused if one cannot be worked out."""
         found = {}
         for name in (name for name in self.returning if name in self.current):
             try:
                 if name not in self.copies:
                     found[name] = manifests.without_copy(self.current[name], self.version)
-                elif (older := manifests.with_todays_settings(self.current[name], self.copies[name])).changes:
+                elif (older := manifests.with_current_settings(self.current[name], self.copies[name])).changes:
                     found[name] = older
             except ValueError as err:
                 raise Refused(
-                    f"{self.node}: the settings of {name}.yaml cannot be kept: {err}",
-                    remedy="correct the manifest, or use kubeadm's copy as it is:\n"
-                    f"orchestrator upgrade rollback {self.node} --old-settings",
+                    f"{self.node}: cannot keep the settings of {name}.yaml: {err}",
+                    remedy="fix the manifest, or use kubeadm's backup unchanged:\n"
+                    f"{suggest.orchestrator('upgrade rollback', self.node, '--old-settings')}",
                 ) from None
         return found
 
@@ -75,14 +82,14 @@ class NodeManifests:
 
     def after_rollback(self, name: str, *, keep_settings: bool) -> str:
         """Return the text of a component's manifest after the rollback."""
-        kept = self.with_todays_settings() if keep_settings else {}
+        kept = self.with_current_settings() if keep_settings else {}
         return kept[name].text if name in kept else self.copies.get(name) or self.current.get(name, "")
 
 
 def read_manifests(
     reader: ClusterReader, node: str, version: Version, copies: Sequence[str], uncopied: Sequence[str] = ()
 ) -> NodeManifests:
-    """Read today's manifests, and kubeadm's `copies` by their paths. The components `uncopied` go back without one."""
+    """Read the current manifests, and kubeadm's `copies` by path. `uncopied` lists components that have no copy."""
     parts = sections(reader.ask(node, READ_MANIFESTS, *copies))
     current, old = ({s.words[0]: f"{s.text}\n" for s in parts.get(kind, ())} for kind in ("current", "copy"))
     names = [basename(path).removesuffix(".yaml") for path in copies]
@@ -97,14 +104,14 @@ def check_settings(
     if not choice.keeps:
         _announce_old_settings(host, choice, say)
         return
-    kept = host.with_todays_settings()
+    kept = host.with_current_settings()
     changes = _list_changes(kept)
     if changes and choice.keep is None and parse_api(reader.ask(host.node, queries.API, "0"))[0]:
         raise Refused(
             f"{host.node}: the API server is down, and these settings differ from before the upgrade. They may be "
             f"the cause, or your data may need them; nothing was changed\n{changes}",
-            remedy=f"{choice.command} --keep-settings    # change only the version\n"
-            f"{choice.command} --old-settings     # also undo these changes",
+            remedy=f"to change only the version: {choice.command('--keep-settings')}\n"
+            f"to undo these changes too: {choice.command('--old-settings')}",
         )
     if changes:
         say(f"{host.node} keeps these settings, which differ from before the upgrade:\n{changes}")
@@ -114,22 +121,25 @@ def check_settings(
         f"  {name}: {word}" for name in kept for word in _unknown_words(reader, host, name, kept[name], say)
     ]:
         raise Refused(
-            "\n".join([f"{host.node}: the older version does not know these settings; nothing was changed", *unknown]),
+            "\n".join(
+                [f"{host.node}: the older version does not support these settings; nothing was changed", *unknown]
+            ),
             remedy=f"remove them from /etc/kubernetes/manifests on {host.node}, or drop all changes:\n"
-            f"{choice.command} --old-settings\nif you are sure that it starts with them: --accept {UNKNOWN_FLAGS}",
+            f"{choice.command('--old-settings')}",
+            with_flags=(accept_flag(UNKNOWN_FLAGS),),
         )
 
 
 def _announce_old_settings(host: NodeManifests, choice: SettingsChoice, say: Callable[[str], None]) -> None:
     if uncopied := [name for name in host.returning if name not in host.copies]:
         raise Refused(
-            f"{host.node}: the old settings of {', '.join(uncopied)} are unknown: no copy is in {BACKUPS}",
-            remedy=f"{choice.command} --keep-settings",
+            f"{host.node}: the old settings of {', '.join(uncopied)} are unknown: {BACKUPS} has no backup",
+            remedy=choice.command("--keep-settings"),
         )
     try:
-        changes = _list_changes(host.with_todays_settings())
+        changes = _list_changes(host.with_current_settings())
     except Refused:
-        changes = "  all changes to a manifest that is not valid"
+        changes = "  all changes to an invalid manifest"
     if changes:
         say(f"{host.node} loses these changes; the replaced manifests stay in {BACKUPS}:\n{changes}")
 
@@ -156,7 +166,7 @@ def _unknown_words(
         return
     parts = sections(reader.ask(host.node, ASK_ABOUT_FLAGS, manifest.image, name, *flags))
     if "--" not in parts.text("help"):
-        say(f"warning: {host.node}: cannot check that {manifest.image} knows its flags: the image cannot be run there")
+        say(f"warning: {host.node}: cannot check the flags, because {manifest.image} cannot be run there")
         return
     yield from (section.words[0] for section in parts.get("unknown", ()))
     known = set(re.findall(r"\w+", parts.text("help")))

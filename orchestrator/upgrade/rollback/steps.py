@@ -1,10 +1,11 @@
-"""Steps that take a control plane back to the version before an upgrade: static pods, etcd's data, packages."""
+"""Steps that roll back a control plane node: static pods, etcd's data, packages."""
 
 from __future__ import annotations
 
 from posixpath import dirname
 from typing import ClassVar
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
 from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, with_version
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
@@ -17,9 +18,11 @@ from orchestrator.shell import script
 from orchestrator.steps import packages
 from orchestrator.steps.kubeadm_config import write_cluster_configuration
 from orchestrator.steps.static_pods import describe_static_pods, recovery_commands, static_pod_versions
+from orchestrator.text import names
 from orchestrator.upgrade.rollback.settings import read_manifests
 from orchestrator.upgrade.steps import (
     WITH_DETOUR,
+    announce_api_downtime,
     install_and_restart,
     kubelet_state,
     other_versions,
@@ -39,11 +42,11 @@ class StaticPodsParams(Params, frozen=True, kw_only=True):
     version: str
     manifests: tuple[str, ...] = ()
     backup: str = ""  # the directory of the manifests, in runs of an earlier version
-    data: str  # a copy of the etcd member's data that replaces the present data; "" to keep those
+    data: str  # a copy of the etcd member's data that replaces the current data; "" to keep it
     etcd: str  # the version of etcd's manifest, if that is restored; else ""
-    detour: bool = False  # another API server gets the new connections of this one meanwhile
-    keep_settings: bool = False  # the older version gets the settings of today's manifests
-    uncopied: tuple[str, ...] = ()  # components that go back although kubeadm's copy is gone
+    detour: bool = False  # redirect new connections while this API server restarts
+    keep_settings: bool = False  # the older version keeps the settings of the current manifests
+    uncopied: tuple[str, ...] = ()  # components whose old manifest is missing from kubeadm's backup
 
 
 def rollback_directory(plan: str) -> str:
@@ -52,7 +55,7 @@ def rollback_directory(plan: str) -> str:
 
 
 def kept_manifest(plan: str, component: str) -> str:
-    """Return where a plan puts the older manifest that has today's settings."""
+    """Return where a plan puts the older manifest that has the current settings."""
     return f"{rollback_directory(plan)}/kept/{component}.yaml"
 
 
@@ -74,14 +77,14 @@ class RollBackStaticPods:
             wanted["etcd"] = step.params.etcd
         if succeeded and (others := other_versions(facts["manifests"], wanted)):
             return Blocked(
-                f"{step.node}: kubeadm's copies of manifests are restored, and {', '.join(others)} is not of {version}",
+                f"{step.node}: kubeadm's backups were restored, but these manifests are not at {version}: {names(others)}",
                 f"find these manifests in {BACKUPS} on {step.node}, copy them to /etc/kubernetes/manifests, and resume",
             )
         outdated = outdated_components(facts, wanted)
         if not outdated and (succeeded or not step.params.data):
             return Done(f"static pods run {version}")
         work = f"{', '.join(outdated) or 'etcd'} to {version}"
-        return Needed(f"{work}, with the data of {step.params.data}" if step.params.data else work)
+        return Needed(f"{work}, with the data from {step.params.data}" if step.params.data else work)
 
     def apply(self, writer: ClusterWriter, step: Step[StaticPodsParams], facts: Facts, run: StepContext) -> None:
         # After a success, the command does not run again: only its result is read.
@@ -93,6 +96,7 @@ class RollBackStaticPods:
         uncopied = (kept_manifest(step.params.plan, name) for name in step.params.uncopied)
         manifests = (*step.params.manifests, *uncopied) or (step.params.backup,)
         argv = ["sh", "-c", RESTORE_STATIC_PODS, "sh", step.params.data, step.params.plan, *manifests]
+        announce_api_downtime(step, run)
         done = packages.run_job(writer, step, [*(WITH_DETOUR if step.params.detour else ()), *argv], run)
         try:
             check_result(writer.host(step.node), done, remedy=recovery_commands(step, run.run, control_plane=True))
@@ -102,29 +106,29 @@ class RollBackStaticPods:
 
 
 def _write_kept_manifests(writer: ClusterWriter, step: Step[StaticPodsParams]) -> None:
-    """Prepare the older manifests with today's settings. They are not in the plan: they may contain passwords."""
+    """Prepare the older manifests with the current settings. They are not in the plan: they may contain passwords."""
     params = step.params
     found = read_manifests(writer, step.node, packages.target_version(step), params.manifests, params.uncopied)
     host = writer.host(step.node)
-    for name, manifest in found.with_todays_settings().items():
+    for name, manifest in found.with_current_settings().items():
         path = kept_manifest(params.plan, name)
         check_result(host, host.run(["mkdir", "-p", "-m", "700", dirname(path)], timeout_s=_FILE_S, repeatable=True))
         host.write(path, manifest.text.encode(), mode=0o600, owner="", timeout_s=_FILE_S)
 
 
 class ReinstateParams(Params, frozen=True, kw_only=True):
-    """The step of a rollback whose manifests are replaced by those that it found."""
+    """The rollback step to undo, and the manifests that it replaced."""
 
     ACTION = "kubeadm.reinstate"
 
     rollback: str  # the name of the rollback's plan
-    step: str  # the id of its step
-    version: str  # the version that it went back to
+    step: str  # the ID of its step
+    version: str  # the version that it rolled back to
     before: dict[str, str]  # component -> the version of the manifest that it found
 
 
 class ReinstateStaticPods:
-    """Put the manifests back that a rollback replaced. This needs no API."""
+    """Restore the manifests that a rollback replaced. This works without the API."""
 
     params = ReinstateParams
 
@@ -136,16 +140,18 @@ class ReinstateStaticPods:
         }
 
     def decide(self, facts: Facts, step: Step[ReinstateParams], previous: Past) -> Decision:
-        """Done when the manifests have their versions again. They need not run: they may not have before."""
+        """Done when the manifests have their versions again. The pods may have been broken before, so they need not run."""
         before, run = step.params.before, step.params.of_run
         if facts["rollback"] == "running":
-            return Blocked(f"{step.node}: the rollback is still replacing manifests", f"orchestrator release {run}")
+            remedy = f"wait a moment, then try again: {suggest.orchestrator('undo', run)}"
+            return Blocked(f"{step.node}: the rollback is still replacing manifests", remedy)
         others = [name for name, version in before.items() if facts["manifests"].get(name) != version]
         if not others and facts["trace"] != "running":
-            return Done("the manifests are as before the rollback")
+            return Done("the manifests are restored")
         for name in CONTROL_PLANE:
             if (version := facts["manifests"].get(name)) not in (None, before.get(name), step.params.version):
-                return Blocked(f"{step.node}: {name} was changed to {version} since", "orchestrator upgrade plan")
+                why = f"{step.node}: {name} has been changed to {version} since the rollback"
+                return Blocked(why, str(suggest.orchestrator("upgrade plan")))
         return Needed(", ".join(f"{name} to {before[name]}" for name in others) or "the manifests are being replaced")
 
     def apply(self, writer: ClusterWriter, step: Step[ReinstateParams], facts: Facts, run: StepContext) -> None:
@@ -154,9 +160,10 @@ class ReinstateStaticPods:
         run.guard()
         replaced = rollback_directory(step.params.rollback)
         argv = ["sh", "-c", RESTORE_STATIC_PODS, "sh", "", step.params.plan, replaced]
+        announce_api_downtime(step, run)
         done = packages.run_job(writer, step, argv, run, restart=facts["trace"] == "ended")
         check_result(
-            writer.host(step.node), done, remedy=f"on {step.node}: cp {replaced}/*.yaml /etc/kubernetes/manifests"
+            writer.host(step.node), done, remedy=f"run on {step.node}: `cp {replaced}/*.yaml /etc/kubernetes/manifests`"
         )
 
 
@@ -174,10 +181,10 @@ class RestoreKubeadmSettings:
     params = KubeadmSettingsParams
 
     def probe(self, reader: ClusterReader, step: Step[KubeadmSettingsParams]) -> Facts:
-        """Read the version; "" while the API server is down that earlier steps start."""
+        """Read the version; "" while the API server is down, until an earlier step starts it."""
         try:
             if step.params.without_api:
-                reader.ping_api()  # fails at once, without retries
+                reader.ping_api()  # fails immediately, without retries
             configuration = reader.kubeadm_configuration()
         except ApiError as err:
             if not step.params.without_api or not err.retryable:
@@ -192,7 +199,7 @@ class RestoreKubeadmSettings:
         wanted = str(packages.target_version(step))
         if facts["version"] == wanted:
             return Needed("end the trial") if facts.get("trial") else Done(f"{wanted} is set")
-        return Needed(f"{facts['version']} to {wanted}" if facts["version"] else f"to {wanted}, if another one is set")
+        return Needed(f"{facts['version']} to {wanted}" if facts["version"] else f"to {wanted}, if it differs")
 
     def apply(self, writer: ClusterWriter, step: Step[KubeadmSettingsParams], facts: Facts, run: StepContext) -> None:
         """Set the version, to which `kubeadm upgrade node` upgrades."""
@@ -234,5 +241,5 @@ class DowngradePackages:
 
     def apply(self, writer: ClusterWriter, step: Step[DowngradeParams], facts: Facts, run: StepContext) -> None:
         source = packages.source_of(facts)
-        remedy = f"see on {step.node}: {source.versions}; then resume"
+        remedy = f"check the available versions with `{source.versions}` on {step.node}, then resume"
         install_and_restart(writer, step, facts, run, command=source.install(older=True), remedy=remedy)

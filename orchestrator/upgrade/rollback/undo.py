@@ -1,4 +1,4 @@
-"""The plan that releases a rollback: the newer manifests and packages return, and then the node's pods. Pure."""
+"""The plan that undoes a rollback: restore the newer manifests and packages, then uncordon the node. Pure."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.drain import plan as drains
 from orchestrator.drain.cordon import CordonParams, RestoreCordonStateParams
 from orchestrator.drain.maintenance_plan import GATE_S, LASTS_S
@@ -28,7 +29,7 @@ from orchestrator.upgrade.services.steps import SwitchParams
 
 #: Action -> why a rollback cannot be undone once such a step has begun.
 _FINAL = {
-    KubeadmSettingsParams.ACTION: "the older version is running, and kubeadm's configuration may have it",
+    KubeadmSettingsParams.ACTION: "the older version is running, and kubeadm's configuration may already refer to it",
     RestoreCordonStateParams.ACTION: "the older version is in service",
     TidyParams.ACTION: "the older version is in service",
     SwitchParams.ACTION: "it has switched services to the older version",
@@ -44,12 +45,12 @@ def undo(run: str, plan: Plan, previous: Past) -> Plan:
         lane = list(_static_pods(build, step, previous, lock=restored[0].node))
         build.wave(lane)
         first = first or lane[0].id
-    # Only now: a kubelet may not be newer than its API server.
+    # Only now: a kubelet must not be newer than its API server.
     build.wave(*(_packages(build, plan, previous, node) for node in plan.nodes()))
     for wave in drains.undo(run, plan, previous).waves:
         # The API may be down until the manifests are back, and a preview does not probe a step with `only_if`.
         build.wave(*([_after(first, build, step) for step in lane.steps] for lane in wave.lanes))
-    return replace(build.plan("release", f"release {run}"), waves=tuple(wave for wave in build.waves if wave.lanes))
+    return replace(build.plan("release", f"undo {run}"), waves=tuple(wave for wave in build.waves if wave.lanes))
 
 
 def _check_reversible(run: str, plan: Plan, previous: Past) -> None:
@@ -58,15 +59,15 @@ def _check_reversible(run: str, plan: Plan, previous: Past) -> None:
         reasons.append("it has begun to replace etcd's data")
     if not reasons:
         return
-    remedies = ["orchestrator upgrade plan    # to upgrade again"]
+    remedies = [f"to upgrade again: {suggest.orchestrator('upgrade plan')}"]
     *_, last = plan.steps()
     if last.id not in previous:
         remedies = [
-            f"orchestrator resume {run}    # finish it",
-            f"orchestrator release {run} --abandon    # give it up",
+            f"to finish the rollback: {suggest.orchestrator('resume', run)}",
+            f"to abandon it: {suggest.orchestrator('undo', run, '--abandon')}",
         ]
         cordoned = (step.node for step in plan.steps_of(CordonParams) if step.id in previous)
-        remedies += [f"orchestrator uncordon {node}    # only put the node back into service" for node in cordoned]
+        remedies += [f"to only uncordon the node: {suggest.orchestrator('uncordon', node)}" for node in cordoned]
     raise Refused(f"run {run} cannot be undone: {reasons[0]}", remedy="\n".join(remedies))
 
 

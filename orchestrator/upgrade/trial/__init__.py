@@ -1,1 +1,1 @@
-"""Upgrades that can be taken back: `upgrade apply --trial`, `upgrade finish`, and the rollback of a trial."""
+"""Reversible upgrades: `upgrade apply --trial`, `upgrade finish`, and the rollback of a trial."""

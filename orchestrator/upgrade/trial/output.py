@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import Trial
-from orchestrator.cluster.unfinished.facts import END_TRIAL
 from orchestrator.kube.versions import minor
 from orchestrator.output.bodies import iso
 from orchestrator.output.text import ago, day
 from orchestrator.upgrade.trial.schema import TrialShape
 
-WAYS_OUT = "\n".join(END_TRIAL)
+
+def ways_to_end() -> str:
+    """Return the two commands that end a trial, as a hint."""
+    return (
+        f"to keep the new version: {suggest.orchestrator('upgrade finish')}\n"
+        f"to roll back without losing data: {suggest.orchestrator('upgrade rollback')}"
+    )
 
 
 def describe(trial: Trial, now: float) -> str:
-    """Say since when the trial is on, and which version is emulated."""
+    """Say when the trial started, and which version is emulated."""
     since = "" if trial.since is None else f" since {day(trial.since)} ({ago(now - trial.since)})"
-    return f"on{since}: control planes behave like {minor(trial.emulated)}"
+    return f"in progress{since}: the control plane emulates {minor(trial.emulated)}"
 
 
 def document(trial: Trial | None) -> TrialShape | None:

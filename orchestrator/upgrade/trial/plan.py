@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from orchestrator.upgrade.plan import UpgradeNode
     from orchestrator.upgrade.steps import KubeadmParams
 
-#: What kubeadm leaves alone in a trial. etcd cannot go back a minor version; kubelets and kube-proxy may not be newer
+#: What kubeadm skips in a trial. etcd cannot be downgraded by a minor version; kubelets and kube-proxy must not be newer
 #: than the emulated version. Source: kubeadm 1.32 to 1.37, the phases of `upgrade apply` and `upgrade node`.
 _KEPT_BACK = {
     "apply": ("--etcd-upgrade=false", "--skip-phases=upload-config/kubelet,kubelet-config,addon,post-upgrade"),
@@ -46,12 +46,12 @@ _KEPT_BACK = {
 
 
 class TrialBuilder(UpgradeBuilder):
-    """Upgrades API servers, controller managers and schedulers, which emulate the version before. No pod moves."""
+    """Upgrades API servers, controller managers and schedulers, which then emulate the previous version."""
 
     title = "trial of"
 
     def upgrade_to(self, to: Version, *, with_workers: bool) -> None:
-        """Upgrade the control planes one after another."""
+        """Upgrade the control plane nodes one at a time."""
         control_planes = control_plane_order(self.nodes)
         self.to, self.after = to, {}
         self.prepare(control_planes)
@@ -62,7 +62,7 @@ class TrialBuilder(UpgradeBuilder):
             self.pause("first-control-plane", node.name)
 
     def node_steps(self, node: UpgradeNode) -> Iterator[Step[Any]]:
-        """Upgrade the static pods of a control plane."""
+        """Upgrade the static pods of a control plane node."""
         name, gate = node.name, partial(self.steps.gate, node.name, version=str(self.to))
         yield self.steps.baseline(name)
         yield gate("before", "api", "etcd")
@@ -73,7 +73,7 @@ class TrialBuilder(UpgradeBuilder):
         yield self.build.step(name, TidyParams(), FILE_S)
 
     def kubeadm_params(self, node: UpgradeNode) -> KubeadmParams:
-        """Keep everything back that could not return to the old version."""
+        """Skip everything that could not be rolled back."""
         params = super().kubeadm_params(node)
         options = (*params.options, *_KEPT_BACK[params.mode])
         detour = self.options.detour and len(params.control_planes) > 1
@@ -95,9 +95,9 @@ class FinishBuilder(UpgradeBuilder):
         self.build.add(nodes[0].name, EmulationParams(minor=""), FILE_S)
 
     def kubeadm_params(self, node: UpgradeNode) -> KubeadmParams:
-        """Leave the addons to the last control plane."""
+        """Leave the addons to the last control plane node."""
         # Source: kubeadm 1.36, `UnupgradedControlPlaneInstances`: it upgrades kube-proxy as soon as all API servers
-        # have one image. After a trial they have that, while some still emulate the old version.
+        # have the same image. After a trial they do, even though some still emulate the old version.
         params = super().kubeadm_params(node)
         if not node.control_plane:
             return params
@@ -108,33 +108,33 @@ class FinishBuilder(UpgradeBuilder):
 
 @dataclass(frozen=True, slots=True)
 class ReturningControlPlane:
-    """A control plane that goes back to the version before a trial."""
+    """A control plane node whose trial is rolled back."""
 
     name: str
     version: Version
     manifests: tuple[str, ...]  # the paths of kubeadm's copies; () if its static pods have the old version
     lacks_images: bool = False  # the kubelet has deleted images of the old version
-    packages: bool = True  # its programs come from packages
-    uncopied: tuple[str, ...] = ()  # components that go back although kubeadm's copy is gone
-    address: str = ""  # its address and provider id, for a release while the API server is down
+    packages: bool = True  # its binaries come from packages
+    uncopied: tuple[str, ...] = ()  # components whose old manifest is missing from kubeadm's backup
+    address: str = ""  # its address and provider ID, to undo the run while the API server is down
     provider: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class TrialRollback:
-    """How a trial is taken back."""
+    """The parameters of a trial's rollback."""
 
     name: str  # the name of the plan
-    control_planes: tuple[str, ...]  # all of the cluster
-    returning: tuple[ReturningControlPlane, ...]  # in their order
-    member: str  # the control plane that takes a snapshot of etcd; "" if none can
-    ends: bool  # no control plane is on trial afterwards
-    detour: bool = False  # another API server gets the new connections of the one that restarts
-    keep_settings: bool = False  # the old version gets the settings of today's manifests
+    control_planes: tuple[str, ...]  # all of them, even those that are not rolled back
+    returning: tuple[ReturningControlPlane, ...]  # in order
+    member: str  # the node that takes the etcd snapshot; "" if none can
+    ends: bool  # the trial is over afterwards
+    detour: bool = False  # redirect new connections while an API server restarts
+    keep_settings: bool = False  # the old version keeps the settings of the current manifests
 
 
 def rollback(request: TrialRollback) -> Plan:
-    """Plan the rollback of a trial. etcd and the kubelets never left the old version, so they go on untouched."""
+    """Plan the rollback of a trial. etcd and the kubelets never left the old version, so they are not touched."""
     build, returning = PlanBuilder(plan=request.name), request.returning
 
     def prepare(node: ReturningControlPlane) -> Iterator[Step[Any]]:
@@ -159,7 +159,7 @@ def rollback(request: TrialRollback) -> Plan:
             provider=node.provider,
         )
         yield build.step(node.name, manifests, KUBEADM_S)
-        # Only API servers that are back have to answer: the new version may be broken on the others.
+        # Only rolled-back API servers have to respond: the new version may be broken on the others.
         gate = GateParams(
             checks=("components", "api"), version=version, control_planes=back, lasts_s=LASTS_S, noted="", rollback=True
         )
@@ -178,5 +178,5 @@ def rollback(request: TrialRollback) -> Plan:
     version = min(node.version for node in returning)
     if request.ends:
         build.add(returning[0].name, KubeadmSettingsParams(version=str(version)), FILE_S)
-    build.wave(*map(kubeadm, returning))  # last: the way back does not depend on a package repository
-    return build.plan(KIND, f"take the trial back to {version}")
+    build.wave(*map(kubeadm, returning))  # last, so that a repository outage cannot block the rollback
+    return build.plan(KIND, f"roll back the trial to {version}")

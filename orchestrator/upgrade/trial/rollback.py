@@ -1,10 +1,11 @@
-"""Prepare the rollback of a trial: the old version returns, and etcd keeps everything that was written meanwhile."""
+"""Prepare the rollback of a trial: restore the old version, and keep all data in etcd."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import HostFacts, parse_api
@@ -32,7 +33,7 @@ def prepare(
     choice: SettingsChoice,
     say: Callable[[str], None],
 ) -> tuple[Version, Plan]:
-    """Return the old version, and the plan `name` that takes a control plane back to it; without a `node`, all."""
+    """Return the old version, and a plan that rolls back `node`, or else all control plane nodes."""
     reader = app.reader
     planes = tuple(each.name for each in nodes if each.control_plane)
     configuration = reader.kubeadm_configuration()
@@ -41,14 +42,14 @@ def prepare(
     trial = facts.find_trial(configuration, hosts.values())
     if trial is None:
         raise BadUsage(
-            "no node is named, and no trial is on; nothing was changed",
-            remedy=f"orchestrator upgrade rollback {planes[0] if planes else 'NODE'} --dry-run",
+            "there is no trial to roll back, and no node was given",
+            remedy=suggest.orchestrator("upgrade rollback", planes[0] if planes else "NODE", "--dry-run"),
         )
-    # API servers that do not answer go first, so that those that serve go on serving.
+    # Broken API servers go first, so that the healthy ones keep serving.
     serves = run_all([node] if node else planes, lambda plane: not parse_api(reader.ask(plane, queries.API, "0"))[0])
     by_name = {each.name: each for each in nodes}
     returning = tuple(
-        _with_location(facts.way_back(*read[plane], trial.emulated), by_name[plane])
+        _with_location(facts.rollback_target(*read[plane], trial.emulated), by_name[plane])
         for plane in sorted(serves, key=serves.__getitem__)
     )
     to = min(each.version for each in returning)
@@ -56,7 +57,7 @@ def prepare(
     for each in returning:
         check_spare_programs(hosts[each.name], each.version)
         if each.uncopied:
-            say(f"{each.name}: kubeadm's copies of manifests are gone, so today's get the images of {each.version}")
+            say(f"{each.name}: kubeadm's backup is missing; using the current manifests with {each.version} images")
         manifests = read_manifests(reader, each.name, each.version, each.manifests, each.uncopied)
         check_decryption(app, manifests, choice, say)
         check_settings(reader, manifests, choice, say)

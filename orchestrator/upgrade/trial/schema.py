@@ -1,4 +1,4 @@
-"""A trial, as a part of the documents of `status` and `upgrade plan`."""
+"""A trial, as part of the documents of `status` and `upgrade plan`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from orchestrator.output.schema import Shape
 
 
 class TrialShape(Shape):
-    """An upgrade on trial."""
+    """A trial upgrade in progress."""
 
-    emulated: str  # The minor version like which the control planes behave, such as `1.36`.
-    since: str | None  # When the trial began. Null if `--emulated-version` was set by hand.
+    emulated: str  # The minor version that the control plane emulates, such as `1.36`.
+    since: str | None  # When the trial started. Null if `--emulated-version` was set manually.

@@ -1,4 +1,4 @@
-"""The step that begins and ends a trial in kubeadm's ClusterConfiguration."""
+"""The step that starts or ends a trial in kubeadm's ClusterConfiguration."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from orchestrator.steps.kubeadm_config import write_cluster_configuration
 
 
 class EmulationParams(Params, frozen=True):
-    """The minor version that the control planes emulate."""
+    """The minor version that the control plane emulates."""
 
     ACTION = "kubeadm.emulate"
 
     minor: str  # such as `1.36`; "" for none
-    since: float | None = None  # when the trial began
+    since: float | None = None  # when the trial started
 
 
 class SetEmulation:
-    """Set or remove `--emulated-version` of all components. The next `kubeadm upgrade` writes it into manifests."""
+    """Set or remove `--emulated-version` for all components. The next `kubeadm upgrade` writes it into manifests."""
 
     params = EmulationParams
 
@@ -32,7 +32,7 @@ class SetEmulation:
         wanted = step.params.minor
         if facts["emulated"] == wanted:
             return Done(f"{wanted} is emulated" if wanted else "no version is emulated")
-        return Needed(f"emulate {wanted}" if wanted else f"no longer emulate {facts['emulated']}: no way back")
+        return Needed(f"emulate {wanted}" if wanted else f"stop emulating {facts['emulated']} (irreversible)")
 
     def apply(self, writer: ClusterWriter, step: Step[EmulationParams], facts: Facts, run: StepContext) -> None:
         run.guard()

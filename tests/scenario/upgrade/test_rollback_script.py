@@ -118,7 +118,7 @@ def test_manifests_of_two_runs_go_back_and_one_that_was_only_stopped_is_as_it_wa
     assert (host.manifests / "kube-apiserver.yaml").read_text() == server
 
 
-def test_manifest_with_todays_settings_is_used_and_the_replaced_ones_can_return(tmp_path):
+def test_manifest_with_current_settings_is_used_and_the_replaced_ones_can_return(tmp_path):
     host = Host(tmp_path)
     newer = {file.name: file.read_text() for file in host.manifests.iterdir()}
     kept = host.root / kept_manifest(PLAN, "kube-apiserver")[1:]

@@ -5,7 +5,7 @@ import yaml
 
 from orchestrator.cluster.facts.emulation import dump_as_kubeadm
 from orchestrator.kube.versions import parse
-from orchestrator.upgrade.rollback.manifests import with_todays_settings, without_copy
+from orchestrator.upgrade.rollback.manifests import with_current_settings, without_copy
 from tests.fakes.situations import plane
 
 ETCD_3_5 = {
@@ -59,7 +59,7 @@ def encrypt(pod, container):
 def test_unedited_manifest_becomes_kubeadms_copy(name):
     copy = as_of_1_33(captured(name))
 
-    older = with_todays_settings(edited(captured(name), on_trial), copy)
+    older = with_current_settings(edited(captured(name), on_trial), copy)
 
     assert (older.text, older.changes) == (copy, ())
 
@@ -71,7 +71,7 @@ def test_manifests_are_written_as_kubeadm_writes_them():
 def test_flags_volumes_variables_and_resources_are_kept_and_listed_without_passwords():
     server = captured("kube-apiserver")
 
-    older = with_todays_settings(edited(edited(server, encrypt), on_trial), as_of_1_33(server))
+    older = with_current_settings(edited(edited(server, encrypt), on_trial), as_of_1_33(server))
 
     assert older.text == edited(as_of_1_33(server), encrypt)
     assert older.changes == (
@@ -90,7 +90,7 @@ def test_etcd_keeps_its_quota_and_gets_the_flag_names_of_its_version():
 
     copy = as_of_1_33(captured("etcd")).replace("--initial-cluster=", "--initial-cluster=first=https://first:2380,")
 
-    older = with_todays_settings(edited(captured("etcd"), quota), copy)
+    older = with_current_settings(edited(captured("etcd"), quota), copy)
 
     assert older.changes == ("+ --quota-backend-bytes=8589934592",)
     assert "--experimental-initial-corrupt-check=true" in older.flags
@@ -102,7 +102,7 @@ def test_probe_with_its_own_port_is_kept():
 
     scheduler = captured("kube-scheduler")
 
-    older = with_todays_settings(edited(scheduler, own_port), as_of_1_33(scheduler))
+    older = with_current_settings(edited(scheduler, own_port), as_of_1_33(scheduler))
 
     assert older.text == edited(as_of_1_33(scheduler), own_port)
 
@@ -116,7 +116,7 @@ def test_probes_and_volumes_that_kubeadm_changed_between_versions_are_not_settin
 
     scheduler = captured("kube-scheduler")
 
-    assert with_todays_settings(scheduler, edited(scheduler, older_kubeadm)).changes == ()
+    assert with_current_settings(scheduler, edited(scheduler, older_kubeadm)).changes == ()
 
 
 @pytest.mark.parametrize(("version", "expected"), [("1.33.4", as_of_1_33), ("1.36.3", str)])
@@ -133,4 +133,4 @@ def test_without_a_copy_the_manifest_gets_the_older_image(version, expected):
 )
 def test_invalid_manifest_is_an_error_that_does_not_quote_it(text):
     with pytest.raises(ValueError, match=r"^it is not a valid pod with a command and an image$"):
-        with_todays_settings(text, captured("etcd"))
+        with_current_settings(text, captured("etcd"))

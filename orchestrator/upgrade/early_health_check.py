@@ -1,7 +1,7 @@
-"""Run the checks of an upgrade's later health gates once, before anything changes.
+"""Run an upgrade's later health checks once, before anything changes.
 
-The preflight has its own checks of API servers, etcd and nodes. These are the rest: a gate that cannot pass would stop
-the run only after kubeadm has replaced the static pods.
+The preflight has its own checks of API servers, etcd and nodes. These are the rest: a health check that cannot pass
+would otherwise stop the run only after kubeadm has replaced the static pods.
 """
 
 from __future__ import annotations
@@ -24,12 +24,14 @@ from orchestrator.upgrade.preflight.facts import CLUSTER
 PATIENCE_S = 30.0
 
 
-def rehearse_gates(reader: ClusterReader, clock: Clock, control_planes: Sequence[str]) -> dict[str, tuple[str, ...]]:
-    """Return the checks that keep failing, by control plane node; `CLUSTER` has those of no single node."""
+def find_failing_checks(
+    reader: ClusterReader, clock: Clock, control_planes: Sequence[str]
+) -> dict[str, tuple[str, ...]]:
+    """Return the checks that keep failing, by control plane node; cluster-wide ones are under `CLUSTER`."""
     leases, end = LeaseAge(clock), clock.now() + PATIENCE_S
     while True:
         outcomes = attempt_all(control_planes, partial(_node_problems, reader))
-        found = {each.item: each.value or () for each in outcomes}  # other checks report a host that does not answer
+        found = {each.item: each.value or () for each in outcomes}  # other checks report an unreachable host
         found[CLUSTER] = _leader_problems(reader, leases)
         failing = {where: problems for where, problems in found.items() if problems}
         if not failing or clock.now() >= end:
@@ -41,7 +43,7 @@ def _node_problems(reader: ClusterReader, node: str) -> tuple[str, ...]:
     host = host_facts(reader, node)
     problems = [f"{name} is not running" for name in STATIC if name in host.manifests and name not in host.components]
     if endpoint := parse_endpoint(reader.ask(node, queries.ENDPOINT, "0")):
-        problems.append(f"the cluster's endpoint does not answer this node: {endpoint}")
+        problems.append(f"this node cannot reach the control plane endpoint: {endpoint}")
     return tuple(problems)
 
 
@@ -49,6 +51,6 @@ def _leader_problems(reader: ClusterReader, leases: LeaseAge) -> tuple[str, ...]
     try:
         held = {name: lease for name in LEADERS if (lease := reader.leader_lease(name))}
     except OrchestratorError as err:
-        return (f"the leader election Leases cannot be read: {err}",)
+        return (f"cannot read the leader election Leases: {err}",)
     stale = [name for name, lease in held.items() if leases.age_s(name, lease, LEADER_LEASE_S) > LEADER_LEASE_S]
     return tuple(f"{name} has no leader" for name in stale)
