@@ -142,7 +142,7 @@ CloseConnections = Annotated[
 KubeadmTimeout = Annotated[
     str,
     typer.Option(
-        "--kubeadm-timeout", metavar="DURATION", rich_help_panel=ADVANCED, help="The time limit for kubeadm on each node."
+        "--kubeadm-timeout", metavar="DURATION", rich_help_panel=ADVANCED, help="Time limit for kubeadm on each node."
     ),
 ]  # fmt: skip
 Patches = Annotated[
@@ -384,7 +384,7 @@ def rollback(
         str,
         typer.Argument(
             metavar="NODE",
-            help="A control plane node, or any host whose components are systemd services. Omit it to roll back a trial.",
+            help="A control plane node, or a host with systemd services. Omit it to roll back a whole trial.",
             autocompletion=complete_nodes,
             show_default=False,
         ),

@@ -254,7 +254,7 @@ class UpgradeBuilder:
     def applied(self) -> bool:
         """Return whether an earlier run finished `kubeadm upgrade apply`."""
         # Then kubeadm's configuration has the new version. kubeadm writes it before addons and kubelet settings, so
-        # everything on one control plane node has to be upgraded, too. Source: kubeadm 1.36, `cmd/upgrade/apply.go`, the
+        # one control plane node has to be fully upgraded, too. Source: kubeadm 1.36, `cmd/upgrade/apply.go`, the
         # order of phases.
         configuration = self.options.configuration
         has_version = bool(configuration) and with_version(configuration, str(self.to)) == configuration

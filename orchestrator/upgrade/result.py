@@ -72,9 +72,9 @@ def _next_steps(run: Contents) -> list[tuple[str, str]]:
         return [("To roll back", str(suggest.orchestrator("upgrade rollback", node)))]
     guide = suggest.orchestrator("help rollback")
     if control_planes:
-        return [("Rollback", f"downgrade the workers first; see `{guide}`")]
+        return [("Rollback", f"downgrade the workers manually first: {guide}")]
     if any(step.action in _UPGRADING for step in plan.steps()):
-        return [("Rollback", f"see `{guide}`")]
+        return [("Rollback", f"see the guide: {guide}")]
     return []
 
 

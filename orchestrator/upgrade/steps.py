@@ -107,12 +107,7 @@ class UpgradeWithKubeadm:
     def apply(self, writer: ClusterWriter, step: Step[KubeadmParams], facts: Facts, run: StepContext) -> None:
         control_plane = facts["control_plane"]
         if control_plane and facts["trace"] != "running":
-            # Somebody may have restored etcd since the preflight checks.
-            hosts = {name: packages.host_facts(writer, name) for name in step.params.control_planes}
-            misplaced = static_pods.find_misplaced_data(writer, hosts, writer.kubeadm_configuration())
-            if step.node in misplaced:
-                text, remedy = misplaced[step.node]
-                raise Refused(f"{step.node}: {text}", remedy=f"{remedy}\nthen resume")
+            _check_data_directory(writer, step)
             wait_for_quorum_without(writer, step, facts, run)
             poll_until_clear(run, lambda: _missing_mirror_pods(writer, step.node), MIRROR_PODS_S)
         run.guard()
@@ -146,6 +141,15 @@ class UpgradeWithKubeadm:
         if done.rc:
             remedy = static_pods.recovery_commands(step, run.run, control_plane=control_plane)
             raise CommandFailed(_failure(writer, step, done), remedy=remedy, rc=done.rc)
+
+
+def _check_data_directory(reader: ClusterReader, step: Step[KubeadmParams]) -> None:
+    """Raise Refused if kubeadm would start etcd on stale data. Somebody may have restored etcd since the preflight."""
+    hosts = {name: packages.host_facts(reader, name) for name in step.params.control_planes}
+    misplaced = static_pods.find_misplaced_data(reader, hosts, reader.kubeadm_configuration())
+    if step.node in misplaced:
+        text, remedy = misplaced[step.node]
+        raise Refused(f"{step.node}: {text}", remedy=f"{remedy}\nthen resume")
 
 
 def is_only_control_plane(step: Step[Any]) -> bool:
@@ -316,7 +320,7 @@ class UpgradeKubelet:
             server = parse(text)
             if server is None or server.line < version.line:
                 return Blocked(
-                    f"{step.node}: kubelet {version} would be newer than the API server on {name} ({text or 'unknown'})",
+                    f"{step.node}: kubelet {version} would be newer than {name}'s API server ({text or 'unknown'})",
                     f"upgrade {name} first",
                     until=step.params.after.get(name, ""),
                     then=work,

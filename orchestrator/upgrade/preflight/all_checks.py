@@ -25,12 +25,12 @@ ACCEPTABLE = (
     "AddonRefused", "AddonReturns", "CertificatesUnread", "CgroupV1", "ClockSkew", "ClusterConfiguration", "CreateJob",
     "DataDamaged", "DataNotCreatable", "DataRefused", "DataUnreadable", "DiskSpace", "EditedAddons", "EditedManifests",
     "EtcdHealth", "EtcdMemberUnknown", "EtcdQuorum", "EtcdSize", "EtcdUnknown", "EtcdV2", "EtcdVersion", "FlagsRefused",
-    "FstabDevice", "HealthCheck", "Hostname", "ImagesUnknown", "KubeadmPreflight", "KubeletConfig", "LockedFeatureGates",
-    "ManifestsNotCompared", "MountedByHand", "NoService", "NodesReady", "NotEnabled", "NotPackaged", "OtherAuthority",
-    "PackageLock", "Packaged", "ProgramUnknown", "RebootDaemonAtWork", "RemovedApis", "RemovedFeatureGates",
-    "RemovedFlags", "Repository", "ServiceDown", "SharedProgram", "ShutdownBlocked", "ShutdownPlanned", "Skew",
-    "StrayManifest", "SwapOn", "SwapReturns", "SystemVerification", "UnfinishedPackages", "UnitChanged",
-    "UnreadableObjects", "WouldNotStart",
+    "FstabDevice", "HealthCheck", "Hostname", "ImagesUnknown", "KubeadmPreflight", "KubeletConfig",
+    "LockedFeatureGates", "ManifestsNotCompared", "MountedByHand", "NoService", "NodesReady", "NotEnabled",
+    "NotPackaged", "OtherAuthority", "PackageLock", "Packaged", "ProgramUnknown", "RebootDaemonAtWork", "RemovedApis",
+    "RemovedFeatureGates", "RemovedFlags", "Repository", "ServiceDown", "SharedProgram", "ShutdownBlocked",
+    "ShutdownPlanned", "Skew", "StrayManifest", "SwapOn", "SwapReturns", "SystemVerification", "UnfinishedPackages",
+    "UnitChanged", "UnreadableObjects", "WouldNotStart",
 )  # fmt: skip
 
 

@@ -15,7 +15,7 @@ GUIDE = "https://kubernetes.io/docs/tasks/administer-cluster/cluster-upgrade/"
 
 def other_installation(hosts: Mapping[str, HostFacts]) -> ManagedCluster | None:
     """Return whether Cluster API manages the machines, or the components were installed without kubeadm."""
-    # kubeadm runs the API server as a static pod, so control plane hosts, which `hosts` must include, have its manifest.
+    # kubeadm runs the API server as a static pod, so the control plane hosts in `hosts` have its manifest.
     # Any other API servers on those hosts belong to workloads, such as tenant clusters.
     machines = [pair for host in hosts.values() for pair in host.machines.items()]
     if machines:

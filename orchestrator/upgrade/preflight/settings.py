@@ -352,7 +352,10 @@ def starts(situation: Situation) -> Iterator[Finding]:
         if host.swap and not _disabled(situation, host, "failSwapOn", "--fail-swap-on"):
             text = "swap is enabled, and the kubelet is configured not to start with swap"
             # Source: systemd-gpt-auto-generator(8): swap partitions need no line in /etc/fstab.
-            remedy = f"run `swapoff -a && systemctl mask swap.target` on the node\nor set `failSwapOn: false` in {_kubelet_config_place(host)}"
+            remedy = (
+                "run `swapoff -a && systemctl mask swap.target` on the node\n"
+                f"or set `failSwapOn: false` in {_kubelet_config_place(host)}"
+            )
             yield Finding("SwapOn", Severity.ERROR, host.node, text, remedy)
         runtime = runtimes.get(host.node, "")
         if host.control_plane and runtime and not runtime.startswith("containerd://"):

@@ -11,7 +11,7 @@ from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.emulation import configured_trial
 from orchestrator.cluster.facts.host import HostFacts, parse_api
 from orchestrator.cluster.facts.kubeadm import BACKUPS, KubeadmBackup
-from orchestrator.cluster.inventory import BY_HAND, CachedCluster, load_cached_cluster
+from orchestrator.cluster.inventory import CachedCluster, load_cached_cluster
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.drain.maintenance_plan import MaintenanceOptions
@@ -171,7 +171,8 @@ def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> Non
         raise Refused(
             f"{node}: neither the API server nor etcd is responding, and other control plane nodes may have joined "
             f"since {cached.source}",
-            remedy=f"check etcd's log on {node}; if it is the only member, {BY_HAND}",
+            remedy=f"check etcd's log on {node}; if it is the only member, roll back manually:\n"
+            f"{suggest.orchestrator('help rollback')}",
         )
 
 

@@ -77,7 +77,7 @@ class RollBackStaticPods:
             wanted["etcd"] = step.params.etcd
         if succeeded and (others := other_versions(facts["manifests"], wanted)):
             return Blocked(
-                f"{step.node}: kubeadm's backups were restored, but these manifests are not at {version}: {names(others)}",
+                f"{step.node}: restored kubeadm's backups, but {names(others)} is still not at {version}",
                 f"find these manifests in {BACKUPS} on {step.node}, copy them to /etc/kubernetes/manifests, and resume",
             )
         outdated = outdated_components(facts, wanted)
@@ -140,7 +140,7 @@ class ReinstateStaticPods:
         }
 
     def decide(self, facts: Facts, step: Step[ReinstateParams], previous: Past) -> Decision:
-        """Done when the manifests have their versions again. The pods may have been broken before, so they need not run."""
+        """Done when the manifests are back. The pods need not run, because they may have been broken before."""
         before, run = step.params.before, step.params.of_run
         if facts["rollback"] == "running":
             remedy = f"wait a moment, then try again: {suggest.orchestrator('undo', run)}"

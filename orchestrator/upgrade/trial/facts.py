@@ -165,7 +165,7 @@ def rollback_target(host: HostFacts, kept: Sequence[KubeadmBackup], emulated: Ve
     if len(versions) != 1 or not all(now[name] for name in uncopied):
         raise Refused(
             f"{host.node}: {BACKUPS} has no complete set of {minor(emulated)} manifests",
-            remedy=f"restore kubeadm's backups there, or keep the new version: {suggest.orchestrator('upgrade finish')}",
+            remedy=f"restore kubeadm's backups, or keep the new version: {suggest.orchestrator('upgrade finish')}",
         )
     version = replace(versions.pop(), vendor="")
     images = (f"{m.image.rpartition(':')[0]}:{version}" for m in host.manifests.values() if m.name in CONTROL_PLANE)

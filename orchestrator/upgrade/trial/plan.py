@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from orchestrator.upgrade.plan import UpgradeNode
     from orchestrator.upgrade.steps import KubeadmParams
 
-#: What kubeadm skips in a trial. etcd cannot be downgraded by a minor version; kubelets and kube-proxy must not be newer
+#: What kubeadm skips in a trial. etcd cannot be downgraded again; kubelets and kube-proxy must not be newer
 #: than the emulated version. Source: kubeadm 1.32 to 1.37, the phases of `upgrade apply` and `upgrade node`.
 _KEPT_BACK = {
     "apply": ("--etcd-upgrade=false", "--skip-phases=upload-config/kubelet,kubelet-config,addon,post-upgrade"),
