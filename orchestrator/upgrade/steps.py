@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping
+from pathlib import PurePosixPath
 from typing import Any
 
 from orchestrator.cluster.facts.emulation import emulated_versions
@@ -33,8 +33,6 @@ RUN_KUBEADM = script(__file__, "run_kubeadm.sh")
 WITH_DETOUR = ("sh", "-c", script(__file__, "with_detour.sh"), "sh")
 #: Runs after an installation: restarts the kubelet, and closes stale connections.
 RESTART_KUBELET = script(__file__, "restart_kubelet.sh")
-#: Source: kubeadm 1.36, `phases/upgrade/staticpods.go`, `upgradeComponent`.
-_COMPONENT = re.compile(r'\[upgrade/staticpods\] Preparing for "([\w-]+)" upgrade')
 
 
 class KubeadmParams(Params, frozen=True):
@@ -123,8 +121,8 @@ class UpgradeWithKubeadm:
 
         def report(line: str) -> None:
             lines.append(line)
-            if component := _COMPONENT.search(line):
-                run.emit("step.progress", doing=f"replacing {component[1]}", api_down=api_down)
+            for manifest in parse_progress(line).replaced:
+                run.emit("step.progress", doing=f"replacing {PurePosixPath(manifest).stem}", api_down=api_down)
             if line.startswith("[upgrade"):
                 run.emit("kubeadm.said", line=line[:300])
 

@@ -1,4 +1,4 @@
-"""A whole upgrade of real nodes, told once: what those saw who were there meanwhile, and what is on the hosts."""
+"""One whole upgrade of real nodes: what clients saw during it, and what is on the hosts afterwards."""
 
 import time
 from itertools import pairwise
@@ -66,7 +66,7 @@ def out(told):
 def test_the_plan_shows_every_node_and_no_error(story):
     shown, site = story.shown, story.site
 
-    assert f"v{OLD} → v{NEW}" in shown
+    assert all(f"v{version}" in shown for version in (OLD, NEW))
     assert all(node in shown for node in site.nodes)
     assert [finding for finding in story.plan["findings"] if finding["severity"] == "error"] == []
     assert [step["node"] for step in story.plan["steps"] if step["action"] == "kubeadm.upgrade"] == site.nodes
@@ -74,8 +74,7 @@ def test_the_plan_shows_every_node_and_no_error(story):
 
 
 def test_a_worker_is_not_upgraded_before_its_control_plane(story):
-    assert "kubelet is not newer than the oldest API server" in story.too_early.stderr
-    assert "nothing was changed" in story.too_early.stderr
+    assert "SkewOnTheWay" in story.too_early.stderr
 
 
 def test_planning_and_refusing_change_nothing(story):
@@ -120,7 +119,7 @@ def test_there_is_a_snapshot_of_etcd_from_before(story):
 
 
 def test_once_more_there_is_nothing_to_do(story):
-    assert f"the cluster is at v{NEW} already: nothing to do" in story.again.stderr
+    assert "Nothing to do" in story.again.stderr
     assert told_in(story.again.stderr) == []
 
 

@@ -13,7 +13,7 @@ from tests.lab.trials import (
     asked_meanwhile,
     create_objects,
     killed_at_each_step,
-    take_back,
+    trial_and_roll_back,
     undisturbed,
 )
 from tests.lab.upgrading import COMPONENTS, NEW, PATIENCE_S, RESUME, own_cluster
@@ -31,12 +31,12 @@ def site(request, tmp_path_factory):
 
 def test_a_trial_is_taken_back(tmp_path):
     with own_cluster("uf-trial-short", tmp_path, shape=Shape(1, 0)) as site:
-        take_back(site, "short")
+        trial_and_roll_back(site, "short")
 
 
 @pytest.mark.parametrize("carry_out", [undisturbed, killed_at_each_step])
 def test_a_rollback_keeps_all_that_was_written_during_the_trial(site, carry_out):
-    there, back = take_back(site, carry_out.__name__.replace("_", "-"), carry_out)
+    there, back = trial_and_roll_back(site, carry_out.__name__.replace("_", "-"), carry_out)
 
     if len(site.planes) == 1:
         assert max(there.longest_outage_s, back.longest_outage_s) < 60

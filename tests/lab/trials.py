@@ -109,7 +109,7 @@ def killed_at_each_step(command, words):
     assert seen
 
 
-def take_back(site, prefix, carry_out=undisturbed):
+def trial_and_roll_back(site, prefix, carry_out=undisturbed):
     """Begin a trial, create objects, roll back, and check all. Return the answers of the API in both runs."""
     real, command, export = site.real, site.command, str(site.command.home / prefix)
     served, before = real.kubectl("api-versions").split(), site.running()

@@ -1,4 +1,4 @@
-"""Upgrades on clusters of the tests' own: the command, what it tells, and what is on hosts before and after."""
+"""Helpers for upgrades of dedicated lab clusters: the command, its events, and the state of the hosts."""
 
 import json
 import shutil
@@ -122,7 +122,7 @@ class Site:
         return [self.plane, *self.workers]
 
     def operator(self, home):
-        """Another person with the same rights, and records of their own."""
+        """Return a second user with the same permissions and a separate state directory."""
         (home / ".ssh").mkdir(mode=0o700, parents=True)
         shutil.copy(ssh.config(self.real.cluster), home / ".ssh" / "config")
         return Command(self.real.cluster.kubeconfig, home)
@@ -170,7 +170,7 @@ class Site:
 
 
 def join_anew(access, node, through):
-    """A machine becomes a control plane once more, by the lines of docs/how-to/disaster-recovery.md, out of another one."""
+    """Rejoin a machine as a control plane node, as in docs/how-to/disaster-recovery.md."""
     key = access.ssh(through, "kubeadm init phase upload-certs --upload-certs").split()[-1]
     join = access.ssh(through, f"kubeadm token create --print-join-command --certificate-key {key}").strip()
     access.ssh(node, "kubeadm reset --force", timeout_s=300)
@@ -240,18 +240,18 @@ def as_wanted(version=NEW, *, moved=True):
 
 
 def events(command):
-    """What the command beside has told so far."""
+    """Return the events of the background command so far."""
     return told_in(command.stderr)
 
 
 def told_in(stderr):
-    """The events among what a command said."""
+    """Return the events in a command's stderr."""
     lines = stderr.splitlines(keepends=True)
     return [json.loads(line) for line in lines if line.startswith("{") and line.endswith("\n")]
 
 
 def until_told(command, process, action, *, event="step.started", node="", but=(), timeout_s=300):
-    """The node of that action, once the command beside tells of it; a certain one, or any but some."""
+    """Wait for an event of an action, on `node` or on any node except `but`. Return its node."""
     nodes = []
 
     def told():
@@ -279,7 +279,7 @@ def until_in_the_middle_of_kubeadm(command, process, component="kube-apiserver",
 
 
 def ended(command, process, *, code=0, timeout_s=PATIENCE_S):
-    """What the command beside said; it has to end with `code`."""
+    """Wait for the background command to exit with `code`, and return its output."""
     process.wait(timeout_s)
     said = (command.home / "stdout").read_text() + command.stderr
     assert process.returncode == code, f"exit code {process.returncode}\n{said}"
@@ -288,7 +288,7 @@ def ended(command, process, *, code=0, timeout_s=PATIENCE_S):
 
 @contextmanager
 def watched(site, *, by=""):
-    """Somebody uses the application, and somebody watches its budget. Told when they stop."""
+    """Send requests to the application and watch its PDB. Log the results at the end."""
     with ServiceClient(site.access, site.app, node=by or site.plane) as client, BudgetWatch(site.access) as watch:
         yield client, watch
         answers, held = client.stop(), watch.stop()
@@ -310,7 +310,7 @@ def seen(command, *actions):
 
 
 def cut(site, node, process):
-    """Its network is gone for a while; whoever works on it does not give up."""
+    """Cut a node's network for a while, and check that the command does not give up."""
     lab("network", node, "cut")
     try:
         with pytest.raises(subprocess.TimeoutExpired):

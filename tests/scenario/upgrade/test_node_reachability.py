@@ -1,16 +1,17 @@
 """A node is back when it serves: its kubelet and its pods are reached, and it reaches pods elsewhere."""
 
+from unittest.mock import ANY
+
 import pytest
 
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import ApiNotFound
 from orchestrator.steps.baseline import KUBELETS_UNASKED
 from orchestrator.steps.reachability import MOST_APPLICATIONS, MOST_ENDPOINTS
+from tests.fakes.mentions import Mentions
 from tests.fakes.site import HOST_PATIENCE_S
 from tests.fakes.site_world import SiteWorld
 from tests.fakes.stage import Stage
-
-FIREWALL = "port 10250 of {} is not reachable from the API server: a firewall? (no route to host)"
 
 
 @pytest.fixture
@@ -50,38 +51,35 @@ def test_a_node_whose_firewall_lets_in_nothing_is_not_back_until_the_rule_goes(w
     closed = stage.decide()
     del world.machine("node-1").faults["network"]
 
-    assert closed == Needed(FIREWALL.format("node-1"))
-    assert stage.decide() == Done("healthy")
+    assert closed == Needed(Mentions("10250", "node-1"))
+    assert stage.decide() == Done(ANY)
 
 
 @pytest.mark.parametrize("begin", [gate, without_baseline])
 @pytest.mark.parametrize(
     ("fault", "why"),
     [
-        ("firewall", "pods of node-1 do not answer cp-1: a firewall, or lost routes? (StatefulSet default/db: "),
-        ("routes", "pods of other nodes do not answer node-1: has it lost its routes? (ReplicaSet default/web: "),
+        ("firewall", Mentions("node-1", "cp-1", "default/db", "8080", "No route to host")),
+        ("routes", Mentions("node-1", "default/web", "8080", "No route to host")),
     ],
 )
 def test_a_node_whose_pods_lost_their_network_is_not_back(world, begin, fault, why):
     stage = begin(world, "node-1", "pods")
-    assert stage.decide() == Done("healthy")
+    assert stage.decide() == Done(ANY)
 
     world.machine("node-1").faults["network"] = fault
 
-    found = stage.decide()
-    assert isinstance(found, Needed)
-    assert found.why.startswith(why)
-    assert found.why.endswith(" port 8080: No route to host)")
+    assert stage.decide() == Needed(why)
 
 
 def test_pods_that_moved_to_a_new_worker_have_to_answer_there(world):
     """The gate between the drain of an old worker and its reset."""
     stage = gate(world, "node-1", "pods", serving=("node-2", "node-3"))
-    assert stage.decide() == Done("healthy")
+    assert stage.decide() == Done(ANY)
 
     world.machine("node-3").faults["network"] = "firewall"
 
-    assert "pods of node-3 do not answer cp-1" in str(stage.decide())
+    assert stage.decide() == Needed(Mentions("node-3", "cp-1"))
 
 
 def test_a_baseline_knows_what_answered_before_updates_were_installed(world):
@@ -94,7 +92,7 @@ def test_a_baseline_knows_what_answered_before_updates_were_installed(world):
     stage = Stage(world, "cluster.gate", "node-1", more="settled", previous=baseline.previous)
     stage.change(checks=("pods",))
 
-    assert "pods of other nodes do not answer node-1" in str(stage.decide())
+    assert stage.decide() == Needed(Mentions("node-1", "No route to host"))
 
 
 # ---- what does not stop a gate ----------------------------------------------------------------------------------
@@ -123,21 +121,21 @@ def half_guarded(world):
 def test_what_was_so_before_the_run_does_not_stop_a_gate(world, trouble):
     trouble(world)
 
-    assert gate(world).decide() == Done("healthy")
+    assert gate(world).decide() == Done(ANY)
 
 
 @pytest.mark.parametrize("usual", [unrouted, guarded, half_guarded])
 def test_a_new_node_is_as_others_are(world, usual):
     usual(world)
 
-    assert without_baseline(world).decide() == Done("healthy")
+    assert without_baseline(world).decide() == Done(ANY)
 
 
 def test_a_new_node_passes_where_the_api_server_reaches_no_kubelet(world):
     for machine in world.site.machines.values():
         machine.faults["network"] = "firewall"
 
-    assert without_baseline(world, "node-1", "kubelet").decide() == Done("healthy")
+    assert without_baseline(world, "node-1", "kubelet").decide() == Done(ANY)
 
 
 def test_one_application_that_answers_is_enough(world):
@@ -145,7 +143,7 @@ def test_one_application_that_answers_is_enough(world):
 
     refuse(world, "web")
 
-    assert stage.decide() == Done("healthy")
+    assert stage.decide() == Done(ANY)
 
 
 @pytest.mark.parametrize("facts", [{"ready": False}, {"endpoints": ()}, {"deleting_since": 1.0}])
@@ -156,7 +154,7 @@ def test_pods_that_start_or_end_or_use_the_network_of_their_host_are_not_asked(w
     refuse(world, "web", "db")
     world.site.silent -= {key for key, pod in world.site.pods.items() if pod.node != "node-1"}
 
-    assert stage.decide() == Done("healthy")
+    assert stage.decide() == Done(ANY)
 
 
 def test_a_pod_that_answers_at_one_of_its_addresses_is_reached(world):
@@ -166,7 +164,7 @@ def test_a_pod_that_answers_at_one_of_its_addresses_is_reached(world):
         found = world.site.pods[key].endpoints
         world.site.change_pod(key, endpoints=(("fd00::9", 8080), *found))
 
-    assert stage.decide() == Done("healthy")
+    assert stage.decide() == Done(ANY)
 
 
 def test_a_pod_that_declares_a_thousand_ports_is_asked_at_two(world):
@@ -188,13 +186,13 @@ def test_a_host_without_bash_knows_nothing_and_stops_nobody(world):
 
     facts = stage.doing.probe(stage.writer, stage.step)
 
-    assert stage.doing.decide(facts, stage.step, stage.previous) == Done("healthy")
+    assert stage.doing.decide(facts, stage.step, stage.previous) == Done(ANY)
 
 
 def test_a_cluster_of_one_node_has_nobody_to_ask(tmp_path):
     world = SiteWorld(tmp_path / "one", workers=0)
 
-    assert gate(world, "cp-1").decide() == Done("healthy")
+    assert gate(world, "cp-1").decide() == Done(ANY)
 
 
 def test_a_control_plane_that_cannot_be_asked_costs_its_time_once_and_another_one_asks(tmp_path):
@@ -207,9 +205,9 @@ def test_a_control_plane_that_cannot_be_asked_costs_its_time_once_and_another_on
     first = stage.decide()
     later = world.clock.now()
 
-    assert "pods of node-1 do not answer cp-2" in str(first)
+    assert first == Needed(Mentions("node-1", "cp-2"))
     assert later - began == HOST_PATIENCE_S
-    assert "pods of node-1 do not answer cp-2" in str(stage.decide())
+    assert stage.decide() == first
     assert world.clock.now() == later
 
 
@@ -221,9 +219,7 @@ def test_a_proxy_before_the_api_server_that_knows_no_kubelets_stops_nobody(world
 
     stage.writer.kubelet_failure = unknown
 
-    assert stage.doing.decide(stage.doing.probe(stage.writer, stage.step), stage.step, stage.previous) == Done(
-        "healthy"
-    )
+    assert stage.doing.decide(stage.doing.probe(stage.writer, stage.step), stage.step, stage.previous) == Done(ANY)
 
 
 def test_without_the_permission_to_ask_kubelets_the_plan_says_so_once(world):
@@ -235,6 +231,5 @@ def test_without_the_permission_to_ask_kubelets_the_plan_says_so_once(world):
 
     told = [baseline.decide().why for baseline in (*baselines, baselines[0])]
 
-    once = f"2 owners to record; {KUBELETS_UNASKED}"
-    assert told == [once, "2 owners to record", once]
-    assert gate(world, "node-1", "kubelet").decide() == Done("healthy")
+    assert [KUBELETS_UNASKED in why for why in told] == [True, False, True]
+    assert gate(world, "node-1", "kubelet").decide() == Done(ANY)

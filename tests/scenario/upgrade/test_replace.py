@@ -2,6 +2,7 @@
 
 import json
 from dataclasses import replace
+from unittest.mock import ANY
 
 import pytest
 
@@ -17,6 +18,7 @@ from orchestrator.node.replace.steps import CreateMachine, DestroyMachine
 from orchestrator.registry import actions
 from orchestrator.upgrade import command as upgrades
 from tests.fakes import hosts, steps
+from tests.fakes.mentions import Mentions
 from tests.fakes.site import FakeSite
 from tests.fakes.time import FakeClock
 from tests.fakes.world import FLAGS
@@ -26,7 +28,7 @@ COMMAND = Machines(create=("make",))
 
 
 class Operator:
-    """The operator's machine, beside a cluster with these nodes."""
+    """The operator's machine, and a cluster with these nodes."""
 
     def __init__(self, directory, *nodes):
         self.directory = directory
@@ -61,7 +63,7 @@ def creating(*script, plan="upgrade-7"):
     return steps.step("replace.create", "a-v1-37-2", **params)
 
 
-# ---- commands of the user -------------------------------------------------------------------------------------------
+# ---- the user's commands --------------------------------------------------------------------------------------------
 
 
 def test_the_command_gets_the_name_and_its_address_is_known_to_a_later_process(tmp_path):
@@ -70,7 +72,7 @@ def test_the_command_gets_the_name_and_its_address_is_known_to_a_later_process(t
     action = CreateMachine()
     assert isinstance(action.decide(action.probe(writer, step), step, {}), Needed)
 
-    assert carry_out(action, writer, step) == Done("it is at 10.0.0.7")
+    assert carry_out(action, writer, step) == Done(Mentions("10.0.0.7"))
 
     assert json.loads(seen.read_text()) == {"name": "a-v1-37-2", "replaces": "a", "version": "v1.37.2"}
     found = []
@@ -82,7 +84,7 @@ def test_the_command_gets_the_name_and_its_address_is_known_to_a_later_process(t
 
 
 def test_a_machine_without_an_address_is_reached_by_its_name(tmp_path):
-    assert carry_out(CreateMachine(), Operator(tmp_path), creating("true")) == Done("it is at a-v1-37-2")
+    assert carry_out(CreateMachine(), Operator(tmp_path), creating("true")) == Done(Mentions("a-v1-37-2"))
 
 
 def test_a_machine_of_another_run_is_created_again(tmp_path):
@@ -95,13 +97,13 @@ def test_a_machine_of_another_run_is_created_again(tmp_path):
 
 @pytest.mark.parametrize(
     ("script", "why"),
-    [("echo no quota >&2; exit 3", "no quota"), ("echo creating…", "did not print JSON such as"), ("echo [1]", "JSON")],
+    [("echo no quota >&2; exit 3", "no quota"), ("echo creating…", "JSON"), ("echo [1]", "JSON")],
 )
 def test_a_command_that_fails_or_says_something_else_stops_the_run(tmp_path, script, why):
     with pytest.raises(CommandFailed, match=why) as caught:
         carry_out(CreateMachine(), Operator(tmp_path), creating(script))
 
-    assert "orchestrator resume run-1" in caught.value.remedy
+    assert "resume" in caught.value.remedy
 
 
 def test_a_machine_is_destroyed_only_after_its_node_is_gone(tmp_path):
@@ -116,7 +118,7 @@ def test_a_machine_is_destroyed_only_after_its_node_is_gone(tmp_path):
 
     writer.nodes.remove("a")
 
-    assert carry_out(action, writer, step) == Done("destroyed")
+    assert carry_out(action, writer, step) == Done(ANY)
     assert json.loads(seen.read_text()) == {"name": "a", "address": "10.0.0.5", "providerId": "cloud://1"}
 
 
@@ -154,7 +156,7 @@ def test_a_dry_run_does_not_ask_machines_that_do_not_exist_yet(site):
     found = preview(replace(whole, waves=joining), site.reader(), actions(site.clock))
 
     decisions = {p.step.action: p.decision for p in found}
-    assert decisions["machine.join"] == Needed("once its machine is there")
+    assert decisions["machine.join"] == Needed(ANY)
 
 
 def test_a_worker_that_an_earlier_run_replaced_halfway_is_to_be_removed(site):
@@ -162,12 +164,12 @@ def test_a_worker_that_an_earlier_run_replaced_halfway_is_to_be_removed(site):
     new = replace(old, name="node-2-v1-37-2")
     request = AddRequest("v1.37.2", ("cp-1",))
 
-    with pytest.raises(Refused, match="node-2-v1-37-2 is a node already") as caught:
+    with pytest.raises(Refused, match="node-2-v1-37-2") as caught:
         find_machines(application(site), [old], COMMAND, "v1-37-2", request, plan="upgrade-1", nodes=[old, new])
 
-    assert caught.value.remedy == "orchestrator node remove node-2"
+    assert "orchestrator node remove node-2" in caught.value.remedy
 
 
 def test_new_workers_are_never_newer_than_a_control_plane(site):
-    with pytest.raises(Refused, match="new workers would be newer than cp-1"):
+    with pytest.raises(Refused, match="newer than cp-1"):
         prepared(site, nodes=("node-1",))

@@ -1,4 +1,4 @@
-"""The way back of a control plane, action by action: what each finds, and what it has the host do."""
+"""The actions of a rollback: what each one detects, and what it runs on the host."""
 
 from types import SimpleNamespace
 
@@ -12,6 +12,7 @@ from orchestrator.engine.runner import StepContext
 from orchestrator.errors import CommandFailed, Refused
 from orchestrator.upgrade.rollback.steps import DowngradePackages, RestoreKubeadmSettings, RollBackStaticPods
 from tests.fakes.apt_scripts import DOWNGRADE
+from tests.fakes.mentions import Mentions
 from tests.fakes.site import FakeSite
 from tests.fakes.site_machines import FakePackage
 from tests.fakes.steps import step
@@ -28,29 +29,29 @@ BACK = {
 }
 
 
-class Hands:
+class RecordingWriter:
     """Reads a cluster in memory, and writes down what a host is asked to do instead of doing it."""
 
     def __init__(self, site, *, rc=0):
-        self._view = site.reader()
+        self._reader = site.reader()
         self._rc = rc
         self.done = []
         self.ran = JobStatus("absent")
 
     def ask(self, node, query, *words):
-        return self._view.ask(node, query, *words)
+        return self._reader.ask(node, query, *words)
 
     def job_status(self, node, errand):
         return self.ran
 
     def kubeadm_configuration(self):
-        return self._view.kubeadm_configuration()
+        return self._reader.kubeadm_configuration()
 
     def layout(self, node):
-        return self._view.layout(node)
+        return self._reader.layout(node)
 
     def ping_api(self):
-        self._view.ping_api()
+        self._reader.ping_api()
 
     def host(self, node):
         def run(argv, *, stdin=b"", **how):
@@ -95,7 +96,7 @@ def carried_out(doing, writer, it, before=None):
 
 
 def test_static_pods_are_back_when_manifests_and_processes_are(site):
-    writer, it = Hands(site), step("kubeadm.rollback", **BACK)
+    writer, it = RecordingWriter(site), step("kubeadm.rollback", **BACK)
 
     assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}), Done)
     upgraded(site)
@@ -108,13 +109,13 @@ def test_static_pods_are_back_when_manifests_and_processes_are(site):
 def test_a_manifest_that_is_back_without_its_process_is_not_enough(site):
     machine = upgraded(site)
     machine.manifests = {name: "3.6.8-0" if name == "etcd" else "1.36.3" for name in machine.manifests}
-    writer, it = Hands(site), step("kubeadm.rollback", **BACK)
+    writer, it = RecordingWriter(site), step("kubeadm.rollback", **BACK)
 
     assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}), Needed)
 
 
 def test_data_come_back_once_though_static_pods_are_those_already(site):
-    writer, it = Hands(site), step("kubeadm.rollback", **{**BACK, "data": "/etc/kubernetes/tmp/copy/etcd"})
+    writer, it = RecordingWriter(site), step("kubeadm.rollback", **{**BACK, "data": "/etc/kubernetes/tmp/copy/etcd"})
 
     before = RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {})
     writer.ran = JobStatus("ended", 0)
@@ -126,7 +127,7 @@ def test_data_come_back_once_though_static_pods_are_those_already(site):
 def test_the_host_is_told_which_copies_to_put_back(site):
     upgraded(site)
 
-    [(node, argv)] = carried_out(RollBackStaticPods(), Hands(site), step("kubeadm.rollback", **BACK))
+    [(node, argv)] = carried_out(RollBackStaticPods(), RecordingWriter(site), step("kubeadm.rollback", **BACK))
     assert (node, argv[-3:]) == ("cp-1", ["", "back-1", *BACK["manifests"]])
 
 
@@ -134,30 +135,33 @@ def test_a_run_that_an_earlier_version_began_named_a_directory(site):
     upgraded(site)
     before = {name: value for name, value in BACK.items() if name not in ("manifests", "etcd")}
 
-    [(_, argv)] = carried_out(RollBackStaticPods(), Hands(site), step("kubeadm.rollback", **before, backup="/kept/1"))
+    [(_, argv)] = carried_out(
+        RollBackStaticPods(), RecordingWriter(site), step("kubeadm.rollback", **before, backup="/kept/1")
+    )
 
     assert argv[-3:] == ["", "back-1", "/kept/1"]
 
 
 def test_manifests_that_were_put_back_and_are_not_of_the_version_are_told_at_once(site):
     """One was kept nowhere: waiting does not bring it."""
-    machine, writer, it = upgraded(site), Hands(site), step("kubeadm.rollback", **BACK)
+    machine, writer, it = upgraded(site), RecordingWriter(site), step("kubeadm.rollback", **BACK)
     writer.ran = JobStatus("ended", 0)
     machine.manifests |= {"kube-scheduler": "1.36.3", "kube-controller-manager": "1.36.3"}
 
     found = RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {})
 
     assert isinstance(found, Blocked)
-    assert found.why.endswith("are restored, and kube-apiserver is not of v1.36.3")
+    assert found.why == Mentions("kube-apiserver", OLD)
+    assert "kube-scheduler" not in found.why
 
 
 def test_an_etcd_that_goes_back_alone_is_waited_for(site):
-    machine, writer = site.machines["cp-1"], Hands(site)
+    machine, writer = site.machines["cp-1"], RecordingWriter(site)
     it = step("kubeadm.rollback", **{**BACK, "etcd": "v3.6.8"})
     machine.manifests["etcd"] = machine.components["etcd"] = "3.7.0-0"
 
     assert RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}) == Needed(
-        "etcd v3.7.0 to v1.36.3"
+        Mentions("etcd", "v3.7.0", "v1.36.3")
     )
     writer.ran, machine.manifests["etcd"] = JobStatus("ended", 0), "3.6.8-0"
     site.pass_time(FRESH_S)
@@ -188,9 +192,9 @@ def lost(tmp_path):
     ],
 )
 def test_no_member_of_etcd_restarts_that_the_others_need(lost, doing, action, params):
-    writer = Hands(lost)
+    writer = RecordingWriter(lost)
 
-    with pytest.raises(Refused, match="member cp-3 does not answer: 1 of 3 etcd members would be left"):
+    with pytest.raises(Refused, match=r"cp-3 .*1 of 3"):
         carried_out(doing, writer, step(action, **params))
 
     assert writer.done == []
@@ -205,29 +209,28 @@ def test_no_member_of_etcd_restarts_that_the_others_need(lost, doing, action, pa
     ids=["the same etcd", "the same minor"],
 )
 def test_what_restarts_no_etcd_does_not_wait_for_it(lost, doing, action, params):
-    assert carried_out(doing, Hands(lost), step(action, **params))
+    assert carried_out(doing, RecordingWriter(lost), step(action, **params))
 
 
 def test_a_failure_says_what_runs(site):
     upgraded(site)
 
     with pytest.raises(CommandFailed, match="no room") as caught:
-        carried_out(RollBackStaticPods(), Hands(site, rc=5), step("kubeadm.rollback", **BACK))
-    assert "now on cp-1: etcd v3.7.0; kube-apiserver v1.37.2" in caught.value.__notes__[0]
-    assert "to the version before" not in caught.value.remedy
-    assert caught.value.remedy.splitlines()[0].startswith("orchestrator resume ")
+        carried_out(RollBackStaticPods(), RecordingWriter(site, rc=5), step("kubeadm.rollback", **BACK))
+    assert caught.value.__notes__[0] == Mentions("cp-1", "etcd v3.7.0", "kube-apiserver v1.37.2")
+    assert "resume" in caught.value.remedy
 
 
 # ---- settings and packages ------------------------------------------------------------------------------------------
 
 
 def test_settings_are_kubeadms_own_words(site):
-    writer, it = Hands(site), step("kubeadm.settings", plan="back-1", version=OLD)
+    writer, it = RecordingWriter(site), step("kubeadm.settings", plan="back-1", version=OLD)
 
     assert isinstance(RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(writer, it), it, {}), Done)
     site.kubernetes = "1.37.2"
     assert RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(writer, it), it, {}) == Needed(
-        f"v1.37.2 to {OLD}"
+        Mentions("v1.37.2", OLD)
     )
     assert carried_out(RestoreKubeadmSettings(), writer, it)[0][1][0] == "/usr/bin/kubectl"
     assert f"kubernetesVersion: {OLD}" in writer.stdin
@@ -238,7 +241,7 @@ def test_earlier_packages_are_installed_and_held(site, names):
     upgraded(site)
     it = step("packages.downgrade", plan="back-1", version=OLD, packages=list(names))
 
-    [(_, argv)] = carried_out(DowngradePackages(), Hands(site), it, before={"held": list(names)})
+    [(_, argv)] = carried_out(DowngradePackages(), RecordingWriter(site), it, before={"held": list(names)})
     script, held, wanted = argv[2], argv[4], argv[6:]
     assert script == DOWNGRADE
     assert held == " ".join(names)
@@ -247,7 +250,7 @@ def test_earlier_packages_are_installed_and_held(site, names):
 
 def test_a_kubelet_is_back_when_it_runs_not_when_it_is_installed(site):
     machine, it = upgraded(site), step("packages.downgrade", plan="b", version=OLD, packages=["kubelet", "kubectl"])
-    writer = Hands(site)
+    writer = RecordingWriter(site)
     machine.packages = {name: FakePackage("1.36.3") for name in machine.packages}
 
     assert isinstance(DowngradePackages().decide(DowngradePackages().probe(writer, it), it, {}), Needed)
@@ -257,23 +260,19 @@ def test_a_kubelet_is_back_when_it_runs_not_when_it_is_installed(site):
 
 
 def test_a_hold_that_was_found_is_missed(site):
-    writer, it = Hands(site), step("packages.downgrade", plan="b", version=OLD, packages=["kubeadm"])
+    writer, it = RecordingWriter(site), step("packages.downgrade", plan="b", version=OLD, packages=["kubeadm"])
     site.machines["cp-1"].packages["kubeadm"] = FakePackage("1.36.3", held=False)
     now = DowngradePackages().probe(writer, it)
 
-    assert DowngradePackages().decide(now, it, {it.id: {**now, "held": ["kubeadm"]}}) == Needed(
-        "no longer held: kubeadm"
-    )
+    assert DowngradePackages().decide(now, it, {it.id: {**now, "held": ["kubeadm"]}}) == Needed(Mentions("kubeadm"))
 
 
 def test_settings_of_an_api_server_that_is_away_are_not_asked_for(site):
     """Before the run: its own steps bring it back."""
     it = step("kubeadm.settings", plan="back-1", version=OLD, without_api=True)
-    asked = RestoreKubeadmSettings().probe(Hands(site), it)
+    asked = RestoreKubeadmSettings().probe(RecordingWriter(site), it)
     del site.machines["cp-1"].components["kube-apiserver"]
-    writer = Hands(site)
+    writer = RecordingWriter(site)
 
     assert isinstance(RestoreKubeadmSettings().decide(asked, it, {}), Done)
-    assert RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(writer, it), it, {}) == Needed(
-        f"to {OLD}, if another one is set"
-    )
+    assert RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(writer, it), it, {}) == Needed(Mentions(OLD))

@@ -1,4 +1,4 @@
-"""What a control plane's way back does on its host: the real script, below a root of its own, killed at every call."""
+"""The real script that rolls back static pods, run in a temporary root directory, and killed at every call."""
 
 import pytest
 
@@ -17,7 +17,7 @@ COPY = "/etc/kubernetes/tmp/kubeadm-backup-etcd-1/etcd"
 
 
 class Host(RestoreHost):
-    """A control plane after an upgrade; kubeadm kept the manifests of before, and a copy of the data."""
+    """A control plane after an upgrade; kubeadm has backed up the old manifests and the data."""
 
     def __init__(self, directory, *, mount=False, moved=False, tool="etcdutl"):
         super().__init__(directory, mount=mount)
@@ -43,12 +43,12 @@ class Host(RestoreHost):
         )
 
     def back(self, data=COPY, given=GIVEN):
-        """Do it; what came of it."""
+        """Run the script, and return its result."""
         here = machine(Below(self.root), name="cp-1")
         return here.run(["sh", "-c", RESTORE_STATIC_PODS, "sh", data, PLAN, *given], timeout_s=60.0)
 
     def before(self):
-        """Where the data of before are, seen from the root."""
+        """Return where the replaced data is kept, relative to the root."""
         beside = self.data / ".before" if self.mount else self.data.with_name(f"{self.data.name}.before")
         return f"{beside.relative_to(self.root)}-{PLAN}"
 
@@ -202,7 +202,7 @@ def test_a_copy_that_is_gone_stops_it_before_anything_unless_it_was_taken_before
 
     gone = host.back()
     assert gone.rc == 7
-    assert f"{GIVEN[1]} is gone".encode() in gone.stderr
+    assert GIVEN[1].encode() in gone.stderr
     assert host.tree()["etc/kubernetes/manifests/kube-apiserver.yaml"] == before
     kept.write_text(text)
     assert host.back().rc == 0
@@ -216,6 +216,6 @@ def test_a_manifest_that_does_not_say_where_data_are_stops_it_before_anything(tm
 
     done = host.back()
     assert done.rc == 6
-    assert b"does not say where" in done.stderr
+    assert b"etcd.yaml" in done.stderr
     assert host.db() == "old"
     assert "3.7.0" in (host.manifests / "etcd.yaml").read_text()

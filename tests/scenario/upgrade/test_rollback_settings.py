@@ -1,4 +1,4 @@
-"""A rollback changes only the version, checks first that it can start, and `release` undoes it. On fake hosts."""
+"""A rollback changes only the version, checks first that it can start, and can be undone. On fake hosts."""
 
 import pytest
 
@@ -90,6 +90,7 @@ def test_setting_that_the_older_version_does_not_know_is_refused(operator, node,
         f"kube-apiserver: {named}"
     ]
     assert operator.type(*ROLLBACK, "--accept", "unknown-flags").plan
+    assert "--accept UnknownFlags" in refused.err
 
 
 def test_with_the_api_server_down_the_user_chooses_the_settings(tmp_path, kubeconfig, capsys):
@@ -122,10 +123,16 @@ def test_rollback_is_refused_up_front_without_kubectl(operator, node):
 
     assert (refused.code, refused.plan, "kubectl" in refused.err) == (20, None, True)
     assert operator.type(*ROLLBACK, "--accept", "missing-kubectl").plan
+    assert operator.type(*ROLLBACK, "--accept", "MissingKubectl").plan
+    assert "--accept MissingKubectl" in refused.err
 
 
 def test_unknown_check_cannot_be_accepted(operator):
     assert operator.type(*ROLLBACK, "--accept", "everything").code == 2
+
+
+def test_rollback_accepts_workloads_at_risk(operator, node):
+    assert operator.type(*ROLLBACK, "--accept", "ApplicationsAtRisk=shop/db").plan
 
 
 def interrupt_rollback(operator, *words, after):

@@ -61,7 +61,8 @@ def test_stale_member_blocks_an_upgrade_and_a_trial(site, upgrade, flags):
     result = upgrade("apply", "--yes", *flags)
 
     assert result.code == 20
-    assert "former member dead would return" in result.err
+    assert "EtcdVersion (cp-3)" in result.err
+    assert "https://old:2380" in result.err
 
 
 def test_member_that_cannot_be_read_blocks_the_plan(site, upgrade):

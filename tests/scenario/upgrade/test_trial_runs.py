@@ -11,6 +11,7 @@ from orchestrator.errors import CommandFailed, Paused, Refused
 from orchestrator.node.add.command import read_version
 from tests.fakes.application import SiteApps
 from tests.fakes.crash import Crash, Life
+from tests.fakes.mentions import Mentions
 from tests.fakes.site_world import At, SiteWorld
 
 OLD, NEW = "1.36.3", "1.37.2"
@@ -41,7 +42,7 @@ class Operator:
         self.site.pass_time(60)
 
     def planes(self):
-        """Of each control plane: the API server, the version like which it behaves, etcd, the kubelet, kubeadm."""
+        """Return each control plane node's versions: API server, emulated version, etcd, kubelet and kubeadm."""
         return {
             (m.server, m.behaves, m.components["etcd"], m.running, m.packages["kubeadm"].version)
             for m in self.site.planes()
@@ -144,7 +145,7 @@ def test_a_trial_whose_kubeadm_failed_is_ended_by_a_rollback(one):
     one.run(*ROLLBACK)
 
     assert "upgrade apply --trial --to 1.37.2" in failed.value.remedy
-    assert (early.code, "stopped before a control plane had 1.37" in early.err) == (20, True)
+    assert (early.code, "upgrade apply --trial" in early.err) == (20, True)
     assert (one.planes(), one.site.emulated("kube-apiserver")) == (AS_BEFORE, "")
 
 
@@ -164,10 +165,10 @@ def test_while_a_trial_is_on_the_plan_says_since_when_and_nothing_else_starts(on
     shown, refused, again = one.type("plan"), one.type("apply"), one.type(*BEGIN)
 
     assert (shown.code, refused.code, refused.plan, list(again.plan.steps())) == (20, 20, None, [])
-    assert "(3 d): control planes behave like 1.36" in shown.out
+    assert shown.out == Mentions("(3d)", "1.36", "TrialOn")
     assert json.loads(one.type("plan", "-o", "json").out)["trial"]["emulated"] == "1.36"
     assert "orchestrator upgrade finish" in refused.err
-    with pytest.raises(Refused, match="on trial"):
+    with pytest.raises(Refused, match="trial"):
         read_version(one.site.reader(), ["cp-1"])
 
 
@@ -180,7 +181,7 @@ def test_a_finish_that_stopped_is_not_rolled_back_and_a_new_one_ends_it(three):
     three.run(*FINISH)
 
     assert (back.code, plain.code) == (20, 20)
-    assert "the trial is over on cp-2" in back.err
+    assert back.err == Mentions("cp-2", "upgrade finish")
     assert (three.planes(), three.site.addons) == ({(NEW, NEW, "3.7.0-0", NEW, NEW)}, NEW)
 
 
@@ -194,11 +195,12 @@ def test_a_trial_goes_back_after_a_restore_of_etcd_took_it_out_of_the_configurat
     assert one.planes() == AS_BEFORE
 
 
-def test_finish_takes_all_control_planes_and_the_named_workers(tmp_path, kubeconfig, capsys):
+@pytest.mark.parametrize("selection", [("node-2",), ("--nodes", "node-2"), ("--skip-node", "node-1")])
+def test_finish_upgrades_the_control_plane_and_the_selected_workers(tmp_path, kubeconfig, capsys, selection):
     operator = Operator(tmp_path / "site", capsys, workers=2)
     operator.run(*BEGIN)
 
-    operator.run(*FINISH, "--nodes", "node-2")
+    operator.run(*FINISH, *selection)
 
     assert {name: m.running for name, m in operator.site.machines.items()} == {
         "cp-1": NEW,
@@ -210,15 +212,19 @@ def test_finish_takes_all_control_planes_and_the_named_workers(tmp_path, kubecon
 @pytest.mark.parametrize(
     ("words", "code", "said"),
     [
-        ((*BEGIN, "--nodes", "cp-1"), 2, "--nodes does not go with --trial"),
-        ((*BEGIN, "--os-packages", "all"), 2, "--os-packages does not go"),
-        ((*BEGIN, "--strategy", "all-at-once"), 2, "--strategy all-at-once does not go"),
-        ((*BEGIN, "--pause-after", "first-worker"), 2, "--pause-after first-worker does not go"),
+        ((*BEGIN, "--nodes", "cp-1"), 2, "--nodes"),
+        ((*BEGIN, "cp-1"), 2, "--trial"),
+        ((*BEGIN, "-l", "a=b"), 2, "--selector"),
+        ((*BEGIN, "--skip-node", "node-1"), 2, "--skip-node"),
+        ((*FINISH, "--skip-node", "cp-1"), 2, "cp-1"),
+        ((*BEGIN, "--os-packages", "all"), 2, "--os-packages"),
+        ((*BEGIN, "--strategy", "all-at-once"), 2, "--strategy all-at-once"),
+        ((*BEGIN, "--pause-after", "first-worker"), 2, "--pause-after first-worker"),
         ((*BEGIN, "--to", "soon"), 2, 'invalid --to "soon"'),
-        ((*BEGIN, "--to", "1.38"), 20, "a trial goes from 1.36 to 1.37"),
-        ((*BEGIN, "--to", "1.36.4"), 20, "a trial goes from 1.36 to 1.37"),
-        (FINISH, 20, "no trial is on"),
-        (ROLLBACK, 2, "no node is named, and no trial is on"),
+        ((*BEGIN, "--to", "1.38"), 20, "--to 1.37"),
+        ((*BEGIN, "--to", "1.36.4"), 20, "--to 1.37"),
+        (FINISH, 20, "upgrade apply --to 1.36"),
+        (ROLLBACK, 2, "upgrade rollback cp-1"),
     ],
 )
 def test_what_is_no_trial_is_refused(one, words, code, said):

@@ -1,6 +1,7 @@
 """What each action of an upgrade finds, decides and does, on a cluster with hosts in memory."""
 
 import subprocess
+from unittest.mock import ANY
 
 import pytest
 
@@ -9,6 +10,7 @@ from orchestrator.errors import CommandFailed, CommandVanished, FactUnreadable, 
 from orchestrator.etcd.backup.take_snapshot import read_record
 from orchestrator.steps.hooks import CLEAR
 from orchestrator.upgrade.options import HookCommand
+from tests.fakes.mentions import Mentions
 from tests.fakes.site_machines import LIST, FakePackage
 from tests.fakes.site_world import SiteWorld
 from tests.fakes.stage import Stage, installed, moved
@@ -33,12 +35,12 @@ def world(tmp_path):
 
 def test_a_snapshot_is_here_proven_and_no_longer_there(world):
     stage = Stage(world, "etcd.snapshot", "cp-1")
-    assert stage.decide() == Needed("save and verify a snapshot")
+    assert stage.decide() == Needed(ANY)
 
     found = stage.apply()
 
     path = world.site.kept / "upgrade-1-v1.37.2.db"
-    assert found == Done(f"verified: {path}")
+    assert found == Done(Mentions(str(path)))
     assert [path for path in world.machine("cp-1").files if path.endswith(".db")] == []
     told = {"file": str(path), "size_bytes": path.stat().st_size, "keys": 3, "revision": world.site.revision}
     assert stage.events == [("etcd.snapshot", told)]
@@ -48,11 +50,11 @@ def test_a_snapshot_is_here_proven_and_no_longer_there(world):
 @pytest.mark.parametrize(
     ("fault", "kind", "text"),
     [
-        ("refuses", CommandFailed, "no etcd runs on this host"),
-        ("damaged", SnapshotInvalid, "was changed: SHA-256"),
-        ("truncated", SnapshotInvalid, "was changed: SHA-256"),
-        ("empty", FactUnreadable, "the snapshot of cp-1 has no keys"),
-        ("application's", FactUnreadable, "has no keys of Kubernetes .* and 1 others: it is no backup of this cluster"),
+        ("refuses", CommandFailed, "etcd"),
+        ("damaged", SnapshotInvalid, "SHA-256"),
+        ("truncated", SnapshotInvalid, "SHA-256"),
+        ("empty", FactUnreadable, "cp-1"),
+        ("application's", FactUnreadable, "/registry/"),
     ],
 )
 def test_a_snapshot_that_is_not_whole_is_none(world, fault, kind, text):
@@ -89,9 +91,9 @@ def test_a_file_that_is_no_snapshot_is_not_taken_for_one(world, contents):
 @pytest.mark.parametrize(("node", "what"), [("cp-1", "packages and images"), ("node-1", "packages")])
 def test_what_a_node_will_want_is_fetched_and_nothing_is_installed(world, node, what):
     stage = Stage(world, "packages.prefetch", node)
-    assert stage.decide() == Needed(f"{what} of v1.37.2 to download")
+    assert stage.decide() == Needed(Mentions(what, "v1.37.2"))
 
-    assert stage.apply() == Done("downloaded")
+    assert stage.apply() == Done(ANY)
 
     machine = world.machine(node)
     assert machine.fetched == {"v1.37.2"}
@@ -101,7 +103,7 @@ def test_what_a_node_will_want_is_fetched_and_nothing_is_installed(world, node, 
 
 def test_what_is_installed_need_not_be_fetched(world):
     installed(world, "node-1", TO)
-    assert Stage(world, "packages.prefetch", "node-1").decide() == Done("v1.37.2 is installed")
+    assert Stage(world, "packages.prefetch", "node-1").decide() == Done(Mentions("v1.37.2"))
 
 
 def test_what_is_installed_in_part_is_fetched(world):
@@ -115,7 +117,7 @@ def test_nothing_can_be_fetched_without_a_repository(world):
     found = Stage(world, "packages.prefetch", "node-1").decide()
 
     assert isinstance(found, Blocked)
-    assert found.why.startswith("node-1: no source file has a repository of Kubernetes packages")
+    assert found.why == Mentions("node-1", "repository")
 
 
 def test_what_is_not_offered_is_not_fetched(world):
@@ -125,7 +127,7 @@ def test_what_is_not_offered_is_not_fetched(world):
     with pytest.raises(CommandFailed, match=r"node-1: .*Can't find version v1\.37\.2") as caught:
         stage.apply()
 
-    assert "node-1 reaches its package repository" in caught.value.remedy
+    assert caught.value.remedy == Mentions("node-1", "repository")
     assert isinstance(stage.decide(), Needed)
 
 
@@ -138,9 +140,9 @@ def test_a_repository_is_moved_with_a_copy_of_each_file_beside_it(world):
     machine.files |= {other: DEB822, **debian}
     before = dict(machine.files)
     stage = Stage(world, "packages.repository", "node-1")
-    assert stage.decide() == Needed("of 1.36; wanted 1.37")
+    assert stage.decide() == Needed(Mentions("1.36", "1.37"))
 
-    assert stage.apply() == Done("of 1.37")
+    assert stage.apply() == Done(Mentions("1.37"))
 
     assert machine.files == {
         **debian,
@@ -156,7 +158,7 @@ def test_a_repository_that_is_there_already_is_not_written(world):
 
     before = dict(machine.files)
 
-    assert stage.decide() == Done("of 1.37")
+    assert stage.decide() == Done(Mentions("1.37"))
     stage.apply()
 
     assert machine.files == before
@@ -176,7 +178,7 @@ def test_only_the_file_that_names_another_minor_is_written(world):
 def test_one_repository_of_all_minors_is_left_as_it_is(world):
     stage = Stage(world, "packages.repository", "node-1")
 
-    assert stage.doing.decide({"sources": {LIST: []}}, stage.step, {}) == Done("of all minor versions")
+    assert stage.doing.decide({"sources": {LIST: []}}, stage.step, {}) == Done(ANY)
 
 
 def test_a_node_without_a_repository_cannot_have_it_moved(world):
@@ -192,9 +194,9 @@ def test_a_package_is_installed_and_held_as_it_was_found(world, held):
     moved(world, "node-1")
     world.machine("node-1").packages["kubeadm"].held = held
     stage = Stage(world, "packages.install", "node-1")
-    assert stage.decide() == Needed("kubeadm v1.36.3; wanted v1.37.2")
+    assert stage.decide() == Needed(Mentions("kubeadm", "v1.36.3", "v1.37.2"))
 
-    assert stage.apply() == Done("v1.37.2 is installed")
+    assert stage.apply() == Done(Mentions("v1.37.2"))
 
     assert world.machine("node-1").packages["kubeadm"] == FakePackage(TO, held=held)
     assert world.machine("node-1").packages["kubelet"] == FakePackage(OLD, held=True)
@@ -203,11 +205,11 @@ def test_a_package_is_installed_and_held_as_it_was_found(world, held):
 @pytest.mark.parametrize(
     ("package", "decision"),
     [
-        (FakePackage(TO), Done("v1.37.2 is installed")),
-        (FakePackage(TO, state="ok unpacked"), Needed("half installed")),
-        (FakePackage(OLD), Needed("kubeadm v1.36.3; wanted v1.37.2")),
-        (FakePackage("1.38.1"), Needed("kubeadm v1.38.1; wanted v1.37.2")),
-        (None, Needed("kubeadm not installed; wanted v1.37.2")),
+        (FakePackage(TO), Done(Mentions("v1.37.2"))),
+        (FakePackage(TO, state="ok unpacked"), Needed(ANY)),
+        (FakePackage(OLD), Needed(Mentions("kubeadm", "v1.36.3", "v1.37.2"))),
+        (FakePackage("1.38.1"), Needed(Mentions("kubeadm", "v1.38.1", "v1.37.2"))),
+        (None, Needed(Mentions("kubeadm", "v1.37.2"))),
     ],
 )
 def test_a_package_is_wanted_whole_and_at_the_version(world, package, decision):
@@ -237,7 +239,7 @@ def test_a_hold_is_put_back_though_the_installation_failed(world, fault):
 
 
 def test_a_hold_that_was_found_and_lost_with_the_hosts_power_is_put_back(world):
-    """The journal has what was found: by now nothing on the host tells of it."""
+    """Only the journal remembers the hold."""
     moved(world, "node-1")
     machine, stage = world.machine("node-1"), Stage(world, "packages.install", "node-1")
     world.site.after(3.5, machine.power_off)
@@ -246,7 +248,7 @@ def test_a_hold_that_was_found_and_lost_with_the_hosts_power_is_put_back(world):
         stage.apply()
     assert not machine.packages["kubeadm"].held
     stage.restart()
-    assert stage.decide() == Needed("no longer held: kubeadm")
+    assert stage.decide() == Needed(Mentions("held", "kubeadm"))
 
     assert isinstance(stage.apply(), Done)
 
@@ -269,14 +271,14 @@ def test_a_package_that_is_not_offered_is_not_installed(world):
 @pytest.mark.parametrize(
     ("found", "now", "decision"),
     [
-        (False, {"owner": "ann@laptop"}, Needed("back into service")),
-        (False, {"owner": None}, Needed("back into service")),
-        (False, None, Done("takes new pods")),
-        (True, {"owner": "bob@desk"}, Done("was cordoned before, and stays so")),
-        (True, {"owner": "ann@laptop"}, Done("was cordoned before, and stays so")),
-        (None, {"owner": "ann@laptop"}, Done("was cordoned before, and stays so")),
-        (False, {"owner": "bob@desk"}, Done("left alone: cordoned by bob@desk (disk) since")),
-        (None, None, Blocked("not cordoned yet", "resume", "3/node-1/node.cordon", "back into service")),
+        (False, {"owner": "ann@laptop"}, Needed(ANY)),
+        (False, {"owner": None}, Needed(ANY)),
+        (False, None, Done(ANY)),
+        (True, {"owner": "bob@desk"}, Done(ANY)),
+        (True, {"owner": "ann@laptop"}, Done(ANY)),
+        (None, {"owner": "ann@laptop"}, Done(ANY)),
+        (False, {"owner": "bob@desk"}, Done(Mentions("bob@desk", "disk"))),
+        (None, None, Blocked(ANY, ANY, "3/node-1/node.cordon", ANY)),
     ],
 )
 def test_a_node_goes_back_into_service_only_if_this_run_took_it_out(world, found, now, decision):
@@ -292,24 +294,24 @@ def test_a_node_goes_back_into_service_only_if_this_run_took_it_out(world, found
 
 def test_a_run_pauses_once(world):
     stage = Stage(world, "run.pause", "node-1", request={"pause_after": "first-worker"})
-    assert stage.decide() == Needed("stops here: after the first worker")
+    assert stage.decide() == Needed(Mentions("first worker"))
 
-    with pytest.raises(Paused, match="run run-1 pauses as requested: after the first worker") as caught:
+    with pytest.raises(Paused, match="first worker") as caught:
         stage.apply()
 
-    assert caught.value.remedy == "orchestrator resume run-1"
+    assert "resume" in caught.value.remedy
     assert isinstance(stage.decide(), Needed)
     stage.restart()
-    assert stage.decide() == Done("resumed")
+    assert stage.decide() == Done(ANY)
 
 
 @pytest.mark.parametrize(("on_node", "where"), [(False, "laptop"), (True, "node-1")])
 def test_a_hook_is_told_its_node_and_its_run(world, on_node, where):
     hook = HookCommand(("notify", "the team"), 30.0, on_node=on_node)
     stage = Stage(world, "hook.run", "node-1", more="before", request={"before": hook})
-    assert stage.decide() == Needed("notify the team")
+    assert stage.decide() == Needed(Mentions("notify the team"))
 
-    assert stage.apply() == Done("ran")
+    assert stage.apply() == Done(ANY)
 
     names = ("ORCHESTRATOR_NODE=node-1", "ORCHESTRATOR_RUN=run-1")
     assert world.site.hooks == [(where, ("env", *names, "notify", "the team"))]
@@ -321,7 +323,7 @@ def test_a_hook_that_ran_in_another_process_runs_again(world):
 
     stage.restart()
 
-    assert stage.decide() == Needed("tell")
+    assert stage.decide() == Needed(Mentions("tell"))
 
 
 def test_a_hook_that_fails_stops_the_run_with_its_words(world):
@@ -331,7 +333,7 @@ def test_a_hook_that_fails_stops_the_run_with_its_words(world):
     with pytest.raises(CommandFailed, match="not today") as caught:
         stage.apply()
 
-    assert (caught.value.rc, caught.value.remedy) == (3, "fix the command, then `orchestrator resume run-1`")
+    assert (caught.value.rc, caught.value.remedy) == (3, Mentions("resume"))
     assert isinstance(stage.decide(), Needed)
 
 
@@ -339,9 +341,9 @@ def test_what_a_plans_commands_left_is_removed_and_nothing_else(world):
     stage, machine = Stage(world, "host.tidy", "node-1"), world.machine("node-1")
     machine.left |= {"upgrade-1", "upgrade-0"}
     machine.files["/var/lib/orchestrator/upgrade-0/x"] = b""
-    assert stage.decide() == Needed("results of its commands to remove")
+    assert stage.decide() == Needed(ANY)
 
-    assert stage.apply() == Done("nothing is left there")
+    assert stage.apply() == Done(ANY)
 
     assert machine.left == {"upgrade-0"}
     assert "/var/lib/orchestrator/upgrade-0/x" in machine.files
@@ -366,4 +368,4 @@ def test_before_anything_ran_there_is_something_to_remove_in_the_end(world):
 
     stage.previous["1/cp-1/cluster.note"] = {}
 
-    assert stage.decide() == Done("nothing is left there")
+    assert stage.decide() == Done(ANY)

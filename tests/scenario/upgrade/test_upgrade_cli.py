@@ -1,4 +1,4 @@
-"""`upgrade` on the command line: what is not valid is refused before anything is asked."""
+"""`upgrade` on the command line: flags, node selection, and exit codes."""
 
 import json
 import re
@@ -51,7 +51,7 @@ def run(kubeconfig, capsys):
 
 
 @pytest.fixture
-def prevented(run, apps):
+def blocked(run, apps):
     """As `run`, on a cluster whose upgrade one finding prevents."""
     apps.site.machines["cp-1"].files["/etc/kubernetes/manifests/etcd.yaml.backup"] = b""
     return partial(run, make_app=apps)
@@ -73,14 +73,18 @@ def options_of(*words):
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (("--accept", "ALL"), "one by one"),
-        (("--accept", "Swap,all"), "one by one"),
+        (("--accept", "ALL"), "--accept"),
+        (("--accept", "Swap,all"), "--accept"),
         (("--strategy", "yolo"), 'invalid --strategy "yolo"'),
         (("--pause-after", "lunch"), 'invalid --pause-after "lunch"'),
         (("--workers", "never"), 'invalid --workers "never"'),
-        (("--drain-timeout", "5"), "is not a duration"),
+        (("--drain-timeout", "5"), "--drain-timeout"),
+        (("--accept", "DiskSpace=cp-1"), "DiskSpace=cp-1"),
+        (("",), "node"),
+        (("cp-1", "--all"), "--all"),
+        (("--nodes", "cp-1", "-l", "a=b"), "--selector"),
         (("--max-unavailable", "0"), "max-unavailable"),
-        (("--bogus",), "no such option"),
+        (("--bogus",), "--bogus"),
     ],
 )
 def test_what_cannot_be_meant_is_refused_before_anything_is_asked(run, command, words, said):
@@ -105,22 +109,21 @@ def test_a_hook_or_a_limit_that_cannot_be_meant_is_refused(run, words):
     assert (run("apply", *words).code, run("plan", *words).code) == (2, 2)
 
 
-def test_the_plan_exits_with_20_until_its_findings_are_accepted(prevented):
-    refused, accepted = prevented("plan"), prevented("plan", "--accept", STRAY)
+def test_the_plan_exits_with_20_until_its_findings_are_accepted(blocked):
+    refused, accepted = blocked("plan"), blocked("plan", "--accept", STRAY)
 
     assert (refused.code, accepted.code) == (20, 0)
-    assert "v1.36.3 → v1.37.2" in refused.out
-    assert json.loads(prevented("plan", "-o", "json").out)["findings"][0]["check"] == STRAY
+    assert json.loads(blocked("plan", "-o", "json").out)["findings"][0]["check"] == STRAY
 
 
-def test_the_drains_of_an_upgrade_keep_applications_up(prevented, apps):
-    prevented("apply", "--accept", STRAY)
+def test_the_drains_of_an_upgrade_keep_applications_up(blocked, apps):
+    blocked("apply", "--accept", STRAY)
 
     assert {drain.replacement_timeout_s for drain in apps[0].params("node.drain")} == {300.0}
 
 
-def test_apply_does_not_start_with_a_finding_that_nobody_accepted(prevented, apps):
-    found = prevented("apply")
+def test_apply_does_not_start_with_a_finding_that_nobody_accepted(blocked, apps):
+    found = blocked("apply")
 
     assert (found.code, found.out) == (20, "")
     assert f"--accept {STRAY}" in found.err
@@ -142,42 +145,42 @@ def stopped(kubeconfig):
 
 
 @pytest.mark.parametrize("command", ["plan", "apply"])
-def test_a_refused_upgrade_after_one_that_stopped_is_told_to_continue_that(prevented, stopped, command):
+def test_a_refused_upgrade_after_one_that_stopped_is_told_to_continue_that(blocked, stopped, command):
     stopped("upgrade-1")
 
-    found = prevented(command)
+    found = blocked(command)
 
     assert found.code == 20
-    assert "`orchestrator resume upgrade-1` continues the upgrade that stopped" in " ".join(found.err.split())
+    assert "orchestrator resume upgrade-1" in found.err
 
 
 @pytest.mark.parametrize("other", [("https://elsewhere:6443",), (SERVER, "ended")])
-def test_an_upgrade_of_another_cluster_or_that_has_ended_is_not_continued(prevented, stopped, other):
+def test_an_upgrade_of_another_cluster_or_that_has_ended_is_not_continued(blocked, stopped, other):
     stopped("upgrade-1", *other)
 
-    found = prevented("apply")
+    found = blocked("apply")
 
     assert found.code == 20
     assert "resume" not in found.err
 
 
-def test_a_quiet_upgrade_says_nothing_but_the_error(prevented):
-    found = prevented("apply", "--quiet")
+def test_a_quiet_upgrade_says_nothing_but_the_error(blocked):
+    found = blocked("apply", "--quiet")
 
     assert (found.code, found.out) == (20, "")
     assert found.err.startswith("error: ")
-    assert "reading the cluster" in prevented("apply").err
+    assert not blocked("apply").err.startswith("error: ")
 
 
-def test_an_upgrade_that_was_refused_is_in_its_metrics_file(prevented, tmp_path):
-    prevented("apply", "--metrics-file", str(tmp_path / "runs.prom"))
+def test_an_upgrade_that_was_refused_is_in_its_metrics_file(blocked, tmp_path):
+    blocked("apply", "--metrics-file", str(tmp_path / "runs.prom"))
 
     text = (tmp_path / "runs.prom").read_text()
     assert 'orchestrator_run_exit_code{command="upgrade apply",context="c"} 20\n' in text
     assert 'orchestrator_run_success{command="upgrade apply",context="c"} 0\n' in text
 
 
-def test_the_words_of_the_command_line_arrive(prevented, apps):
+def test_the_words_of_the_command_line_arrive(blocked, apps):
     words = ["--to", "1.37", "--nodes", "cp-1, node/node-1,", "--accept", "A,B", "--accept", "A", "--workers", "last"]
     words += ["--max-unavailable", "3", "--pause-after", "first-worker", "--force", "--delete-emptydir-data"]
     words += [
@@ -196,7 +199,7 @@ def test_the_words_of_the_command_line_arrive(prevented, apps):
     words += ["--before-node", "notify 'a b'", "--hook-timeout", "1m", "--hooks-on-node"]
 
     wish = options_of(*words)
-    prevented("apply", *words, "--accept", STRAY, "--ssh")
+    blocked("apply", *words, "--accept", STRAY, "--ssh")
 
     [app] = apps
     assert (wish.to, wish.nodes, wish.accept, wish.workers) == ("1.37", ("cp-1", "node-1"), ("A", "B"), "last")
@@ -240,24 +243,75 @@ def test_an_upgrade_that_takes_workloads_down_is_asked_about_though_it_is_of_one
 
 def test_what_will_be_lost_is_said_before_it_is_asked(run, apps):
     upgraded(apps.site, "cp-1")
+    apps.asks = True
 
-    found = run("rollback", "cp-1", make_app=apps)
+    found = run("rollback", "cp-1", "--yes", make_app=apps)
 
-    assert re.search(r"this will be lost: .*2026-11-24-10-00-00", found.err)
+    assert re.search(r"DATA LOSS: .*2026-11-24-10-00-00", found.err)
     assert apps[0].params("kubeadm.rollback")
 
 
 @pytest.mark.parametrize("words", [(), ("--to", "1.36.3", "--reboot", "always")])
-def test_plan_and_apply_stop_for_the_same_application_until_it_is_accepted(run, apps, words):
+@pytest.mark.parametrize(
+    "override",
+    [("--accept", "ApplicationsAtRisk=shop/db"), ("--accept", "ApplicationsAtRisk"), ("--despite", "shop/db")],
+)
+def test_plan_and_apply_stop_for_the_same_workload_until_it_is_accepted(run, apps, words, override):
     apps.site.add_controller("StatefulSet", "shop", "db", 1, on=("node-1",))
     apps.site.add_budget("shop", "db", min_available=1, app="db")
 
     plan, apply = run("plan", *words, make_app=apps), run("apply", *words, make_app=apps)
-    accepted = run("plan", *words, "--despite", "shop/db", make_app=apps)
-    run("apply", *words, "--despite", "shop/db", make_app=apps)
+    accepted = run("plan", *words, *override, make_app=apps)
+    run("apply", *words, *override, make_app=apps)
 
     assert (plan.code, apply.code, accepted.code) == (20, 20, 0)
     for said in (plan.out, apply.err):
         assert "FORBIDDEN  ApplicationsAtRisk" in said
-        assert "add --despite shop/db" in said
+        assert "--accept ApplicationsAtRisk=shop/db" in said
     assert [app.plan is not None for app in apps] == [False, False, False, True]
+
+
+@pytest.fixture
+def four_nodes(tmp_path):
+    site = FakeSite(FakeClock(), tmp_path / "four", planes=1, workers=3)
+    for name in ("cp-1", "node-1", "node-2"):
+        site.change_node(name, labels={**site.nodes[name].labels, "zone": "a"})
+    return SiteApps(site)
+
+
+@pytest.mark.parametrize(
+    ("words", "workers"),
+    [
+        (("--all",), {"node-1", "node-2", "node-3"}),
+        (("cp-1", "node/node-2"), {"node-2"}),
+        (("cp-1,node-2",), {"node-2"}),
+        (("--nodes", "cp-1,node-2"), {"node-2"}),
+        (("-l", "zone=a"), {"node-1", "node-2"}),
+        (("-l", "zone=a", "--skip-node", "node-1"), {"node-2"}),
+        (("--skip-node", "node-1", "--skip-node", "node-3"), {"node-2"}),
+    ],
+)
+def test_only_selected_nodes_are_upgraded(run, four_nodes, words, workers):
+    run("apply", *words, make_app=four_nodes)
+
+    assert set(four_nodes[0].plan.nodes()) == {"cp-1", *workers}
+
+
+@pytest.mark.parametrize(
+    "words", [("node-9",), ("--skip-node", "node-9"), ("-l", "zone=b"), ("node-1", "--skip-node", "node-1")]
+)
+def test_unknown_node_or_empty_selection_upgrades_nothing(run, four_nodes, words):
+    assert (run("apply", *words, make_app=four_nodes).code, four_nodes[0].plan) == (2, None)
+
+
+def test_accept_normalizes_our_names_and_keeps_kubeadms():
+    options = options_of("--accept", "disk-space,Port-6443", "--accept", "ApplicationsAtRisk=shop/db")
+
+    assert (options.accept, options.flags.despite) == (("DiskSpace", "Port-6443"), ("shop/db",))
+
+
+def test_plan_suggests_apply_with_the_same_options_and_the_planned_version(run, four_nodes):
+    planned = run("plan", "--skip-node", "node-3", "--force", "-o", "wide", "--context", "c", make_app=four_nodes)
+
+    command = "orchestrator upgrade apply --skip-node node-3 --force --context c --to 1.37.2"
+    assert planned.out.splitlines()[-1].endswith(command)

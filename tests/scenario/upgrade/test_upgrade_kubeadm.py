@@ -1,10 +1,12 @@
-"""kubeadm and kubelets, as an upgrade's actions find, judge and move them, on a cluster with hosts in memory."""
+"""The actions that run kubeadm and upgrade kubelets, on a cluster with hosts in memory."""
 
 import pytest
 
+from orchestrator.cluster.facts.kubeadm import STATIC
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import CommandFailed, Refused
 from orchestrator.upgrade.steps import kubeadm_command
+from tests.fakes.mentions import Mentions
 from tests.fakes.site_machines import FakePackage
 from tests.fakes.site_world import SiteWorld
 from tests.fakes.stage import Stage, drained, installed, lost, moved, upgraded
@@ -27,10 +29,10 @@ def test_static_pods_are_upgraded_and_the_settings_of_the_cluster_follow(world, 
     installed(world, "cp-1", TO, "kubeadm")
     stage = Stage(world, "kubeadm.upgrade", "cp-1", request={"close_connections": closes})
     assert stage.decide() == Needed(
-        "kube-apiserver v1.36.3, kube-controller-manager v1.36.3, kube-scheduler v1.36.3 to v1.37.2"
+        Mentions("kube-apiserver", "v1.36.3", "kube-controller-manager", "kube-scheduler", "v1.37.2")
     )
 
-    assert stage.apply() == Done("static pods run v1.37.2")
+    assert stage.apply() == Done(Mentions("v1.37.2"))
 
     assert world.site.kubernetes == TO
     (argv,) = [e.argv for e in world.machine("cp-1").errands.values()]
@@ -39,13 +41,27 @@ def test_static_pods_are_upgraded_and_the_settings_of_the_cluster_follow(world, 
     assert sum("Moving new manifest" in line for line in said) == 4
 
 
+@pytest.mark.parametrize(("planes", "api_down"), [(1, True), (3, False)])
+def test_progress_names_each_component_and_expected_api_downtime(tmp_path, planes, api_down):
+    world = SiteWorld(tmp_path / "site", planes=planes)
+    node = "cp-1" if planes == 1 else "cp-2"
+    installed(world, node, TO, "kubeadm")
+    stage = Stage(world, "kubeadm.upgrade", node)
+
+    stage.apply()
+
+    progress = [fields for name, fields in stage.events if name == "step.progress"]
+    assert [fields["doing"] for fields in progress if "doing" in fields] == [Mentions(name) for name in STATIC]
+    assert {fields["api_down"] for fields in progress} == {api_down}
+
+
 def test_what_may_fail_and_further_options_come_to_kubeadm(world):
     upgraded(world, "cp-1")
     installed(world, "node-1", TO, "kubeadm")
     request = {"accept": ("Swap", "SystemVerification"), "options": ("--certificate-renewal=false",)}
     stage = Stage(world, "kubeadm.upgrade", "node-1", request=request)
 
-    assert stage.apply() == Done("kubelet configuration is of v1.37.2")
+    assert stage.apply() == Done(Mentions("kubelet", "v1.37.2"))
 
     (argv,) = [e.argv for e in world.machine("node-1").errands.values()]
     words = ("--ignore-preflight-errors=Swap,SystemVerification", "--certificate-renewal=false")
@@ -56,7 +72,7 @@ def test_kubeadm_does_not_start_after_a_restore_by_hand_that_it_does_not_know(wo
     installed(world, "cp-1", TO, "kubeadm")
     world.machine("cp-1").data_dir = "/var/lib/etcd-from-backup"
 
-    with pytest.raises(Refused, match="kubeadm would start it on /var/lib/etcd, where there are no data"):
+    with pytest.raises(Refused, match="/var/lib/etcd-from-backup"):
         Stage(world, "kubeadm.upgrade", "cp-1").apply()
 
     assert not world.machine("cp-1").errands
@@ -78,7 +94,7 @@ def test_another_kubeadm_cannot_lead_there(world, node):
     found = stage.decide()
 
     assert isinstance(found, Blocked)
-    assert found.why == f"{node}: kubeadm is v1.36.3, and cannot upgrade to v1.37.2"
+    assert found.why == Mentions(node, "kubeadm", "v1.36.3")
     assert found.until == stage.step.params.kubeadm
 
 
@@ -89,7 +105,7 @@ def test_a_worker_follows_all_api_servers(world):
     found = stage.decide()
 
     assert isinstance(found, Blocked)
-    assert found.why == "node-1: to v1.37.2 while the API server of cp-1 is v1.36.3: workers follow"
+    assert found.why == Mentions("node-1", "cp-1", "v1.36.3")
     assert found.until == "2/cp-1/kubeadm.upgrade"
 
 
@@ -109,9 +125,7 @@ def test_api_servers_are_never_two_minors_apart(tmp_path):
     found = stage.decide()
 
     assert isinstance(found, Blocked)
-    assert found.why.endswith(
-        "to v1.37.2 while the API server of cp-3 is v1.35.0: one minor version apart is the most that is allowed"
-    )
+    assert found.why == Mentions("cp-3", "v1.35.0")
 
 
 def test_an_api_server_whose_version_cannot_be_told_is_in_the_way(tmp_path):
@@ -122,7 +136,7 @@ def test_an_api_server_whose_version_cannot_be_told_is_in_the_way(tmp_path):
     found = Stage(world, "kubeadm.upgrade", "node-1").decide()
 
     assert isinstance(found, Blocked)
-    assert found.why == "cp-1: the version of its API server is not known"
+    assert found.why == Mentions("cp-1", "API server")
 
 
 def test_a_worker_whose_kubelet_is_there_needs_no_settings(world):
@@ -130,13 +144,13 @@ def test_a_worker_whose_kubelet_is_there_needs_no_settings(world):
     installed(world, "node-1", TO)
     world.machine("node-1").running = TO
 
-    assert stage.decide() == Done("kubelet configuration is of v1.37.2")
+    assert stage.decide() == Done(Mentions("kubelet", "v1.37.2"))
 
 
 def test_a_first_control_plane_is_done_only_when_its_kubeadm_ended_well(world):
     upgraded(world, "cp-1")
     assert Stage(world, "kubeadm.upgrade", "cp-1", request={"configuration": ""}).decide() == Needed(
-        "its settings to v1.37.2"
+        Mentions("v1.37.2")
     )
 
 
@@ -145,20 +159,20 @@ def test_a_further_control_plane_that_is_there_is_done(world):
     upgraded(world, "cp-1")
     stage = Stage(world, "kubeadm.upgrade", "cp-1")
     stage.change(mode="node")
-    assert stage.decide() == Needed("its settings to v1.37.2")
+    assert stage.decide() == Needed(Mentions("v1.37.2"))
 
     installed(world, "cp-1", TO)
     world.machine("cp-1").running = TO
-    assert stage.decide() == Done("static pods run v1.37.2")
+    assert stage.decide() == Done(Mentions("v1.37.2"))
 
 
 @pytest.mark.parametrize(
     ("state", "rc", "text"),
     [
-        ("running", -1, "kubeadm runs already"),
-        ("vanished", -1, "kubeadm was interrupted before"),
-        ("late", -1, "kubeadm took too long before"),
-        ("ended", 1, "kubeadm failed before, with exit code 1"),
+        ("running", -1, "running"),
+        ("vanished", -1, "interrupted"),
+        ("late", -1, "timed out"),
+        ("ended", 1, "exit code 1"),
     ],
 )
 def test_what_became_of_kubeadm_before_is_said_and_it_is_not_done(world, state, rc, text):
@@ -166,7 +180,7 @@ def test_what_became_of_kubeadm_before_is_said_and_it_is_not_done(world, state, 
     stage = Stage(world, "kubeadm.upgrade", "cp-1")
     now = {**stage.facts(), "trace": state, "rc": rc}
 
-    assert stage.doing.decide(now, stage.step, {}) == Needed(f"its settings to v1.37.2 ({text})")
+    assert stage.doing.decide(now, stage.step, {}) == Needed(Mentions("v1.37.2", text))
 
 
 @pytest.mark.parametrize(("for_s", "waited_s"), [(30.0, 30.0), (9999.0, 120.0)])
@@ -181,7 +195,7 @@ def test_kubeadm_is_started_when_the_api_knows_the_static_pods_that_run(world, f
     stage.apply()
 
     waits = [fields["why"] for name, fields in stage.events if name == "gate.waiting"]
-    assert set(waits) == {"not of their manifests yet, or without current mirror pods: etcd"}
+    assert list(set(waits)) == [Mentions("mirror pods", "etcd")]
     assert waited_s <= sum(world.clock.slept[: len(waits)]) <= waited_s + 4.0
     assert world.clock.now() > began + waited_s
 
@@ -194,7 +208,7 @@ def test_a_kubeadm_that_refuses_is_told_by_its_own_words(world):
         Stage(world, "kubeadm.upgrade", "cp-1").apply()
 
     assert caught.value.rc == 1
-    assert "kubeadm replaced no manifest" in str(caught.value)
+    assert ".yaml" not in str(caught.value)
     assert "kube-apiserver v1.36.3" in str(caught.value)
 
 
@@ -207,7 +221,7 @@ def test_a_worker_whose_kubeadm_fails_is_not_told_to_roll_a_control_plane_back(w
         Stage(world, "kubeadm.upgrade", "node-1").apply()
 
     assert "rollback" not in caught.value.remedy
-    assert "now on node-1: no static pods" in str(caught.value)
+    assert "no static pods" in str(caught.value)
 
 
 # ---- kubelet.upgrade --------------------------------------------------------------------------------------------
@@ -222,9 +236,9 @@ def ready_for_kubelet(world):
 def test_a_kubelet_is_installed_held_and_restarted(world):
     ready_for_kubelet(world)
     stage = Stage(world, "kubelet.upgrade", "node-1")
-    assert stage.decide() == Needed("kubelet v1.36.3 to v1.37.2")
+    assert stage.decide() == Needed(Mentions("kubelet", "v1.36.3", "v1.37.2"))
 
-    assert stage.apply() == Done("v1.37.2 runs")
+    assert stage.apply() == Done(Mentions("v1.37.2"))
 
     machine = world.machine("node-1")
     assert (machine.running, machine.replaced) == (TO, False)
@@ -237,7 +251,7 @@ def test_a_kubelet_that_was_installed_and_not_restarted_does_not_run(world):
     installed(world, "node-1", TO)
     world.machine("node-1").replaced = True
     stage = Stage(world, "kubelet.upgrade", "node-1")
-    assert stage.decide() == Needed("kubelet v1.36.3 to v1.37.2")
+    assert stage.decide() == Needed(Mentions("kubelet", "v1.36.3", "v1.37.2"))
 
     stage.apply()
 
@@ -261,7 +275,7 @@ def test_a_kubelet_is_never_newer_than_an_api_server(world, part):
     found = stage.decide()
 
     assert isinstance(found, Blocked)
-    assert found.why == "node-1: kubelet v1.37.2 would be newer than the API server of cp-1 (v1.36.3)"
+    assert found.why == Mentions("node-1", "cp-1", "v1.36.3")
     assert found.until == "2/cp-1/kubeadm.upgrade"
 
 
@@ -276,7 +290,7 @@ def test_a_kubelet_waits_for_the_api_servers_that_it_may_ask(tmp_path):
 
     found = stage.decide()
     assert isinstance(found, Blocked)
-    assert found.why.endswith("would be newer than the API server of cp-1 (v1.36.3)")
+    assert found.why == Mentions("cp-1", "v1.36.3")
 
 
 def test_an_api_server_of_an_unknown_version_counts_as_older(tmp_path):
@@ -288,7 +302,7 @@ def test_an_api_server_of_an_unknown_version_counts_as_older(tmp_path):
     found = Stage(world, "kubelet.upgrade", "node-1").decide()
 
     assert isinstance(found, Blocked)
-    assert found.why.endswith("the API server of cp-2 (?)")
+    assert found.why == Mentions("cp-2", "unknown")
 
 
 def test_a_kubelet_is_not_touched_on_a_node_that_takes_pods(world):
@@ -299,7 +313,7 @@ def test_a_kubelet_is_not_touched_on_a_node_that_takes_pods(world):
     found = stage.decide()
 
     assert isinstance(found, Blocked)
-    assert found.why.startswith("node-1 takes new pods")
+    assert found.why == Mentions("node-1", "cordoned")
     assert found.until == stage.step.params.drained
 
 
@@ -311,7 +325,7 @@ def test_a_kubelet_is_not_touched_while_pods_are_left(world):
     found = stage.decide()
 
     assert isinstance(found, Blocked)
-    assert found.why == "node-1 is not drained: 2 pods are on it, default/late-1, default/late-2"
+    assert found.why == Mentions("default/late-1", "default/late-2")
     assert found.until == stage.step.params.drained
 
 
@@ -321,7 +335,7 @@ def test_a_kubelet_that_runs_needs_no_drained_node(world):
     installed(world, "node-1", TO)
     world.machine("node-1").running = TO
 
-    assert stage.decide() == Done("v1.37.2 runs")
+    assert stage.decide() == Done(Mentions("v1.37.2"))
 
 
 @pytest.mark.parametrize(

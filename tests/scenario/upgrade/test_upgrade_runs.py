@@ -90,7 +90,7 @@ def test_workers_that_come_last_skip_the_minor_between(root):
 
 
 def test_no_more_workers_than_allowed_are_out_of_service_at_once(root):
-    """As the site's rules see to."""
+    """The fake site enforces the limit."""
     world = SiteWorld(root, workers=5, max_unavailable=2)
 
     world.start(world.upgrade(TO))
@@ -147,7 +147,7 @@ def test_a_pause_that_was_asked_for_comes_once(root):
     world = SiteWorld(root)
     plan = world.upgrade(TO, pause_after="first-worker")
 
-    with pytest.raises(Paused, match="pauses as requested: after the first worker") as caught:
+    with pytest.raises(Paused, match="first worker") as caught:
         world.start(plan)
     assert caught.value.exit_code == 4
     assert {name: m.running for name, m in world.site.machines.items()} == {

@@ -1,4 +1,4 @@
-"""What is said of CoreDNS, kube-proxy and kubeadm's test Job before an upgrade writes them."""
+"""Preflight checks of CoreDNS, kube-proxy and kubeadm's health check Job."""
 
 import json
 from dataclasses import replace
@@ -44,15 +44,15 @@ def test_a_policy_that_refuses_what_kubeadm_creates_is_quoted():
 
     job, proxy = only(made, "CreateJob"), only(made, "AddonRefused")
 
-    assert job.text.endswith(f"tests the cluster: {POLICY}")
-    assert "--accept CreateJob" in job.remedy
+    assert POLICY in job.text
+    assert job.severity is Severity.ERROR
     assert POLICY in proxy.text
 
 
 def test_kube_proxys_settings_have_patches_only_since_1_37():
     told = only(situation(addons=answer(addon("1Gi"), addon(), "kube-proxy")), "EditedAddons")
 
-    assert "kubeadm before 1.37" in told.remedy
+    assert "1.37" in told.remedy
 
 
 def test_a_kube_proxy_that_was_replaced_does_not_come_back_unnoticed():

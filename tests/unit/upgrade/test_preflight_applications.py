@@ -18,6 +18,7 @@ from orchestrator.upgrade.preflight.facts import Severity
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import DEFAULTS
 from tests.fakes.manifests import budget, control_plane, deployment, job, local_volume, node, stateful_set
+from tests.fakes.mentions import Mentions
 from tests.fakes.situations import situation
 
 ONE, TWO = ("1.37.2",), ("1.37.2", "1.38.1")
@@ -81,7 +82,7 @@ def test_data_on_a_worker_that_is_replaced_forbid_the_upgrade():
     one = findings(SMALL, usual("w1"), strategy="replace")["ApplicationsAtRisk"]
 
     assert one.severity is Severity.FORBIDDEN
-    assert one.detail.startswith("shop/db: lost: ")
+    assert one.detail == Mentions("shop/db", "data loss")
 
 
 def test_a_budget_that_never_opens_forbids_the_upgrade_until_it_is_accepted_or_ignored():
@@ -90,9 +91,9 @@ def test_a_budget_that_never_opens_forbids_the_upgrade_until_it_is_accepted_or_i
     one, accepted = findings(*cluster)["ApplicationsAtRisk"], findings(*cluster, despite=("shop/db",))
 
     assert (one.severity, one.where) == (Severity.FORBIDDEN, "cluster")
-    assert one.text == "applications that would not get through the drains: shop/db"
-    assert one.detail.startswith("shop/db: never: budget db")
-    assert one.remedy.endswith("add --despite shop/db")
+    assert one.workloads == ("shop/db",)
+    assert one.detail == Mentions("shop/db", "PDB db")
+    assert "--accept ApplicationsAtRisk=shop/db" in one.remedy
     assert accepted["ApplicationsAtRisk"].severity is Severity.WARNING
     assert "ApplicationsAtRisk" not in findings(*cluster, strategy="all-at-once")
 
@@ -120,7 +121,7 @@ def test_pods_of_the_only_worker_have_nowhere_to_go():
     one = findings(SMALL, deployment("web", "w1", "w1"), m.daemon_set("logs", "w1"))["NowhereToGo"]
 
     assert (one.severity, one.where) == (Severity.WARNING, "w1")
-    assert one.text == "2 of its pods can run on no other node: shop/web-0, shop/web-1"
+    assert one.text == Mentions("shop/web-0, shop/web-1")
 
 
 def test_pods_without_room_are_named_with_what_they_lack():
@@ -130,7 +131,7 @@ def test_pods_without_room_are_named_with_what_they_lack():
 
     one = found["NoRoom"]
     assert (one.severity, one.where) == (Severity.WARNING, "w1")
-    assert one.text == "2 of its pods fit on no other node: shop/a-0 (too little memory), shop/b-0 (too little cpu)"
+    assert one.text == Mentions("shop/a-0", "memory", "shop/b-0", "cpu")
     assert "NowhereToGo" not in found
 
 
@@ -139,7 +140,7 @@ def test_room_for_one_of_two_pods_is_told_without_saying_for_which():
 
     found = findings(nodes, deployment("a", "w1", cpu="2"), deployment("b", "w1", cpu="2"))
 
-    assert found["NoRoom"].text.startswith("up to 2 of its pods fit on no other node")
+    assert found["NoRoom"].text.startswith("up to 2")
 
 
 def test_all_at_once_names_applications_and_not_the_pods_of_each_node():

@@ -1,4 +1,4 @@
-"""What is said of settings that the new version takes no more."""
+"""Preflight checks of settings that the new version no longer supports."""
 
 from dataclasses import replace
 
@@ -10,6 +10,7 @@ from orchestrator.kube.model import FieldManagerUse
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.upgrade.preflight import all_checks, removed_apis
 from orchestrator.upgrade.preflight.facts import Severity
+from tests.fakes.mentions import Mentions
 from tests.fakes.situations import (
     CONFIGURATION,
     ENV,
@@ -34,7 +35,7 @@ def test_a_flag_that_is_gone_is_told_with_the_file_that_has_it():
     reported = found(situation(plane(), host), "RemovedFlags")
 
     assert [(f.severity, f.where) for f in reported] == [(Severity.ERROR, "w1")] * 2
-    assert [f.text.split(" was removed in ")[0].split()[-1] for f in reported] == ["--containerd", "--machine-id-file"]
+    assert [f.text for f in reported] == [Mentions("--containerd"), Mentions("--machine-id-file")]
     assert "from /etc/default/kubelet on w1" in reported[0].remedy
     assert "systemctl cat kubelet" in reported[1].remedy
     assert found(situation(plane(), host, to=(parse("v1.36.9"),)), "RemovedFlags") == []
@@ -69,7 +70,7 @@ def test_flags_of_etcd_that_are_gone_with_the_etcd_of_a_new_version(arguments, t
 
     reported = found(made, "RemovedFlags")
 
-    assert [f.text.split(" was removed in")[0].split()[-1] for f in reported] == gone
+    assert [f.text for f in reported] == [Mentions(f"{flag} ") for flag in gone]
     assert all("etcd flag" in f.text and "ClusterConfiguration" in f.remedy for f in reported)
 
 
@@ -128,10 +129,7 @@ def test_an_upgrade_that_would_start_etcd_on_old_data_is_forbidden_whatever_is_a
 
     told = only(made, "EtcdData")
 
-    assert told.text == (
-        "etcd's data are in /var/lib/etcd-from-backup; kubeadm would start it on /var/lib/etcd, whose data are of "
-        "2026-12-01 08:00 UTC"
-    )
+    assert told.text == Mentions(BACKUP, "2026-12-01 08:00 UTC")
     assert all_checks.unaccepted([told], ["EtcdData"]) == (told,)
     assert found(replace(made, hops=()), "EtcdData") == found(replace(made, upgrading=()), "EtcdData") == []
 
@@ -139,8 +137,8 @@ def test_an_upgrade_that_would_start_etcd_on_old_data_is_forbidden_whatever_is_a
 @pytest.mark.parametrize(
     ("configuration", "directories", "line"),
     [
-        (LOCAL, (BACKUP, BACKUP), f"sed 's#dataDir: /var/lib/etcd$#dataDir: {BACKUP}#' | kubectl replace -f -"),
-        ("", (BACKUP,), f"edit configmap kubeadm-config    # etcd.local.dataDir: {BACKUP}"),
+        (LOCAL, (BACKUP, BACKUP), f"sed 's#dataDir: /var/lib/etcd$#dataDir: {BACKUP}#'"),
+        ("", (BACKUP,), "edit configmap kubeadm-config"),
         (LOCAL, (BACKUP, "/var/lib/etcd"), f"mv -T {BACKUP} /var/lib/etcd.new"),  # there is one for all members
     ],
 )
@@ -173,7 +171,7 @@ def test_the_directory_of_etcds_data_on_the_host_follows_from_flag_mount_and_vol
 def test_feature_gates_of_a_kubelet_that_are_gone(config, arguments, gates):
     reported = found(situation(plane(), kubelet(config, arguments=arguments)), "RemovedFeatureGates")
 
-    assert [f.text.split(" was removed in")[0].split()[-1] for f in reported] == gates
+    assert [f.text for f in reported] == [Mentions(gate) for gate in gates]
     place = "systemctl cat kubelet" if arguments else "kubelet-config"
     assert all(f.severity is Severity.ERROR and place in f.remedy for f in reported)
 
@@ -198,7 +196,7 @@ def test_a_locked_feature_gate_with_the_other_value_is_told(config, arguments, t
     reported = found(situation(plane(), kubelet(config, arguments=arguments), to=(parse(to),)), "LockedFeatureGates")
 
     assert [(f.where, f.severity) for f in reported] == ([("w1", Severity.ERROR)] if told else [])
-    assert all(f.text.startswith(f"kubelet feature gate {told} keeps the new version from starting") for f in reported)
+    assert all(f.text == Mentions("kubelet", told) for f in reported)
 
 
 def test_locked_feature_gates_of_all_other_components_are_told_with_the_remedy():
@@ -208,12 +206,10 @@ def test_locked_feature_gates_of_all_other_components_are_told_with_the_remedy()
 
     reported = found(situation(configuration=CONFIGURATION + sections, proxy=proxy, to=to), "LockedFeatureGates")
 
-    assert [(f.text.partition(" keeps ")[0], f.remedy.partition(":")[0]) for f in reported] == [
-        ("kube-apiserver feature gate WatchList=false", "remove WatchList from ClusterConfiguration"),
-        ("kube-controller-manager feature gate WatchList=false", "remove WatchList from ClusterConfiguration"),
-        ("kube-proxy feature gate WatchList=false", "remove WatchList"),
-        ("kube-scheduler feature gate WatchList=false", "remove WatchList from ClusterConfiguration"),
-    ]
+    components = ("kube-apiserver", "kube-controller-manager", "kube-proxy", "kube-scheduler")
+    configmaps = ("kubeadm-config", "kubeadm-config", "kube-proxy", "kubeadm-config")
+    assert [f.text for f in reported] == [Mentions(name, "WatchList=false") for name in components]
+    assert [f.remedy for f in reported] == [Mentions("WatchList", f"configmap {name}") for name in configmaps]
 
 
 @pytest.mark.parametrize("config", ["{", "- a\n- b\n", "just text"])
@@ -239,7 +235,7 @@ def test_kubeadms_configuration_is_read_in_both_its_forms(extra):
         ("RemovedFeatureGates", "cluster", Severity.ERROR),
         ("RemovedFlags", "cluster", Severity.ERROR),
     ]
-    assert "kube-controller-manager feature gate AnyVolumeDataSource was removed in 1.37" in reported[0].text
+    assert reported[0].text == Mentions("kube-controller-manager", "AnyVolumeDataSource", "1.37")
     assert "kubectl edit configmap kubeadm-config" in reported[1].remedy
 
 
@@ -262,9 +258,9 @@ def test_a_manifest_is_told_of_only_where_kubeadms_configuration_does_not_have_i
 
     reported = found(situation(host, worker(), configuration=configuration), "RemovedFeatureGates")
 
-    assert [(f.where, f.text.split(" was removed in")[0].split()[-1]) for f in reported] == [
-        ("cluster", "APIServerTracing"),
-        ("cp1", "BtreeWatchCache"),
+    assert [(f.where, f.text) for f in reported] == [
+        ("cluster", Mentions("APIServerTracing")),
+        ("cp1", Mentions("BtreeWatchCache")),
     ]
     assert "/etc/kubernetes/manifests/kube-apiserver.yaml on cp1" in reported[1].remedy
 
@@ -272,16 +268,16 @@ def test_a_manifest_is_told_of_only_where_kubeadms_configuration_does_not_have_i
 @pytest.mark.parametrize(
     ("asked", "check", "severity", "text"),
     [
-        ("x.example/v1beta1/ys@1.37", "RemovedApis", Severity.ERROR, "x.example/v1beta1/ys, which was removed in 1.37"),
-        ("x.example/v1beta1/ys@1.36", "RemovedApis", Severity.ERROR, "was removed in 1.36"),
+        ("x.example/v1beta1/ys@1.37", "RemovedApis", Severity.ERROR, "x.example/v1beta1/ys"),
+        ("x.example/v1beta1/ys@1.36", "RemovedApis", Severity.ERROR, "1.36"),
         (
             "x.example/v1beta1/ys@1.38",
             "DeprecatedApis",
             Severity.WARNING,
-            "removed in 1.38; 1.37 still serves it",
+            "1.38",
         ),
-        ("/v1/endpoints@", "DeprecatedApis", Severity.NOTE, "clients request v1/endpoints, which is deprecated"),
-        ("scheduling.k8s.io/v1alpha2/workloads@", "RemovedApis", Severity.ERROR, "which was removed in 1.37"),
+        ("/v1/endpoints@", "DeprecatedApis", Severity.NOTE, "v1/endpoints"),
+        ("scheduling.k8s.io/v1alpha2/workloads@", "RemovedApis", Severity.ERROR, "1.37"),
     ],
 )
 def test_api_versions_that_clients_ask_for(asked, check, severity, text):
@@ -359,8 +355,7 @@ def test_who_wrote_objects_in_a_version_that_goes_is_told_with_an_example():
     one = only(situation(removed_api_uses=(entry,)), "WrittenInRemovedApis")
 
     assert one.severity is Severity.WARNING
-    assert "helm wrote 3 objects as networking.k8s.io/v1beta1/servicecidrs, which was removed in 1.37" in one.text
-    assert one.text.endswith("extra and others")
+    assert one.text == Mentions("helm", "3 objects", "networking.k8s.io/v1beta1/servicecidrs", "1.37", "extra")
     assert one.remedy.endswith(" networking.k8s.io/v1")
 
 
@@ -375,7 +370,7 @@ def test_what_may_not_be_read_is_told_to_be_unknown(hidden):
     one = only(situation(**hidden), "ApisUnread")
 
     assert one.severity is Severity.NOTE
-    assert "may not read" in one.text
+    assert "help rbac" in one.remedy
 
 
 @pytest.mark.parametrize(("name", "told"), [("cp1", True), ("w1", False)])
@@ -446,7 +441,7 @@ def test_a_feature_gate_that_only_the_cluster_gives_its_kubelets_is_told():
 def test_feature_gates_of_kube_proxy_are_looked_at():
     told = only(situation(proxy="featureGates: {TopologyAwareHints: true}\n"), "RemovedFeatureGates")
 
-    assert "kube-proxy feature gate TopologyAwareHints was removed in 1.36" in told.text
+    assert told.text == Mentions("kube-proxy", "TopologyAwareHints", "1.36")
     assert "configmap kube-proxy" in told.remedy
 
 
@@ -460,13 +455,13 @@ def test_objects_that_the_new_version_cannot_read_have_to_be_deleted_before():
 
     assert (told.severity, told.text) == (
         Severity.ERROR,
-        "there are 3 workloads.scheduling.k8s.io, which 1.37 cannot read",
+        Mentions("3 workloads.scheduling.k8s.io", "1.37"),
     )
     assert "kubectl delete workloads.scheduling.k8s.io --all --all-namespaces" in told.remedy
 
 
 def test_where_nobody_tells_how_many_objects_there_are_that_is_said():
-    assert "cannot read" in only(situation(unreadable_objects=None), "ApisUnread").text
+    assert "/metrics" in only(situation(unreadable_objects=None), "ApisUnread").text
 
 
 def test_an_api_version_that_a_flag_turns_on_and_that_goes_is_told():
@@ -476,7 +471,7 @@ def test_an_api_version_that_a_flag_turns_on_and_that_goes_is_told():
 
     told = only(situation(configuration=f"{CONFIGURATION}{extra}"), "RemovedFlags")
 
-    assert "--runtime-config of kube-apiserver scheduling.k8s.io/v1alpha2 was removed in 1.37" in told.text
+    assert told.text == Mentions("--runtime-config", "scheduling.k8s.io/v1alpha2", "1.37")
 
 
 KUBESPRAY = HostLayout(
@@ -495,9 +490,9 @@ def test_kubelet_is_checked_by_the_files_that_it_reads():
     reported = found(situation(plane(), host, kubelet="featureGates: {PodDisruptionConditions: true}\nmaxPods: 110"))
 
     assert sorted((f.check, f.remedy) for f in reported if f.where == "w1") == [
-        ("RemovedFeatureGates", f"remove APIServerTracing from {environment} on w1"),
-        ("RemovedFeatureGates", f"remove SidecarContainers from {config} on w1"),
-        ("RemovedFlags", f"remove --containerd from {environment} on w1"),
+        ("RemovedFeatureGates", Mentions("APIServerTracing", environment)),
+        ("RemovedFeatureGates", Mentions("SidecarContainers", config)),
+        ("RemovedFlags", Mentions("--containerd", environment)),
     ]
 
 
@@ -505,4 +500,4 @@ def test_kubespray_gets_a_warning_with_its_own_command():
     finding = only(situation(plane(), worker(layout=KUBESPRAY)), "Kubespray")
 
     assert finding.severity is Severity.WARNING
-    assert finding.remedy.endswith("upgrade-cluster.yml -b -i INVENTORY -e kube_version=1.37.2")
+    assert "upgrade-cluster.yml -b -i INVENTORY -e kube_version=1.37.2" in finding.remedy

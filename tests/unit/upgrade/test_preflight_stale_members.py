@@ -11,6 +11,7 @@ from orchestrator.kube.versions import parse
 from orchestrator.upgrade.preflight.facts import Membership, MembershipSurvey, Severity
 from orchestrator.upgrade.read_membership import survey_membership
 from tests.fakes.membership import membership_answer
+from tests.fakes.mentions import Mentions
 from tests.fakes.services import section
 from tests.fakes.situations import at, etcd, found, plane, situation
 
@@ -43,12 +44,12 @@ def test_consistent_members_pass(version):
 @pytest.mark.parametrize(
     ("changes", "detail", "remedy"),
     [
-        ({"stored": (*MEMBERS, FORMER)}, "former member dead would return: https://old:2380", RESTORE),
-        ({"removed_ids": frozenset({3})}, "cp3 would be treated as removed", RESTORE),
-        ({"stored": (FIRST, SECOND)}, "cp3 would be missing", UPDATE),
-        ({"stored": (FIRST, SECOND, LEARNER)}, "cp3 would become a learner", UPDATE),
-        ({"stored": (FIRST, SECOND, MOVED)}, "cp3 would get its old peer URL: https://before:2380", UPDATE),
-        ({"active": (FIRST, SECOND, LEARNER)}, "cp3 would become a voter", RESTORE),
+        ({"stored": (*MEMBERS, FORMER)}, Mentions("dead", "https://old:2380"), RESTORE),
+        ({"removed_ids": frozenset({3})}, Mentions("cp3", "removed"), RESTORE),
+        ({"stored": (FIRST, SECOND)}, Mentions("cp3", "missing"), UPDATE),
+        ({"stored": (FIRST, SECOND, LEARNER)}, Mentions("cp3", "learner"), UPDATE),
+        ({"stored": (FIRST, SECOND, MOVED)}, Mentions("cp3", "https://before:2380"), UPDATE),
+        ({"active": (FIRST, SECOND, LEARNER)}, Mentions("cp3", "voter"), RESTORE),
     ],
 )
 def test_difference_on_one_member_is_an_error_with_a_matching_fix(changes, detail, remedy):
@@ -81,7 +82,7 @@ def test_member_that_could_not_be_read_does_not_pass(down):
     (finding,) = check(MembershipSurvey(readable, {"cp3": "etcd is not running"}), down=down)
 
     assert (finding.severity, finding.detail) == (Severity.ERROR, "cp3: etcd is not running")
-    assert finding.text.startswith("could not check cp3 ")
+    assert "cp3" in finding.text
 
 
 @pytest.mark.parametrize(

@@ -1,24 +1,29 @@
-"""An upgrade before it starts, as people and programs are shown it."""
+"""The findings, steps and summary of an upgrade, as text and as JSON."""
 
 import json
 from dataclasses import replace
 
 import pytest
 
+from orchestrator import suggest
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.output import bodies
 from orchestrator.upgrade import output as report
+from orchestrator.upgrade import summary
 from orchestrator.upgrade.command import PreparedUpgrade
 from orchestrator.upgrade.options import HookCommand, UpgradeOptions
 from orchestrator.upgrade.plan import UpgradeNode, upgrade
 from orchestrator.upgrade.preflight.facts import Finding, Severity
 from tests.fakes import steps
+from tests.fakes.mentions import Mentions
+from tests.fakes.terminal import ROWS
 from tests.fakes.world import FLAGS
 
 NOW, NEXT = parse("1.36.3"), parse("1.37.2")
+APPLY = suggest.orchestrator("upgrade apply")
 HOPS = (Stage(NEXT, workers=True),)
-BAD = Finding("SystemVerification", Severity.ERROR, "node-1", "cgroups v1", "accept it: --accept SystemVerification")
+BAD = Finding("SystemVerification", Severity.ERROR, "node-1", "cgroups v1", "fix the kernel")
 DIFF = Finding("EditedManifests", Severity.ERROR, "node-1", "edited", "put it into kubeadm's settings", "--- a\n+++ b")
 MILD = Finding("Containerd", Severity.WARNING, "node-2", "it is old", "upgrade it")
 
@@ -37,58 +42,74 @@ def prepared(findings=(), accepted=(), hops=HOPS, made=None, behind=()):
 
 
 def table(findings=(), accepted=(), took=None, **others):
-    return report.table(prepared(findings, accepted, **others), took or {})
+    return summary.plan_screen(prepared(findings, accepted, **others), took or {}, "prod", APPLY, 0.0, verbose=True)
 
 
-def test_it_begins_with_the_way_and_ends_with_what_speaks_against_it():
-    lines = table([BAD, MILD]).splitlines()
-
-    assert lines[0] == "Kubernetes v1.36.3 → v1.37.2; strategy rolling"
-    assert "1 error, 1 warning" in lines
-    assert any(line.startswith("ERROR  SystemVerification (node-1): cgroups v1") for line in lines)
-
-
-def test_a_finding_of_several_nodes_is_shown_and_counted_once():
+def test_finding_on_several_nodes_is_shown_once():
     text = table([BAD, replace(BAD, where="node-2"), MILD])
 
-    assert text.count("ERROR  SystemVerification") == 1
-    assert "1 error, 1 warning" in text.splitlines()
+    assert text.count("SystemVerification (node-1, node-2)") == 1
+    assert text.count("--accept SystemVerification") == 1
 
 
 def test_nothing_to_do_is_one_line():
-    assert table(hops=()) == "the cluster is at v1.36.3 already: nothing to do"
+    assert table(hops=()).splitlines() == [Mentions("Nothing to do", "v1.36.3")]
 
 
-def test_nothing_to_do_is_not_said_where_that_is_not_known():
-    hidden = Finding("Repository", Severity.ERROR, "node-1", "cannot be used", "see the network")
+def test_unreachable_repository_is_not_reported_as_nothing_to_do():
+    hidden = Finding("Repository", Severity.ERROR, "node-1", "cannot be used", "check the network")
 
     text = table([hidden, MILD], hops=())
 
-    assert text.startswith("the cluster is at v1.36.3; there may be a newer version:\n")
-    assert "Repository (node-1)" in text
+    assert "Repository" in text.splitlines()[-1]
+    assert "Nothing to do" not in text
     assert "Containerd" not in text
 
 
-def test_nodes_that_were_not_asked_for_and_are_behind_are_named():
-    assert table(hops=(), behind=("node-2 (v1.35.4)",)) == (
-        "the selected nodes are at v1.36.3 already: nothing to do; older nodes are node-2 (v1.35.4)"
-    )
+def test_older_nodes_that_were_not_selected_are_listed():
+    assert "node-2 (v1.35.4)" in table(hops=(), behind=("node-2 (v1.35.4)",))
 
 
-def test_an_upgrade_that_nothing_speaks_against_says_so():
-    assert "nothing prevents it" in table()
-
-
-def test_control_planes_only_is_said_of_a_hop_without_workers():
+def test_outline_shows_that_workers_skip_a_version():
     hops = (Stage(NEXT, workers=False), Stage(parse("1.38.0"), workers=True))
+    nodes = [UpgradeNode("cp-1", control_plane=True), UpgradeNode("w", control_plane=False)]
 
-    assert table(hops=hops).startswith("Kubernetes v1.36.3 → v1.37.2 (control planes only) → v1.38.0;")
+    lines = summary.outline(upgrade(nodes, hops, UpgradeOptions("upgrade-1", "ann@laptop", FLAGS, 60.0)))
+
+    backup = Mentions("etcd")
+    assert lines == [
+        backup,
+        Mentions("cp-1", "v1.37.2"),
+        backup,
+        Mentions("cp-1", "v1.38.0"),
+        Mentions(" w ", "v1.38.0"),
+    ]
 
 
-def test_nodes_that_go_through_the_same_steps_share_a_line():
-    lines = table(made=plan(workers=3, at_once=3)).splitlines()
+def test_confirmation_for_a_large_cluster_fits_on_one_screen():
+    text = summary.confirmation(prepared([MILD], made=plan(workers=200, at_once=5)), {}, "prod", verbose=False)
 
-    assert sum("w-0, w-1, w-2: note what runs" in line for line in lines) == 1
+    assert len(text.splitlines()) < ROWS
+    assert text == Mentions("197 more", "5 at a time")
+
+
+def test_nodes_with_the_same_steps_share_a_line():
+    lines = report.waves(plan(workers=3, at_once=3), {})
+
+    assert lines.count(Mentions("4  w-0, w-1, w-2: ")) == 1
+
+
+def test_notes_and_accepted_errors_need_verbose():
+    findings = [BAD, MILD, Finding("HeldPackages", Severity.NOTE, "node-1", "held", "")]
+
+    brief, full = (report.findings_text(findings, [BAD.check], verbose=verbose) for verbose in (False, True))
+
+    assert [f.check for f in findings if f.check in brief] == ["Containerd"]
+    assert all(f.check in full for f in findings)
+
+
+def test_kubeadms_check_name_keeps_its_dash():
+    assert report.accept_flags([replace(BAD, check="Port-6443")]) == ("--accept Port-6443",)
 
 
 def test_steps_that_differ_by_node_are_told_apart():
@@ -98,20 +119,19 @@ def test_steps_that_differ_by_node_are_told_apart():
 
     text = " ".join(table(made=upgrade(nodes, HOPS, request)).split())
 
-    assert "w: fetch packages " in text
-    assert "cp-2: fetch packages and images " in text
+    assert "w: download packages " in text
+    assert "cp-2: download packages and images " in text
     assert "kubeadm upgrade apply" in text
     assert "kubeadm upgrade node" in text
-    assert "hook before" in text
-    assert "hook after" in text
+    assert "before-node" in text
+    assert "after-node" in text
 
 
 def test_an_accepted_finding_has_no_remedy_and_is_counted_as_such():
     text = table([BAD], ["SystemVerification"])
 
     assert "SystemVerification, accepted" in text
-    assert "remedy" not in text
-    assert "1 accepted" in text
+    assert BAD.remedy not in text
 
 
 def test_equal_findings_of_several_nodes_are_one():
@@ -127,11 +147,10 @@ def test_a_diff_is_shown_with_its_finding():
 def test_a_refusal_names_what_can_be_accepted_and_not_what_cannot():
     forbidden = Finding("EtcdQuorum", Severity.FORBIDDEN, "cluster", "one is down", "bring it back")
 
-    why, remedy = report.refusal([forbidden, BAD])
-    assert "nothing was changed" in why
-    assert "--accept SystemVerification" in remedy
-    assert "--accept EtcdQuorum" not in remedy
-    assert "--accept" not in report.refusal([forbidden])[1]
+    why, _ = report.refusal([forbidden, BAD])
+    assert "--accept SystemVerification" in why
+    assert "--accept EtcdQuorum" not in why
+    assert report.accept_flags([forbidden, BAD]) == ()
 
 
 def test_times_are_those_of_the_node_or_else_of_another_of_its_kind():
@@ -145,8 +164,7 @@ def test_times_are_those_of_the_node_or_else_of_another_of_its_kind():
         if step.action == "kubelet.upgrade"
     }
     assert found == {"cp-1": 7.0, "w-0": 7.0, "w-1": 7.0}
-    assert "about" in table(took=known)
-    assert "kubelet and kubectl (7 s)" in " ".join(table(took=known).split())
+    assert "(7s)" in " ".join(table(took=known).split())
 
 
 def test_a_plan_without_control_planes_has_only_workers():

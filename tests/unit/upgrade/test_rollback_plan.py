@@ -1,4 +1,4 @@
-"""The way back of one control plane, as a plan."""
+"""The plan that rolls back one control plane node."""
 
 from dataclasses import replace
 
@@ -8,7 +8,7 @@ from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.errors import ApiUnreachable, LeaseLost, Refused
 from orchestrator.kube.versions import parse
 from orchestrator.upgrade.rollback.kubeadm_backups import RollbackTarget
-from orchestrator.upgrade.rollback.plan import RollbackRequest, rollback, way_back
+from orchestrator.upgrade.rollback.plan import RollbackRequest, rollback, rollback_hint
 from orchestrator.upgrade.rollback.undo import undo
 from tests.fakes import steps
 from tests.fakes.world import FLAGS
@@ -88,7 +88,7 @@ def test_ids_are_unique_and_the_node_returns_as_its_cordon_found_it():
 
 
 def test_without_an_api_server_nothing_is_asked_of_it_before_its_static_pods_are_back():
-    found = plan(away=True)
+    found = plan(api_down=True)
 
     order = actions(found)
     assert not {name for name in order if name.startswith("node.")}
@@ -111,7 +111,7 @@ def lost(*, unanswered=True):
 
 @pytest.mark.parametrize("err", [lost(), ApiUnreachable("no answer", remedy="wait")])
 def test_an_upgrade_that_lost_the_only_api_server_is_told_the_way_back_that_needs_none(err):
-    assert way_back(upgrading(), {UPGRADE.id: {}}, err).startswith("orchestrator upgrade rollback cp-1 ")
+    assert rollback_hint(upgrading(), {UPGRADE.id: {}}, err).endswith("orchestrator upgrade rollback cp-1")
 
 
 @pytest.mark.parametrize(
@@ -130,7 +130,7 @@ def test_an_upgrade_that_lost_the_only_api_server_is_told_the_way_back_that_need
     ids=["not begun", "another end", "somebody took it", "a worker", "others serve"],
 )
 def test_whose_api_server_is_not_the_only_one_or_not_away_is_told_no_such_way(found, previous, err):
-    assert way_back(found, previous, err) == ""
+    assert rollback_hint(found, previous, err) == ""
 
 
 def test_missing_images_are_pulled_before_the_node_is_cordoned():
@@ -168,7 +168,7 @@ def test_release_undoes_the_last_change_first():
 def test_release_does_not_wait_for_an_api_server_that_was_down_before():
     before = BEFORE | {"kubeadm.rollback": {"manifests": {"kube-apiserver": "v1.37.2"}, "components": {}}}
 
-    assert "cluster.gate" not in actions(release(plan(away=True), "kubeadm.rollback", before))
+    assert "cluster.gate" not in actions(release(plan(api_down=True), "kubeadm.rollback", before))
 
 
 def test_release_before_any_change_of_the_host_only_uncordons():
@@ -187,4 +187,4 @@ def test_release_of_a_finished_rollback_points_to_a_new_upgrade():
     with pytest.raises(Refused) as refused:
         release(plan(), "host.tidy")
 
-    assert refused.value.remedy.startswith("orchestrator upgrade plan")
+    assert refused.value.remedy.endswith("orchestrator upgrade plan")

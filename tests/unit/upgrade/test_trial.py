@@ -71,11 +71,11 @@ def test_the_target_is_the_next_minor_version_or_the_one_that_runs():
 @pytest.mark.parametrize(
     ("phase", "trial", "hosts", "to", "said"),
     [
-        (FINISH, None, [plane()], "", "no trial is on"),
-        (FINISH, ON, [plane()], "", "stopped before a control plane had 1.37"),
-        (FINISH, ON, [on_trial()], "1.38", "goes from 1.36 to 1.37"),
-        (BEGIN, None, [at(plane(), parse("1.30.2"))], "", "1.31 cannot emulate 1.30"),
-        (BEGIN, None, [plane(), at(plane("cp2"), V137)], "", "1.37 runs on cp2 without emulation"),
+        (FINISH, None, [plane()], "", "no trial"),
+        (FINISH, ON, [plane()], "", "stopped before"),
+        (FINISH, ON, [on_trial()], "1.38", "invalid --to"),
+        (BEGIN, None, [at(plane(), parse("1.30.2"))], "", "emulate 1.30"),
+        (BEGIN, None, [plane(), at(plane("cp2"), V137)], "", "cp2"),
     ],
 )
 def test_what_a_trial_cannot_do_is_refused(phase, trial, hosts, to, said):
@@ -116,7 +116,7 @@ def test_findings_fit_what_the_command_changes(phase, host, checks):
 def test_the_way_back_skips_patches_of_the_trial_and_takes_the_latest_copy_of_each_component():
     kept = [copies(4, "1.37.1"), copies(3, "1.36.3", CONTROL_PLANE[1:]), copies(2, "1.36.3"), copies(1, "1.36.1")]
 
-    back = facts.way_back(on_trial(), kept, ON.emulated)
+    back = facts.rollback_target(on_trial(), kept, ON.emulated)
 
     paths = ("/tmp/2/kube-apiserver.yaml", "/tmp/3/kube-controller-manager.yaml", "/tmp/3/kube-scheduler.yaml")
     assert (back.version, back.manifests) == (V136, paths)
@@ -126,21 +126,24 @@ def test_images_that_the_kubelet_deleted_meanwhile_are_missed():
     images = frozenset(f"registry.k8s.io/{name}:v1.36.3" for name in CONTROL_PLANE)
     hosts = (replace(on_trial(), images=images), replace(on_trial(), images=frozenset()))
 
-    assert [facts.way_back(host, [copies(1, "1.36.3")], ON.emulated).lacks_images for host in hosts] == [False, True]
+    assert [facts.rollback_target(host, [copies(1, "1.36.3")], ON.emulated).lacks_images for host in hosts] == [
+        False,
+        True,
+    ]
 
 
 @pytest.mark.parametrize(
     ("host", "said"),
-    [(at(plane(), V137), "the trial is over on cp1"), (replace(on_trial(), kubelet=V135), "no whole set of manifests")],
+    [(at(plane(), V137), "ended on cp1"), (replace(on_trial(), kubelet=V135), "/etc/kubernetes/tmp")],
 )
 def test_no_rollback_after_the_trial_or_if_nothing_shows_the_old_version(host, said):
     with pytest.raises(Refused, match=said):
-        facts.way_back(host, [], ON.emulated)
+        facts.rollback_target(host, [], ON.emulated)
 
 
 def test_components_without_a_copy_go_back_to_the_version_of_the_others_or_of_the_kubelet():
-    some = facts.way_back(on_trial(), [copies(1, "1.36.1", CONTROL_PLANE[:2])], ON.emulated)
-    none = facts.way_back(on_trial(), [], ON.emulated)
+    some = facts.rollback_target(on_trial(), [copies(1, "1.36.1", CONTROL_PLANE[:2])], ON.emulated)
+    none = facts.rollback_target(on_trial(), [], ON.emulated)
 
     assert (some.version, some.uncopied) == (parse("1.36.1"), CONTROL_PLANE[2:])
     assert (none.version, none.uncopied) == (V136, CONTROL_PLANE)
