@@ -100,7 +100,7 @@ def read_situation(
         forecast=surveyed.forecast,
         refused_pods={
             node: {
-                v.pod.key: tuple(r.text for r in v.reasons)
+                v.pod.key: v.reasons
                 for v in pods.having(PodAction.REFUSE)
                 if v.pod.key not in pods.jobs
             }

@@ -103,10 +103,9 @@ def rollback_confirmation(rollback: PreparedRollback, cluster: str, accepted: Co
         downtime = f"yes, while the API server on {restarted[0]} restarts"
     else:
         downtime = "none expected"
+    title = f"Roll back {names(plan.nodes(), _MAX_NAMES)} in {cluster} to {rollback.to}"
     lines = [
-        *wrapped(
-            f"Roll back {names(plan.nodes(), _MAX_NAMES)} in {cluster} to {rollback.to} ({_duration(plan, {})})", 2
-        ),
+        *wrapped(f"{title} ({estimated_duration(plan, {})})", 2),
         *outline(plan),
         *_labelled("API downtime", downtime),
         *_labelled("DATA LOSS" if rollback.losses else "Data loss", ". ".join(rollback.losses) or "none"),
@@ -135,7 +134,7 @@ def nothing_to_do(upgrade: PreparedUpgrade) -> str:
 
 def _overview(upgrade: PreparedUpgrade, took: Durations, cluster: str) -> list[str]:
     lines = [systems.text(upgrade.work, took), ""] if upgrade.work.targets else []
-    lines += wrapped(f"{_title(upgrade, cluster)} ({_duration(upgrade.plan, took)})", 2)
+    lines += wrapped(f"{_title(upgrade, cluster)} ({estimated_duration(upgrade.plan, took)})", 2)
     lines += [*outline(upgrade.plan), *services.etcd_line(upgrade.services, upgrade.etcd)]
     if upgrade.why or upgrade.strategy != "rolling":
         lines += _labelled("Strategy", f"{upgrade.strategy} ({upgrade.why})" if upgrade.why else upgrade.strategy)
@@ -235,7 +234,7 @@ def _workloads(findings: Iterable[Finding], *checks: str) -> list[str]:
     return [name for finding in findings if finding.check in checks for name in finding.workloads]
 
 
-def _duration(plan: Plan, took: Durations) -> str:
+def estimated_duration(plan: Plan, took: Durations) -> str:
     """Estimate the duration from earlier runs, or else from typical times."""
 
     def step_s(step: Step[Any]) -> float:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from orchestrator import suggest
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
-from orchestrator.drain.filters import EMPTY_DIR, NO_CONTROLLER
+from orchestrator.drain.filters import Reason
 from orchestrator.etcd import members
 from orchestrator.kube.model import Pod
 from orchestrator.kube.versions import POLICY, Component, Version, Violation, minor, parse, violations
@@ -23,10 +23,6 @@ QUOTA_WARNING, QUOTA_ERROR = 0.8, 0.95
 ETCD_36_SINCE = (1, 34)
 #: The components that packages install.
 PACKAGED = ("kubelet", "kubectl")
-#: How a drain's reason to refuse a pod begins -> the flag that lets the drain evict the pod.
-_FLAGS = {r.text: r.flag for r in (EMPTY_DIR, NO_CONTROLLER)} | {"its DaemonSet does not exist": "--force"}
-_SEVERAL_BUDGETS = "covered by "
-_BROKEN_BUDGET = "its controller cannot work it out"
 
 
 # ---- API servers and nodes ------------------------------------------------------------------------------------------
@@ -350,23 +346,13 @@ def _at_once(situation: Situation, moving: list[Pod]) -> Iterator[Finding]:
     yield Finding("AllAtOnce", Severity.WARNING, CLUSTER, text, "to avoid this, use --strategy rolling", detail)
 
 
-def _refused(node: str, refused: dict[str, tuple[str, ...]]) -> Finding:
-    """Return the finding for pods that the drain of a node would refuse, with the flags that would change that."""
-    listed = [f"{pod} ({'; '.join(reasons)})" for pod, reasons in refused.items()]
-    reasons = {reason for reasons in refused.values() for reason in reasons}
-    several = {reason for reason in reasons if reason.startswith(_SEVERAL_BUDGETS)}
-    broken = {reason for reason in reasons if _BROKEN_BUDGET in reason}
-    flags = {
-        next((flag for text, flag in _FLAGS.items() if reason.startswith(text)), "")
-        for reason in reasons - several - broken
-    }
-    remedies = [f"add {' '.join(sorted(flags))}"] if flags else []
-    if several:
-        remedies.append("make sure that only one PDB selects each pod")
-    if broken:
-        remedies.append("make the PDB select only pods of scalable workloads such as Deployments, not Jobs")
-    if "" in flags:
-        remedies = ["move or delete these pods manually"]
+def _refused(node: str, refused: dict[str, tuple[Reason, ...]]) -> Finding:
+    """Return the finding for pods that would block a node's drain, with the flags or fixes that unblock it."""
+    listed = [f"{pod} ({'; '.join(reason.text for reason in reasons)})" for pod, reasons in refused.items()]
+    reasons = [reason for reasons in refused.values() for reason in reasons]
+    flags = sorted({reason.flag for reason in reasons if reason.flag})
+    remedies = [f"add {' '.join(flags)}"] if flags else []
+    remedies += dict.fromkeys(each.remedy or "move or delete these pods manually" for each in reasons if not each.flag)
     text = f"{len(listed)} of its pods would block the drain: {named(listed)}"
     return Finding("PodsRefused", Severity.FORBIDDEN, node, text, "\n".join(remedies), "\n".join(listed))
 

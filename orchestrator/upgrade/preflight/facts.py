@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from orchestrator.cluster.facts.host import HostFacts
     from orchestrator.cluster.facts.kubeadm import PreflightError
     from orchestrator.cluster.facts.packages import AvailablePackages
+    from orchestrator.drain.filters import Reason
     from orchestrator.etcd.members import EtcdFacts, Member
     from orchestrator.forecast.facts import NodeForecast
     from orchestrator.kube.model import Budget, FieldManagerUse, Node, Pod, Workload
@@ -81,7 +82,7 @@ class Situation:
     workloads: tuple[Workload, ...]
     forecast: NodeForecast  # what the drains of the plan do to each application
     #: Node -> pod -> why the plan's drain would refuse the pod.
-    refused_pods: Mapping[str, Mapping[str, tuple[str, ...]]]
+    refused_pods: Mapping[str, Mapping[str, tuple[Reason, ...]]]
     #: `GROUP/VERSION/RESOURCE@RELEASE` that clients requested, with the release that removes it, if that is known. The
     #: core group is empty. None if this user may not read it.
     deprecated_requests: tuple[str, ...] | None

@@ -28,6 +28,8 @@ class Cluster:
         world = self.world
 
         class RunningApp(SiteApp):
+            owner = world.site.rules.owner
+
             def _start(self, plan, metadata):
                 run = runs.new_id(plan.kind, world.clock.wall())
                 world.meta = metadata or {}
@@ -39,9 +41,7 @@ class Cluster:
                 return RunOutcome(0, world.read(name).plan, name, ())
 
         def make_app(*args, **kwargs):
-            app = RunningApp(self.site, *args, asks=True, **kwargs)
-            app.owner = self.site.rules.owner
-            return app
+            return RunningApp(self.site, *args, asks=True, **kwargs)
 
         session = on_terminal(*words, make_app=make_app, typed=answer)
         self.code = session.code

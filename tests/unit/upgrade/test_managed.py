@@ -1,4 +1,4 @@
-"""Detecting clusters that kubeadm does not manage."""
+"""Whose cluster it is."""
 
 import pytest
 
@@ -9,7 +9,6 @@ from orchestrator.kube.managed import check_kubeadm_upgrades, managed_cluster
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import parse
 from orchestrator.upgrade.preflight import distribution
-from tests.fakes.mentions import Mentions
 
 
 def node(version="v1.36.3", *, labels=None, image="Debian GNU/Linux 12 (bookworm)", provider_id="", name="n1"):
@@ -49,7 +48,7 @@ def test_kubelet_version_identifies_the_provider(version, name, remedy):
     found = managed_cluster([node(version)])
 
     assert name in found.name
-    assert found.evidence == Mentions("n1", version)
+    assert found.evidence == f"n1 runs kubelet {version}"
     assert remedy in found.remedy
 
 
@@ -96,7 +95,7 @@ def test_label_identifies_the_provider(label, name, remedy):
     found = managed_cluster([node(), node(name="n2", labels={label: "x"})])
 
     assert name in found.name
-    assert found.evidence == Mentions("n2", label)
+    assert found.evidence == f"n2 has the label {label}=x"
     assert remedy in found.remedy
 
 
@@ -111,7 +110,7 @@ def test_os_image_identifies_the_distribution(image, name):
     found = managed_cluster([node(image=image)])
 
     assert found.name == name
-    assert found.evidence == Mentions("n1", image)
+    assert found.evidence == f"n1 runs {image}"
 
 
 @pytest.mark.parametrize(
@@ -174,7 +173,7 @@ def test_an_api_server_without_a_manifest_was_set_up_manually_though_kubeadm_is_
 
     found = distribution.other_installation(hosts)
 
-    assert found.evidence == Mentions("cp", "API server")
+    assert found.evidence == "cp runs an API server that has no manifest in /etc/kubernetes/manifests"
     assert distribution.GUIDE in found.remedy
     assert '"manual deployments"' in found.remedy
 
@@ -191,14 +190,14 @@ def test_machines_of_cluster_api_are_not_upgraded_in_place():
         {"cp": host("cp", manifests=("kube-apiserver",), machines={"w1": "dev-md-0-x7"})}
     )
 
-    assert found.evidence == Mentions("w1", "dev-md-0-x7")
+    assert "w1 is its machine dev-md-0-x7" in found.evidence
     assert "KubeadmControlPlane" in found.remedy
 
 
 def test_hosts_without_a_trace_of_kubeadm_were_set_up_manually():
     found = distribution.other_installation({n: host(n, kubeadm=False) for n in ("a", "b")})
 
-    assert found.evidence == Mentions("2 hosts", "kubeadm")
+    assert found.evidence.startswith("none of 2 hosts has kubeadm")
 
 
 def test_nothing_is_reported_without_hosts():

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.cluster.facts.packages import Package
-from orchestrator.drain.filters import DAEMON_SET, EMPTY_DIR, NO_CONTROLLER
+from orchestrator.drain.filters import EMPTY_DIR, NO_CONTROLLER, Reason
 from orchestrator.etcd.members import EtcdFacts, Member
 from orchestrator.kube.model import OwnerRef, Workload
 from orchestrator.kube.selectors import Selector
@@ -486,22 +486,17 @@ def test_all_at_once_of_the_only_node_takes_down_what_runs_there():
     assert "web/web-1" in only(made, "AllAtOnce").text
 
 
-SEVERAL = "covered by 2 budgets (a, b): the API evicts no such pod"
-BROKEN = "budget web/a: its controller cannot work it out, so it can never allow an eviction: SyncFailed"
+BY_PDB = Reason("matched by 2 PDBs", remedy="fix the PDBs")
 
 
 @pytest.mark.parametrize(
     ("reasons", "remedy"),
     [
-        ((NO_CONTROLLER.text,), "add --force"),
-        ((NO_CONTROLLER.text, EMPTY_DIR.text), "add --delete-emptydir-data --force"),
-        ((DAEMON_SET.text,), Mentions("manually")),
-        (("its DaemonSet does not exist (not found)",), "add --force"),
-        ((SEVERAL,), Mentions("one PDB")),
-        ((SEVERAL, NO_CONTROLLER.text), Mentions("--force", "one PDB")),
-        ((BROKEN,), Mentions("Jobs")),
-        ((SEVERAL, "something new"), Mentions("manually")),
-        (("something new",), Mentions("manually")),
+        ((NO_CONTROLLER,), Mentions("--force")),
+        ((NO_CONTROLLER, EMPTY_DIR), Mentions("--delete-emptydir-data --force")),
+        ((BY_PDB,), BY_PDB.remedy),
+        ((BY_PDB, NO_CONTROLLER), Mentions("--force", BY_PDB.remedy)),
+        ((Reason("something new"),), Mentions("manually")),
     ],
 )
 def test_pods_that_a_drain_would_refuse_come_with_the_flags_that_allow_it(reasons, remedy):
@@ -510,11 +505,11 @@ def test_pods_that_a_drain_would_refuse_come_with_the_flags_that_allow_it(reason
     one = only(made, "PodsRefused")
 
     assert (one.severity, one.where, one.remedy) == (Severity.FORBIDDEN, "w1", remedy)
-    assert reasons[0] in one.text
+    assert reasons[0].text in one.text
 
 
 def test_of_many_refused_pods_a_few_are_named_and_all_are_in_the_detail():
-    made = situation(refused_pods={"w1": {f"web/{i}": (NO_CONTROLLER.text,) for i in range(9)}})
+    made = situation(refused_pods={"w1": {f"web/{i}": (NO_CONTROLLER,) for i in range(9)}})
 
     one = only(made, "PodsRefused")
 
