@@ -237,6 +237,8 @@ def plan(
     text = summary.plan_screen(
         prepared, took, app.cluster_label, _apply_command(prepared, options), app.clock.wall(), verbose=common.verbose
     )
+    if common.output.for_people:
+        say("")
     show(common.output, report.document(prepared, took), text)
     if prepared.unaccepted:
         if hint := _resume_hint(app):
@@ -338,9 +340,11 @@ def _upgrade(
         prepared = with_tried_data(app, prepared, options.accept, log, fetch=not dry_run)
     if prepared.unaccepted:
         why, remedy = report.refusal(prepared.unaccepted)
+        if flags := report.accept_flags(prepared.unaccepted):
+            remedy = "fix the problems above, or upgrade anyway with this command:"
         if hint := _resume_hint(app):
             remedy = f"{hint}\nto start a new upgrade instead, {remedy}"
-        raise Refused(why, remedy=remedy, with_flags=report.accept_flags(prepared.unaccepted))
+        raise Refused(why, remedy=remedy, with_flags=flags)
     if text := report.findings_text(prepared.findings, prepared.accepted, verbose=verbose):
         log(f"\n{text}")
     if prepared.idle:

@@ -99,11 +99,7 @@ def read_situation(
         workloads=reader.workloads() if "workloads" in facts.unread else facts.workloads,
         forecast=surveyed.forecast,
         refused_pods={
-            node: {
-                v.pod.key: v.reasons
-                for v in pods.having(PodAction.REFUSE)
-                if v.pod.key not in pods.jobs
-            }
+            node: {v.pod.key: v.reasons for v in pods.having(PodAction.REFUSE) if v.pod.key not in pods.jobs}
             for node, pods in drains.items()
         },
         deprecated_requests=_deprecated_apis(reader, control_planes),

@@ -26,7 +26,8 @@ if TYPE_CHECKING:
     from orchestrator.upgrade.output import Durations
     from orchestrator.upgrade.rollback.command import PreparedRollback
 
-_WIDTH, _MAX_ROWS, _MAX_NAMES = 80, 10, 3
+_WIDTH, _MAX_ROWS, _MAX_NAMES = 80, 9, 3
+_INDENT = " " * len("  1. ")
 #: Action -> its words in the outline. Other actions are left out, or are described by `_activities`.
 _ACTIVITIES = {
     "packages.key": "renew signing key",
@@ -271,14 +272,14 @@ def outline(plan: Plan) -> list[str]:
         remarks = [f"to {row.version}"] if several_versions and row.version else []
         if len(row.nodes) > 1:
             remarks.append(_pace(row))
-        cells.append((names(row.nodes, _MAX_NAMES), row.activities + (f" ({', '.join(remarks)})" if remarks else "")))
-    width = max((len(nodes) for nodes, _ in cells), default=0)
-    aligned = [f"{nodes:<{width}}  {text}" if nodes else text for nodes, text in cells]
-    if any(len(text) > _WIDTH - len("  1. ") for text in aligned):
-        aligned = [f"{nodes}: {text}" if nodes else text for nodes, text in cells]
-    lines = [line for number, text in enumerate(aligned, start=1) for line in wrapped(f"{number:>3}. {text}", 5)]
+        cells.append((names(row.nodes, _MAX_NAMES), row.activities, f" ({', '.join(remarks)})" if remarks else ""))
+    width = max((len(nodes) for nodes, _, _ in cells), default=0)
+    texts = [f"{nodes:<{width}}  {what}{remark}" if nodes else what for nodes, what, remark in cells]
+    if any(len(_INDENT + text) > _WIDTH for text in texts):
+        texts = [f"{nodes}{remark}:\n{_INDENT}  {what}" if nodes else what for nodes, what, remark in cells]
+    lines = [line for number, text in enumerate(texts, start=1) for line in f"{number:>3}. {text}".splitlines()]
     if len(rows) > _MAX_ROWS:
-        lines.append(f"     ... and {len(rows) - _MAX_ROWS} more")
+        lines.append(f"{_INDENT}... and {len(rows) - _MAX_ROWS} more")
     return lines
 
 

@@ -247,6 +247,6 @@ def _old_data(
     restore_tool.require_for_image(reader, node, kept.files["etcd"])
     time = kept.data.rpartition("kubeadm-backup-etcd-")[2].partition("/")[0]
     return kept.data, (
-        f"all changes since {time}, when kubeadm backed up etcd",
+        f"all changes since kubeadm's backup of etcd ({time})",
         "Newer pods are replaced by the pods from that time, possibly all replicas of a workload at once",
     )
