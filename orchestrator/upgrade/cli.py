@@ -26,7 +26,7 @@ from orchestrator.engine import runs
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.durations import duration
 from orchestrator.node.replace.machines import check as check_machines
-from orchestrator.operations import App
+from orchestrator.operations import App, RunOutcome
 from orchestrator.steps.hooks import hook_command
 from orchestrator.system.command import HostOptions
 from orchestrator.system.facts import select
@@ -357,7 +357,16 @@ def _upgrade(
         log(overview)
     stored = {**(metadata or {}), result.FROM_VERSION: str(prepared.current)}
     outcome = perform.run_plan(app, prepared.plan, summary=overview, metadata=stored)
-    perform.finish(app, outcome, output, "upgraded", table=result.last_lines(app, outcome))
+    perform.finish(app, outcome, output, "upgraded", table=_last_lines(app, outcome))
+
+
+def _last_lines(app: App, outcome: RunOutcome) -> str:
+    return result.last_lines(outcome.run, app.cluster_label, app.reader) if outcome.run else ""
+
+
+def after_resume(app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
+    """Return what `resume` adds to its result: no JSON fields, the last lines, and exit code 0."""
+    return {}, _last_lines(app, outcome) if shown else "", 0
 
 
 def _confirm_key(text: str) -> bool:
@@ -428,7 +437,7 @@ def rollback(
     if app.settings.dry_run is not DryRun.NONE:
         say(overview)
     outcome = perform.run_plan(app, prepared.plan, summary=overview)
-    perform.finish(app, outcome, common.output, "rolled back", table=result.last_lines(app, outcome))
+    perform.finish(app, outcome, common.output, "rolled back", table=_last_lines(app, outcome))
 
 
 def _options(

@@ -101,7 +101,7 @@ FEATURE = Feature(
             maintenance=True,
             knows_all_nodes=True,
             way_back="upgrade.rollback.plan:rollback_hint",
-            result="upgrade.result:after_resume",
+            result="upgrade.cli:after_resume",
         ),
         "rollback": Run(
             undo="upgrade.rollback.undo:undo",
@@ -109,7 +109,7 @@ FEATURE = Feature(
             maintenance=True,
             knows_all_nodes=True,
             look="forecast.command:look",
-            result="upgrade.result:after_resume",
+            result="upgrade.cli:after_resume",
         ),
     },
 )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from orchestrator import suggest
 from orchestrator.engine import journal, runs
@@ -14,9 +14,9 @@ from orchestrator.text import elapsed, names
 from orchestrator.upgrade.steps import KubeadmParams, KubeletParams
 
 if TYPE_CHECKING:
+    from orchestrator.cluster.protocols import ClusterReader
     from orchestrator.engine.journal import Contents
     from orchestrator.engine.plan import Plan
-    from orchestrator.operations import App, RunOutcome
 
 #: The key in a run's metadata for the version of the oldest API server before the upgrade. Older runs lack it.
 FROM_VERSION = "from_version"
@@ -24,20 +24,13 @@ FROM_VERSION = "from_version"
 _UPGRADING = frozenset({"kubeadm.upgrade", "kubelet.upgrade", "service.switch", "machine.join"})
 
 
-def after_resume(app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
-    """Return what `resume` adds to its result: no JSON fields, the last lines, and exit code 0."""
-    return {}, last_lines(app, outcome) if shown else "", 0
-
-
-def last_lines(app: App, outcome: RunOutcome) -> str:
-    """Return what a finished run achieved, where its backup is, and how to go back; "" if there was no run."""
-    if not outcome.run:
-        return ""
-    run = journal.read(runs.directory(outcome.run))
+def last_lines(run_id: str, cluster: str, reader: ClusterReader) -> str:
+    """Return what a finished run achieved, where its backup is, and how to roll back."""
+    run = journal.read(runs.directory(run_id))
     plan = run.plan
     checked = " Health checks passed." if any(step.action == "cluster.gate" for step in plan.steps()) else ""
-    headline = f"{_achievement(run, app.cluster_label)} in {elapsed(_working_time_s(run.run))}.{checked}"
-    rows = [("Backup", str(app.reader.local_path(step.params.file))) for step in plan.steps_of(SnapshotParams)]
+    headline = f"{_achievement(run, cluster)} in {elapsed(_working_time_s(run.run))}.{checked}"
+    rows = [("Backup", str(reader.local_path(step.params.file))) for step in plan.steps_of(SnapshotParams)]
     rows += _next_steps(run)
     rows.append(("Report", str(suggest.orchestrator("runs show", run.run))))
     width = max(len(label) for label, _ in rows) + 1

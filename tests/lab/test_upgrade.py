@@ -91,7 +91,7 @@ def test_nobody_who_uses_the_application_notices(story):
     assert story.held.shortages == ()
 
 
-def test_every_node_is_at_the_new_version_and_takes_pods(story):
+def test_every_node_is_upgraded_and_schedulable(story):
     assert story.kubelets == dict.fromkeys(story.site.nodes, (f"v{NEW}", False))
     assert {name: story.running[name] for name in COMPONENTS} == dict.fromkeys(COMPONENTS, f"v{NEW}")
 
@@ -118,12 +118,12 @@ def test_there_is_a_snapshot_of_etcd_from_before(story):
     assert place["verified"]
 
 
-def test_once_more_there_is_nothing_to_do(story):
+def test_second_upgrade_has_nothing_to_do(story):
     assert "Nothing to do" in story.again.stderr
     assert told_in(story.again.stderr) == []
 
 
-def test_the_run_knows_where_its_hosts_are_for_a_day_without_an_api_server(story):
+def test_run_records_the_host_addresses(story):
     [known] = story.known
 
     assert known.keys() == story.addresses.keys()

@@ -71,7 +71,7 @@ def operator(site, tmp_path):
 
 
 def roll_back(command, plane):
-    """Roll back, and return the output of each attempt. Restoring old data drops the lease, so it may have to resume."""
+    """Roll back, and return each attempt's output. Restoring old data drops the lease, so it may have to resume."""
     words, said = (*ROLLBACK, plane, "--yes", "--ssh"), []
     while len(said) < 5:
         process = command.start(*words)
@@ -219,7 +219,7 @@ def killed_again_and_again(command):
         words = RESUME if command.runs.exists() and list(command.runs.iterdir()) else APPLY
 
 
-def test_killed_at_random_moments_it_ends_where_it_should_and_does_nothing_twice(tmp_path):
+def test_upgrade_killed_at_random_finishes_without_repeating_work(tmp_path):
     with own_cluster(KILLED, tmp_path) as site:
         site.app = application.deploy(site.access)
         with watched(site) as (client, watch):
@@ -240,7 +240,7 @@ def test_killed_at_random_moments_it_ends_where_it_should_and_does_nothing_twice
 # ---- a control plane ------------------------------------------------------------------------------------------------
 
 
-def test_a_kubeadm_that_fails_says_in_what_state_things_are_and_goes_on_when_it_is_mended(site, old_plane, operator):
+def test_failed_kubeadm_reports_the_state_and_can_be_resumed(site, old_plane, operator):
     only, tmp = ("--nodes", old_plane), "/etc/kubernetes/tmp"
     site.access.ssh(old_plane, f"if [ -e {tmp} ]; then mv {tmp} {tmp}.kept; fi; : > {tmp}")
     refused = operator(*APPLY, *only, code=11, timeout_s=PATIENCE_S).stderr
@@ -261,7 +261,7 @@ def test_a_kubeadm_that_fails_says_in_what_state_things_are_and_goes_on_when_it_
     there(site, old_plane)
 
 
-def test_a_kubeadm_that_moves_its_manifests_back_by_itself_is_told_and_goes_on_when_it_can(site, old_plane, operator):
+def test_kubeadms_own_rollback_is_reported_and_can_be_resumed(site, old_plane, operator):
     """The kubelet is stopped in the middle: kubeadm waits five minutes for it, and gives up."""
     process = operator.start(*APPLY, "--nodes", old_plane)
     until_in_the_middle_of_kubeadm(operator, process, "kube-controller-manager")
@@ -280,7 +280,7 @@ def test_a_kubeadm_that_moves_its_manifests_back_by_itself_is_told_and_goes_on_w
     there(site, old_plane)
 
 
-def test_a_kubeadm_that_hangs_is_ended_in_time_and_goes_on_when_resumed(site, old_plane, operator):
+def test_hanging_kubeadm_times_out_and_can_be_resumed(site, old_plane, operator):
     process = operator.start(*APPLY, "--nodes", old_plane, "--kubeadm-timeout", "90s")
     until_in_the_middle_of_kubeadm(operator, process)
     site.access.ssh(old_plane, "pkill -STOP -x kubeadm")
@@ -320,7 +320,7 @@ def test_a_disk_that_fills_under_kubeadm_stops_it_before_anything_is_replaced(si
     there(site, old_plane)
 
 
-def test_a_control_plane_whose_only_api_server_does_not_come_back_is_taken_back_without_it(site, old_plane, operator):
+def test_only_control_plane_node_is_rolled_back_without_the_api(site, old_plane, operator):
     """Somebody's flag is one that it does not take."""
     known = site.real.read("namespace", "kube-system")["metadata"]["uid"]
     with watched(site, by=site.workers[0]) as (client, watch):
@@ -456,7 +456,7 @@ def test_somebody_uncordons_a_worker_between_its_drain_and_its_kubelet(site, wor
     assert_upgraded(site, worker)
 
 
-def test_a_second_operator_is_told_who_is_at_work_and_changes_nothing(site, workers, operator, tmp_path):
+def test_second_operator_is_refused_with_the_lock_holder(site, workers, operator, tmp_path):
     first, second = workers
     process = operator.start(*APPLY, "--nodes", first, "--owner", "the-first")
     until_told(operator, process, "node.drain")
@@ -469,7 +469,7 @@ def test_a_second_operator_is_told_who_is_at_work_and_changes_nothing(site, work
     assert_upgraded(site, first)
 
 
-def test_a_node_that_is_not_offered_the_version_stops_all_before_anything_is_changed(site, workers, operator, tmp_path):
+def test_version_missing_on_one_node_stops_before_any_change(site, workers, operator, tmp_path):
     lacking, other = workers
     with stale_mirror(tmp_path) as address:
         site.access.ssh(lacking, f"sed -i 's#http://[^/]*/#http://{address}/#' {LIST}")
@@ -525,7 +525,7 @@ def test_a_full_disk_is_found_before_anything_is_changed(site, worker, operator)
     untouched(site, worker)
 
 
-def test_a_disk_that_fills_later_stops_the_run_which_goes_on_when_there_is_room(site, worker, operator):
+def test_full_disk_stops_the_run_until_space_is_freed(site, worker, operator):
     with watched(site) as (client, watch):
         stopped = operator(*APPLY, "--nodes", worker, *hook(site, worker, FILL), code=11, timeout_s=PATIENCE_S).stderr
         left, cordoned = site.host(worker), site.kubelets()[worker]
@@ -544,7 +544,7 @@ def test_a_disk_that_fills_later_stops_the_run_which_goes_on_when_there_is_room(
 # ---- back -----------------------------------------------------------------------------------------------------------
 
 
-def test_a_control_plane_goes_back(site, workers, new_plane, operator):
+def test_control_plane_node_is_rolled_back(site, workers, new_plane, operator):
     """Pods are those of the old data again: the application may be away until they run, and serves from then on."""
     known, before = site.real.read("namespace", "kube-system")["metadata"]["uid"], site.running()["etcd"]
     with watched(site, by=workers[0]) as (client, _):
@@ -566,7 +566,7 @@ def test_a_control_plane_goes_back(site, workers, new_plane, operator):
     assert site.real.read("namespace", "kube-system")["metadata"]["uid"] == known
 
 
-def test_one_that_went_back_is_upgraded_again_though_its_network_is_cut_meanwhile(site, rolled_back, operator):
+def test_rolled_back_node_is_upgraded_again_despite_a_network_outage(site, rolled_back, operator):
     with watched(site, by=site.workers[0]) as (client, watch):
         process = operator.start(*APPLY, "--nodes", rolled_back)
         until_in_the_middle_of_kubeadm(operator, process)

@@ -73,7 +73,7 @@ def servers(site):
     return {node: site.access.ssh(node, ask).split()[-1] for node in site.planes}
 
 
-def test_the_first_one_breaks_and_goes_back(site, tmp_path):
+def test_first_node_fails_and_is_rolled_back(site, tmp_path):
     operator = site.operator(tmp_path / "operator")
     with looked_on(site):
         process = operator.start(*APPLY)

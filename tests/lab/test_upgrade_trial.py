@@ -29,7 +29,7 @@ def site(request, tmp_path_factory):
         yield made
 
 
-def test_a_trial_is_taken_back(tmp_path):
+def test_trial_is_rolled_back(tmp_path):
     with own_cluster("uf-trial-short", tmp_path, shape=Shape(1, 0)) as site:
         trial_and_roll_back(site, "short")
 
@@ -63,7 +63,7 @@ def test_a_trial_survives_kubeadm_and_is_finished(site):
     assert site.real.read(*proxy)["spec"]["template"]["spec"]["containers"][0]["image"].endswith(NEW)
 
 
-def test_with_dnf_a_trial_goes_back_while_its_only_api_server_is_down(tmp_path):
+def test_dnf_trial_is_rolled_back_while_the_only_api_server_is_down(tmp_path):
     versions = {"version": OLDER, "offered": (OLDER, NEWER)}
     with own_cluster("uf-trial-dnf", tmp_path, shape=Shape(1, 0), packages="dnf", **versions) as site:
         before = site.running()
@@ -96,7 +96,7 @@ def closed_registry(site):
     use("127.0.0.1:5000", "registry.k8s.io")
 
 
-def test_without_packages_a_trial_goes_back_once_the_old_images_are_there(tmp_path):
+def test_trial_without_packages_is_rolled_back_once_the_old_images_are_present(tmp_path):
     with own_cluster("uf-trial-plain", tmp_path, shape=Shape(1, 0), version=OLDER, offered=(), packages="none") as site:
         before, ctr, image = site.running(), "ctr --namespace k8s.io images", f"registry.k8s.io/kube-apiserver:v{OLDER}"
         with_docker(site)

@@ -98,7 +98,7 @@ def test_connections_that_failed_before_the_service_existed_do_not_affect_the_cl
     assert answers.failures == (), str(answers)
 
 
-def test_pods_that_are_deleted_past_the_budget_are_noticed_by_who_watches_it(access, app, place, watch):
+def test_pods_deleted_despite_the_pdb_are_detected(access, app, place, watch):
     began, pods = time.time(), web(place)[:2]
 
     place.kubectl("delete", "pod", *pods, "--wait=false")
@@ -123,7 +123,7 @@ def test_a_cordon_is_timed_from_outside(real, watch):
     assert cordon.since < between < cordon.until
 
 
-def test_an_application_that_is_gone_is_noticed_by_who_asks_it(access, app, place, client):
+def test_application_outage_is_detected(access, app, place, client):
     began = time.time()
 
     scale(place, 0)
@@ -162,7 +162,7 @@ def test_only_the_right_content_is_an_answer(access, app, host, path, body, said
     assert all(one.said.startswith(said) for one in found.each)
 
 
-def test_who_was_killed_on_its_node_comes_back_and_the_gap_is_told(real, access, app):
+def test_killed_client_restarts(real, access, app):
     target = Target("web", app.address, application.PORT, "/", application.CONTENT)
     asker = NodeAsker(access, WORKER, [target], every_s=EVERY_S, timeout_s=1.0)
     asker.start()
@@ -187,7 +187,7 @@ def test_an_api_server_that_does_not_answer_is_noticed(access):
     assert nobody.stop().longest_outage_s > 0.9
 
 
-def test_a_member_of_etcd_that_stands_still_is_noticed(real, access):
+def test_frozen_etcd_member_is_detected(real, access):
     control_plane = access.control_planes()[0].name
     with EtcdWatch(access) as watch:
         before = watch.so_far()

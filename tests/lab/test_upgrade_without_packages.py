@@ -55,7 +55,7 @@ def kept(site, node):
     return site.access.ssh(node, "cd /usr/bin/.orchestrator; ls -d */*").split()
 
 
-def test_a_worker_gets_its_programs_from_a_node_image_and_keeps_the_old_ones(tmp_path):
+def test_worker_gets_its_binaries_from_a_node_image_and_keeps_the_old_ones(tmp_path):
     with own_cluster("plain", tmp_path, shape=Shape(1, 1), version=NEW, offered=(), packages="none") as site:
         (worker,), run = site.workers, with_docker(site)
         site.access.ssh(worker, "systemctl stop kubelet")
@@ -122,7 +122,7 @@ def test_without_files_the_command_says_how_to_name_a_node_image(story):
     assert "image:" in remedy
 
 
-def test_a_control_plane_goes_back_without_any_files_being_named(story):
+def test_rollback_needs_no_files(story):
     plane = story.site.plane
 
     assert story.there.running == story.there.programs[plane] == {f"v{NEWER}"}
@@ -142,7 +142,7 @@ def test_nobody_who_uses_the_application_notices(story):
     unharmed(story.client, story.watch)
 
 
-def test_each_node_keeps_the_old_programs_for_the_way_back(story):
+def test_each_node_keeps_the_old_binaries(story):
     wanted = [f"v{version}/{name}" for version in (OLDER, NEWER) for name in PROGRAMS]
 
     assert story.kept == dict.fromkeys(story.site.nodes, wanted)

@@ -23,7 +23,7 @@ _CHECKS = (
 #: Our checks that can report an error. docs/reference/checks.md describes them.
 ACCEPTABLE = (
     "AddonRefused", "AddonReturns", "CertificatesUnread", "CgroupV1", "ClockSkew", "ClusterConfiguration", "CreateJob",
-    "DataDamaged", "DataRefused", "DataUnreadable", "DiskSpace", "EditedAddons", "EditedManifests",
+    "DataRefused", "DataUnreadable", "DiskSpace", "EditedAddons", "EditedManifests",
     "EtcdHealth", "EtcdMemberUnknown", "EtcdQuorum", "EtcdSize", "EtcdUnknown", "EtcdV2", "EtcdVersion", "FlagsRefused",
     "FstabDevice", "HealthCheck", "Hostname", "ImagesUnknown", "KubeadmPreflight", "KubeletConfig",
     "LockedFeatureGates", "ManifestsNotCompared", "MountedByHand", "NoService", "NodesReady", "NotEnabled",

@@ -42,7 +42,7 @@ def close_connections(host, rounds):
 
 
 @pytest.mark.parametrize(("listens", "closes"), [("", True), (LISTENS, False)])
-def test_connections_are_closed_of_an_api_server_that_ends_and_of_no_other(host, listens, closes):
+def test_only_connections_to_a_stopping_api_server_are_closed(host, listens, closes):
     host.program("pidof", "echo 7")
     host.program("ss", listens)
 
@@ -52,7 +52,7 @@ def test_connections_are_closed_of_an_api_server_that_ends_and_of_no_other(host,
 
 
 @pytest.mark.parametrize(("written_ago_s", "closes"), [(-5.0, True), (100.0, False)])
-def test_clients_of_a_member_whose_manifest_was_replaced_are_sent_away_once(host, process, written_ago_s, closes):
+def test_etcd_clients_are_disconnected_once_after_its_manifest_changes(host, process, written_ago_s, closes):
     manifests = host.directory / "manifests"
     manifests.mkdir()
     (manifests / "etcd.yaml").touch()
@@ -66,7 +66,7 @@ def test_clients_of_a_member_whose_manifest_was_replaced_are_sent_away_once(host
     assert sum("sport = :2379" in line for line in host.did("ss")) == int(closes)
 
 
-def test_an_api_server_that_just_closed_its_port_is_given_time_for_its_requests(host):
+def test_in_flight_requests_get_time_after_the_port_closes(host):
     host.program("pidof", "echo 7")
 
     close_connections(host, rounds=3)
@@ -76,7 +76,7 @@ def test_an_api_server_that_just_closed_its_port_is_given_time_for_its_requests(
 
 
 @pytest.mark.parametrize(("word", "closes"), [("yes", True), ("no", False)])
-def test_connections_are_closed_beside_kubeadm_where_that_is_wanted(host, word, closes):
+def test_connections_are_closed_during_kubeadm_only_if_enabled(host, word, closes):
     manifests, enough = host.directory / "manifests", host.directory / "enough"
     os.mkfifo(enough)
     manifests.mkdir()
@@ -92,7 +92,7 @@ def test_connections_are_closed_beside_kubeadm_where_that_is_wanted(host, word, 
 
 
 @pytest.mark.parametrize("rc", [0, 5])
-def test_after_a_kubelets_restart_the_new_api_server_is_waited_for_and_no_longer(host, rc):
+def test_kubelet_restart_waits_only_until_the_new_api_server_is_up(host, rc):
     manifests = host.directory / "manifests"
     manifests.mkdir()
     (manifests / "kube-apiserver.yaml").touch()

@@ -44,7 +44,7 @@ def refuse(world, *names):
 
 
 @pytest.mark.parametrize("begin", [gate, without_baseline])
-def test_a_node_whose_firewall_lets_in_nothing_is_not_back_until_the_rule_goes(world, begin):
+def test_firewalled_kubelet_fails_the_health_check_until_the_rule_is_removed(world, begin):
     stage = begin(world, "node-1", "kubelet")
     world.machine("node-1").faults["network"] = "firewall"
 
@@ -63,7 +63,7 @@ def test_a_node_whose_firewall_lets_in_nothing_is_not_back_until_the_rule_goes(w
         ("routes", Mentions("node-1", "default/web", "8080", "No route to host")),
     ],
 )
-def test_a_node_whose_pods_lost_their_network_is_not_back(world, begin, fault, why):
+def test_broken_pod_network_fails_the_health_check(world, begin, fault, why):
     stage = begin(world, "node-1", "pods")
     assert stage.decide() == Done(ANY)
 
@@ -72,7 +72,7 @@ def test_a_node_whose_pods_lost_their_network_is_not_back(world, begin, fault, w
     assert stage.decide() == Needed(why)
 
 
-def test_pods_that_moved_to_a_new_worker_have_to_answer_there(world):
+def test_pods_on_a_new_worker_must_be_reachable(world):
     """The gate between the drain of an old worker and its reset."""
     stage = gate(world, "node-1", "pods", serving=("node-2", "node-3"))
     assert stage.decide() == Done(ANY)
@@ -82,7 +82,7 @@ def test_pods_that_moved_to_a_new_worker_have_to_answer_there(world):
     assert stage.decide() == Needed(Mentions("node-3", "cp-1"))
 
 
-def test_a_baseline_knows_what_answered_before_updates_were_installed(world):
+def test_baseline_is_taken_before_updates_are_installed(world):
     """Updates that need no drain come before the step of the baseline, and after the preview."""
     baseline = Stage(world, "cluster.note", "node-1")
     baseline.decide()
@@ -118,14 +118,14 @@ def half_guarded(world):
 
 
 @pytest.mark.parametrize("trouble", [cut, unrouted, guarded, half_guarded])
-def test_what_was_so_before_the_run_does_not_stop_a_gate(world, trouble):
+def test_problems_from_before_the_run_are_ignored(world, trouble):
     trouble(world)
 
     assert gate(world).decide() == Done(ANY)
 
 
 @pytest.mark.parametrize("usual", [unrouted, guarded, half_guarded])
-def test_a_new_node_is_as_others_are(world, usual):
+def test_new_node_is_compared_with_the_others(world, usual):
     usual(world)
 
     assert without_baseline(world).decide() == Done(ANY)
@@ -147,7 +147,7 @@ def test_one_application_that_answers_is_enough(world):
 
 
 @pytest.mark.parametrize("facts", [{"ready": False}, {"endpoints": ()}, {"deleting_since": 1.0}])
-def test_pods_that_start_or_end_or_use_the_network_of_their_host_are_not_asked(world, facts):
+def test_unready_terminating_and_host_network_pods_are_not_probed(world, facts):
     stage = gate(world)
     for key in [key for key, pod in world.site.pods.items() if pod.node == "node-1"]:
         world.site.change_pod(key, **facts)
@@ -167,7 +167,7 @@ def test_a_pod_that_answers_at_one_of_its_addresses_is_reached(world):
     assert stage.decide() == Done(ANY)
 
 
-def test_a_pod_that_declares_a_thousand_ports_is_asked_at_two(world):
+def test_only_two_ports_of_a_pod_are_probed(world):
     for key in [key for key, pod in world.site.pods.items() if pod.node == "node-1"]:
         world.site.change_pod(key, endpoints=tuple(("198.19.9.9", port) for port in range(1000)))
     stage = gate(world, "node-1", "pods")
@@ -179,7 +179,7 @@ def test_a_pod_that_declares_a_thousand_ports_is_asked_at_two(world):
     assert max(map(len, asked)) <= 2 * MOST_APPLICATIONS * MOST_ENDPOINTS
 
 
-def test_a_host_without_bash_knows_nothing_and_stops_nobody(world):
+def test_host_without_bash_does_not_block(world):
     stage = gate(world, "node-1", "pods")
     world.machine("node-1").faults["network"] = "firewall"
     stage.writer.ask = lambda *_: ""
@@ -189,13 +189,13 @@ def test_a_host_without_bash_knows_nothing_and_stops_nobody(world):
     assert stage.doing.decide(facts, stage.step, stage.previous) == Done(ANY)
 
 
-def test_a_cluster_of_one_node_has_nobody_to_ask(tmp_path):
+def test_single_node_cluster_passes(tmp_path):
     world = SiteWorld(tmp_path / "one", workers=0)
 
     assert gate(world, "cp-1").decide() == Done(ANY)
 
 
-def test_a_control_plane_that_cannot_be_asked_costs_its_time_once_and_another_one_asks(tmp_path):
+def test_unreachable_control_plane_node_times_out_once_and_another_is_used(tmp_path):
     world = SiteWorld(tmp_path / "three", planes=3)
     stage = gate(world, "node-1", "pods")
     world.machine("cp-1").cut = True
@@ -211,7 +211,7 @@ def test_a_control_plane_that_cannot_be_asked_costs_its_time_once_and_another_on
     assert world.clock.now() == later
 
 
-def test_a_proxy_before_the_api_server_that_knows_no_kubelets_stops_nobody(world):
+def test_proxy_without_kubelet_routes_does_not_block(world):
     stage = gate(world, "node-1", "kubelet")
 
     def unknown(_):
@@ -222,7 +222,7 @@ def test_a_proxy_before_the_api_server_that_knows_no_kubelets_stops_nobody(world
     assert stage.doing.decide(stage.doing.probe(stage.writer, stage.step), stage.step, stage.previous) == Done(ANY)
 
 
-def test_without_the_permission_to_ask_kubelets_the_plan_says_so_once(world):
+def test_missing_kubelet_permission_is_reported_once(world):
     world.site.forbidden.add("kubelet")
     actions = world.actions
     baselines = [Stage(world, "cluster.note", node) for node in ("node-1", "node-2")]

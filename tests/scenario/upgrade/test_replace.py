@@ -66,7 +66,7 @@ def creating(*script, plan="upgrade-7"):
 # ---- the user's commands --------------------------------------------------------------------------------------------
 
 
-def test_the_command_gets_the_name_and_its_address_is_known_to_a_later_process(tmp_path):
+def test_create_command_gets_the_name_and_the_address_is_saved(tmp_path):
     writer, seen = Operator(tmp_path), tmp_path / "seen"
     step = creating(f'cat > {seen}; echo \'{{"address": "10.0.0.7"}}\'')
     action = CreateMachine()
@@ -99,7 +99,7 @@ def test_a_machine_of_another_run_is_created_again(tmp_path):
     ("script", "why"),
     [("echo no quota >&2; exit 3", "no quota"), ("echo creating…", "JSON"), ("echo [1]", "JSON")],
 )
-def test_a_command_that_fails_or_says_something_else_stops_the_run(tmp_path, script, why):
+def test_failing_create_command_or_invalid_output_stops_the_run(tmp_path, script, why):
     with pytest.raises(CommandFailed, match=why) as caught:
         carry_out(CreateMachine(), Operator(tmp_path), creating(script))
 
@@ -159,7 +159,7 @@ def test_a_dry_run_does_not_ask_machines_that_do_not_exist_yet(site):
     assert decisions["machine.join"] == Needed(ANY)
 
 
-def test_a_worker_that_an_earlier_run_replaced_halfway_is_to_be_removed(site):
+def test_half_replaced_worker_is_refused_with_the_command_to_remove_it(site):
     old = site.reader().node("node-2")
     new = replace(old, name="node-2-v1-37-2")
     request = AddRequest("v1.37.2", ("cp-1",))

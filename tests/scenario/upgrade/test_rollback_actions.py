@@ -95,7 +95,7 @@ def carried_out(doing, writer, it, before=None):
 # ---- static pods ----------------------------------------------------------------------------------------------------
 
 
-def test_static_pods_are_back_when_manifests_and_processes_are(site):
+def test_rollback_is_done_when_manifests_and_processes_are_old(site):
     writer, it = RecordingWriter(site), step("kubeadm.rollback", **BACK)
 
     assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}), Done)
@@ -106,7 +106,7 @@ def test_static_pods_are_back_when_manifests_and_processes_are(site):
     assert "kube-apiserver v1.37.2" in found.why
 
 
-def test_a_manifest_that_is_back_without_its_process_is_not_enough(site):
+def test_old_manifest_without_its_process_is_not_done(site):
     machine = upgraded(site)
     machine.manifests = {name: "3.6.8-0" if name == "etcd" else "1.36.3" for name in machine.manifests}
     writer, it = RecordingWriter(site), step("kubeadm.rollback", **BACK)
@@ -114,7 +114,7 @@ def test_a_manifest_that_is_back_without_its_process_is_not_enough(site):
     assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}), Needed)
 
 
-def test_data_come_back_once_though_static_pods_are_those_already(site):
+def test_data_is_restored_once_even_if_the_static_pods_are_already_old(site):
     writer, it = RecordingWriter(site), step("kubeadm.rollback", **{**BACK, "data": "/etc/kubernetes/tmp/copy/etcd"})
 
     before = RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {})
@@ -124,14 +124,14 @@ def test_data_come_back_once_though_static_pods_are_those_already(site):
     assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}), Done)
 
 
-def test_the_host_is_told_which_copies_to_put_back(site):
+def test_script_gets_the_backups_to_restore(site):
     upgraded(site)
 
     [(node, argv)] = carried_out(RollBackStaticPods(), RecordingWriter(site), step("kubeadm.rollback", **BACK))
     assert (node, argv[-3:]) == ("cp-1", ["", "back-1", *BACK["manifests"]])
 
 
-def test_a_run_that_an_earlier_version_began_named_a_directory(site):
+def test_run_from_an_earlier_release_passes_a_directory(site):
     upgraded(site)
     before = {name: value for name, value in BACK.items() if name not in ("manifests", "etcd")}
 
@@ -142,7 +142,7 @@ def test_a_run_that_an_earlier_version_began_named_a_directory(site):
     assert argv[-3:] == ["", "back-1", "/kept/1"]
 
 
-def test_manifests_that_were_put_back_and_are_not_of_the_version_are_told_at_once(site):
+def test_wrong_version_after_the_restore_blocks_immediately(site):
     """One was kept nowhere: waiting does not bring it."""
     machine, writer, it = upgraded(site), RecordingWriter(site), step("kubeadm.rollback", **BACK)
     writer.ran = JobStatus("ended", 0)
@@ -155,7 +155,7 @@ def test_manifests_that_were_put_back_and_are_not_of_the_version_are_told_at_onc
     assert "kube-scheduler" not in found.why
 
 
-def test_an_etcd_that_goes_back_alone_is_waited_for(site):
+def test_rollback_of_only_etcd_waits_for_it(site):
     machine, writer = site.machines["cp-1"], RecordingWriter(site)
     it = step("kubeadm.rollback", **{**BACK, "etcd": "v3.6.8"})
     machine.manifests["etcd"] = machine.components["etcd"] = "3.7.0-0"
@@ -191,7 +191,7 @@ def lost(tmp_path):
         (DowngradePackages(), "packages.downgrade", KUBELET),
     ],
 )
-def test_no_member_of_etcd_restarts_that_the_others_need(lost, doing, action, params):
+def test_etcd_member_is_not_restarted_if_quorum_needs_it(lost, doing, action, params):
     writer = RecordingWriter(lost)
 
     with pytest.raises(Refused, match=r"cp-3 .*1 of 3"):
@@ -208,7 +208,7 @@ def test_no_member_of_etcd_restarts_that_the_others_need(lost, doing, action, pa
     ],
     ids=["the same etcd", "the same minor"],
 )
-def test_what_restarts_no_etcd_does_not_wait_for_it(lost, doing, action, params):
+def test_steps_that_do_not_restart_etcd_ignore_quorum(lost, doing, action, params):
     assert carried_out(doing, RecordingWriter(lost), step(action, **params))
 
 
@@ -224,7 +224,7 @@ def test_a_failure_says_what_runs(site):
 # ---- settings and packages ------------------------------------------------------------------------------------------
 
 
-def test_settings_are_kubeadms_own_words(site):
+def test_kubeadm_config_gets_the_old_version(site):
     writer, it = RecordingWriter(site), step("kubeadm.settings", plan="back-1", version=OLD)
 
     assert isinstance(RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(writer, it), it, {}), Done)
@@ -248,7 +248,7 @@ def test_earlier_packages_are_installed_and_held(site, names):
     assert wanted == [f"{name}=1.36.3-*" for name in names]
 
 
-def test_a_kubelet_is_back_when_it_runs_not_when_it_is_installed(site):
+def test_kubelet_downgrade_is_done_only_when_the_old_one_runs(site):
     machine, it = upgraded(site), step("packages.downgrade", plan="b", version=OLD, packages=["kubelet", "kubectl"])
     writer = RecordingWriter(site)
     machine.packages = {name: FakePackage("1.36.3") for name in machine.packages}
@@ -259,7 +259,7 @@ def test_a_kubelet_is_back_when_it_runs_not_when_it_is_installed(site):
     assert isinstance(DowngradePackages().decide(DowngradePackages().probe(writer, it), it, {}), Done)
 
 
-def test_a_hold_that_was_found_is_missed(site):
+def test_lost_package_hold_is_detected(site):
     writer, it = RecordingWriter(site), step("packages.downgrade", plan="b", version=OLD, packages=["kubeadm"])
     site.machines["cp-1"].packages["kubeadm"] = FakePackage("1.36.3", held=False)
     now = DowngradePackages().probe(writer, it)
@@ -267,7 +267,7 @@ def test_a_hold_that_was_found_is_missed(site):
     assert DowngradePackages().decide(now, it, {it.id: {**now, "held": ["kubeadm"]}}) == Needed(Mentions("kubeadm"))
 
 
-def test_settings_of_an_api_server_that_is_away_are_not_asked_for(site):
+def test_kubeadm_config_is_not_read_while_the_api_is_down(site):
     """Before the run: its own steps bring it back."""
     it = step("kubeadm.settings", plan="back-1", version=OLD, without_api=True)
     asked = RestoreKubeadmSettings().probe(RecordingWriter(site), it)

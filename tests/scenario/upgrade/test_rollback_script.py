@@ -61,7 +61,7 @@ def host(request, tmp_path):
     return Host(tmp_path, mount=request.param == "mount", moved=request.param == "moved")
 
 
-def test_manifests_and_data_are_those_of_before_and_what_was_there_is_kept(host):
+def test_old_manifests_and_data_are_restored_and_the_replaced_ones_kept(host):
     done = host.back()
 
     assert done.rc == 0, done.stderr
@@ -97,14 +97,14 @@ def test_old_data_is_restored_by_etcdctl_if_the_image_has_no_etcdutl(tmp_path):
     assert host.db() == "copy"
 
 
-def test_without_a_copy_the_data_stay(host):
+def test_without_a_backup_the_data_stays(host):
     assert host.back(data="").rc == 0
 
     assert host.db() == "old"
     assert "3.6.8" in (host.manifests / "etcd.yaml").read_text()
 
 
-def test_manifests_of_two_runs_go_back_and_one_that_was_only_stopped_is_as_it_was(tmp_path):
+def test_manifests_from_two_kubeadm_runs_are_combined(tmp_path):
     host = Host(tmp_path)
     (host.root / f"{BACKUP[1:]}-2").mkdir()
     (host.root / f"{BACKUP[1:]}-2" / "kube-scheduler.yaml").write_text("older, too")
@@ -134,7 +134,7 @@ def test_manifest_with_current_settings_is_used_and_the_replaced_ones_can_return
     assert {file.name: file.read_text() for file in host.manifests.iterdir()} == newer
 
 
-def test_manifest_that_an_interrupted_rollback_moved_aside_is_todays(tmp_path):
+def test_manifest_moved_aside_by_an_interrupted_rollback_counts_as_current(tmp_path):
     host = Host(tmp_path)
     aside = host.root / rollback_directory(PLAN)[1:]
     aside.mkdir()
@@ -147,7 +147,7 @@ def test_manifest_that_an_interrupted_rollback_moved_aside_is_todays(tmp_path):
     assert {part.words[0]: part.text for part in parts["current"]}["kube-apiserver"] == today.rstrip("\n")
 
 
-def test_a_second_time_changes_nothing(host):
+def test_second_run_changes_nothing(host):
     assert host.back().rc == 0
     once = host.tree()
     assert host.back().rc == 0
@@ -156,7 +156,7 @@ def test_a_second_time_changes_nothing(host):
 
 
 @pytest.mark.parametrize("data", [COPY, ""])
-def test_while_static_pods_change_no_kubelet_starts_the_old_ones_again(host, data):
+def test_kubelet_is_stopped_while_static_pods_change(host, data):
     """One that was started while its API server was away would, and ends none by itself."""
     done = host.back(data)
 
@@ -165,7 +165,7 @@ def test_while_static_pods_change_no_kubelet_starts_the_old_ones_again(host, dat
     assert host.told[-1] == "start kubelet"
 
 
-def test_a_kubelet_is_started_where_the_rest_fails(tmp_path):
+def test_kubelet_is_started_again_after_a_failure(tmp_path):
     host = Host(tmp_path)
     host.fail("mv", "*etcd.before-*")
 
@@ -175,7 +175,7 @@ def test_a_kubelet_is_started_where_the_rest_fails(tmp_path):
 
 
 @pytest.mark.matrix
-def test_killed_at_every_call_it_comes_to_the_same_end(tmp_path):
+def test_script_recovers_from_a_kill_at_every_call(tmp_path):
     for mount in (False, True):
         host = Host(tmp_path / str(mount), mount=mount)
         for call in host.again_and_again():
@@ -193,7 +193,7 @@ def test_killed_at_every_call_it_comes_to_the_same_end(tmp_path):
         assert 5 < call < MOST - 1
 
 
-def test_a_copy_that_is_gone_stops_it_before_anything_unless_it_was_taken_before(tmp_path):
+def test_missing_backup_stops_the_script_unless_it_was_already_copied(tmp_path):
     host = Host(tmp_path)
     kept = host.root / BACKUP[1:] / "kube-apiserver.yaml"
     text = kept.read_text()
@@ -210,7 +210,7 @@ def test_a_copy_that_is_gone_stops_it_before_anything_unless_it_was_taken_before
     assert host.back().rc == 0
 
 
-def test_a_manifest_that_does_not_say_where_data_are_stops_it_before_anything(tmp_path):
+def test_manifest_without_a_data_directory_stops_the_script_early(tmp_path):
     host = Host(tmp_path)
     (host.root / BACKUP[1:] / "etcd.yaml").write_text("image: registry.k8s.io/etcd:3.6.8-0\n")
 

@@ -106,7 +106,7 @@ def test_with_the_api_server_down_the_user_chooses_the_settings(tmp_path, kubeco
     assert kept == [None, {True}, {False}]
 
 
-def test_trial_goes_back_after_kubeadms_copies_were_deleted(operator, node):
+def test_trial_is_rolled_back_without_kubeadms_backups(operator, node):
     node.server_flags, node.kept = (AUDIT,), []
 
     refused = operator.type(*ROLLBACK, "--old-settings")
@@ -141,7 +141,7 @@ def interrupt_rollback(operator, *words, after):
     operator.site.pass_time(120)
 
 
-def test_release_puts_the_trials_manifests_back(operator, node):
+def test_undo_restores_the_trials_manifests(operator, node):
     node.server_flags = (AUDIT,)
     interrupt_rollback(operator, "--old-settings", after=("start", "cp-1", "1/cp-1/kubeadm.rollback"))
     assert (node.server, node.server_flags) == (OLD, ())
@@ -151,7 +151,7 @@ def test_release_puts_the_trials_manifests_back(operator, node):
     assert (operator.planes(), node.server_flags) == (ON_TRIAL, (AUDIT,))
 
 
-def test_release_returns_manifests_packages_and_pods_after_an_ordinary_upgrade(operator):
+def test_undo_restores_manifests_packages_and_scheduling(operator):
     node = operator.site.machines["cp-1"]
     operator.run("apply", "--nodes", "cp-1")
     operator.site.addons = OLD
@@ -166,7 +166,7 @@ def test_release_returns_manifests_packages_and_pods_after_an_ordinary_upgrade(o
     assert (node.server, operator.site.rules.broken) == (NEW, [])
 
 
-def test_rollback_and_its_release_can_find_the_host_without_the_api(operator, node):
+def test_rollback_and_its_undo_can_find_the_host_without_the_api(operator, node):
     operator.site.change_node("cp-1", addresses=(NodeAddress("InternalIP", node.address),))
     interrupt_rollback(operator, after=("start", "cp-1", "1/cp-1/kubeadm.rollback"))
     run = operator.world.read("run-2")
@@ -177,7 +177,7 @@ def test_rollback_and_its_release_can_find_the_host_without_the_api(operator, no
         assert node.address in {step.read(Params).params.address for step in plan.steps()}
 
 
-def test_release_is_refused_once_the_trial_has_ended(operator, node):
+def test_undo_is_refused_once_the_trial_has_ended(operator, node):
     interrupt_rollback(operator, after=("configure",))
     run = operator.world.read("run-2")
 

@@ -63,7 +63,7 @@ def three(tmp_path, kubeconfig, capsys):
     return Operator(tmp_path / "three", capsys, planes=3)
 
 
-def test_a_trial_upgrades_only_what_can_go_back_and_moves_no_pod(three):
+def test_trial_upgrades_only_the_control_plane_and_moves_no_pod(three):
     pods = set(three.site.pods)
 
     three.run(*BEGIN)
@@ -98,7 +98,7 @@ def test_after_a_rollback_a_second_trial_is_finished(three, asks_itself):
 
 
 @pytest.mark.parametrize(("words", "server"), [(ROLLBACK, OLD), (FINISH, NEW), (BEGIN, NEW)])
-def test_a_trial_that_has_reached_one_control_plane_goes_back_or_on(three, words, server):
+def test_partial_trial_can_be_rolled_back_finished_or_continued(three, words, server):
     with pytest.raises(Paused):
         three.run(*BEGIN, "--pause-after", "first-control-plane")
 
@@ -107,7 +107,7 @@ def test_a_trial_that_has_reached_one_control_plane_goes_back_or_on(three, words
     assert {m.server for m in three.site.planes()} == {server}
 
 
-def test_control_planes_go_back_one_by_one_and_the_last_ends_the_trial(three):
+def test_rolling_back_the_last_node_ends_the_trial(three):
     three.run(*BEGIN)
     on = []
 
@@ -119,14 +119,14 @@ def test_control_planes_go_back_one_by_one_and_the_last_ends_the_trial(three):
 
 
 @pytest.mark.parametrize(("flags", "detours"), [((), 2), (("--no-detour",), 0)])
-def test_clients_of_an_api_server_that_restarts_go_to_another_unless_that_is_switched_off(three, flags, detours):
+def test_clients_are_redirected_unless_the_detour_is_disabled(three, flags, detours):
     three.run(*BEGIN, *flags)
     three.run(*ROLLBACK, *flags)
 
     assert {machine.detours for machine in three.site.planes()} == {detours}
 
 
-def test_api_servers_that_are_broken_go_back_first(three):
+def test_broken_api_servers_are_rolled_back_first(three):
     three.run(*BEGIN)
     for name in ("cp-2", "cp-3"):
         three.site.machines[name].gone(["kube-apiserver"], 0, 3600)
@@ -158,7 +158,7 @@ def test_a_patch_that_drops_the_flag_stops_the_trial_at_the_first_control_plane(
     assert [m.name for m in three.site.planes() if m.server == NEW] == ["cp-2"]
 
 
-def test_while_a_trial_is_on_the_plan_says_since_when_and_nothing_else_starts(one):
+def test_trial_in_progress_is_shown_and_blocks_other_upgrades(one):
     one.run(*BEGIN)
     one.site.pass_time(3 * 86400)
 
@@ -172,7 +172,7 @@ def test_while_a_trial_is_on_the_plan_says_since_when_and_nothing_else_starts(on
         read_version(one.site.reader(), ["cp-1"])
 
 
-def test_a_finish_that_stopped_is_not_rolled_back_and_a_new_one_ends_it(three):
+def test_stopped_finish_cannot_be_rolled_back_but_can_be_repeated(three):
     three.run(*BEGIN)
     with pytest.raises(Paused):
         three.run(*FINISH, "--pause-after", "first-control-plane")
@@ -185,7 +185,7 @@ def test_a_finish_that_stopped_is_not_rolled_back_and_a_new_one_ends_it(three):
     assert (three.planes(), three.site.addons) == ({(NEW, NEW, "3.7.0-0", NEW, NEW)}, NEW)
 
 
-def test_a_trial_goes_back_after_a_restore_of_etcd_took_it_out_of_the_configuration(one):
+def test_trial_is_rolled_back_after_an_etcd_restore_removed_its_configuration(one):
     stored = one.site.stored
     one.run(*BEGIN)
     one.site.stored, one.site.kubernetes = stored, OLD
@@ -227,7 +227,7 @@ def test_finish_upgrades_the_control_plane_and_the_selected_workers(tmp_path, ku
         (ROLLBACK, 2, "upgrade rollback cp-1"),
     ],
 )
-def test_what_is_no_trial_is_refused(one, words, code, said):
+def test_invalid_trial_command_is_refused(one, words, code, said):
     typed = one.type(*words)
 
     assert (typed.code, typed.plan) == (code, None)

@@ -33,7 +33,7 @@ def world(tmp_path):
 # ---- etcd.snapshot ----------------------------------------------------------------------------------------------
 
 
-def test_a_snapshot_is_here_proven_and_no_longer_there(world):
+def test_snapshot_is_downloaded_verified_and_removed_from_the_host(world):
     stage = Stage(world, "etcd.snapshot", "cp-1")
     assert stage.decide() == Needed(ANY)
 
@@ -57,7 +57,7 @@ def test_a_snapshot_is_here_proven_and_no_longer_there(world):
         ("application's", FactUnreadable, "/registry/"),
     ],
 )
-def test_a_snapshot_that_is_not_whole_is_none(world, fault, kind, text):
+def test_damaged_snapshot_is_rejected(world, fault, kind, text):
     stage = Stage(world, "etcd.snapshot", "cp-1")
     world.machine("cp-1").faults["snapshot"] = fault
 
@@ -78,7 +78,7 @@ def test_a_snapshot_has_the_keys_where_the_api_server_puts_them(world):
 
 
 @pytest.mark.parametrize("contents", [b"", b"x" * 32, b"x" * 512, b"x" * 544])
-def test_a_file_that_is_no_snapshot_is_not_taken_for_one(world, contents):
+def test_invalid_file_does_not_count_as_a_snapshot(world, contents):
     world.site.kept.mkdir()
     (world.site.kept / "upgrade-1-v1.37.2.db").write_bytes(contents)
 
@@ -89,7 +89,7 @@ def test_a_file_that_is_no_snapshot_is_not_taken_for_one(world, contents):
 
 
 @pytest.mark.parametrize(("node", "what"), [("cp-1", "packages and images"), ("node-1", "packages")])
-def test_what_a_node_will_want_is_fetched_and_nothing_is_installed(world, node, what):
+def test_prefetch_downloads_without_installing(world, node, what):
     stage = Stage(world, "packages.prefetch", node)
     assert stage.decide() == Needed(Mentions(what, "v1.37.2"))
 
@@ -101,12 +101,12 @@ def test_what_a_node_will_want_is_fetched_and_nothing_is_installed(world, node, 
     assert list(machine.files) == [LIST]
 
 
-def test_what_is_installed_need_not_be_fetched(world):
+def test_installed_packages_are_not_downloaded(world):
     installed(world, "node-1", TO)
     assert Stage(world, "packages.prefetch", "node-1").decide() == Done(Mentions("v1.37.2"))
 
 
-def test_what_is_installed_in_part_is_fetched(world):
+def test_partly_installed_packages_are_downloaded(world):
     installed(world, "node-1", TO, "kubeadm")
     assert isinstance(Stage(world, "packages.prefetch", "node-1").decide(), Needed)
 
@@ -120,7 +120,7 @@ def test_nothing_can_be_fetched_without_a_repository(world):
     assert found.why == Mentions("node-1", "repository")
 
 
-def test_what_is_not_offered_is_not_fetched(world):
+def test_prefetch_of_an_unavailable_version_fails(world):
     stage = Stage(world, "packages.prefetch", "node-1")
     world.machine("node-1").offers["1.37"] = ("1.37.1",)
 
@@ -134,7 +134,7 @@ def test_what_is_not_offered_is_not_fetched(world):
 # ---- packages.repository ----------------------------------------------------------------------------------------
 
 
-def test_a_repository_is_moved_with_a_copy_of_each_file_beside_it(world):
+def test_repository_is_switched_and_each_file_is_backed_up(world):
     machine, other = world.machine("node-1"), "/etc/apt/sources.list.d/more.sources"
     debian = {"/etc/apt/sources.list": b"deb http://deb.debian.org/debian bookworm main\n"}
     machine.files |= {other: DEB822, **debian}
@@ -151,7 +151,7 @@ def test_a_repository_is_moved_with_a_copy_of_each_file_beside_it(world):
     }
 
 
-def test_a_repository_that_is_there_already_is_not_written(world):
+def test_current_repository_is_not_rewritten(world):
     machine = world.machine("node-1")
     machine.files[LIST] = machine.files[LIST].replace(b"v1.36", b"v1.37")
     stage = Stage(world, "packages.repository", "node-1")
@@ -164,7 +164,7 @@ def test_a_repository_that_is_there_already_is_not_written(world):
     assert machine.files == before
 
 
-def test_only_the_file_that_names_another_minor_is_written(world):
+def test_only_outdated_repository_files_are_rewritten(world):
     machine, other = world.machine("node-1"), "/etc/apt/sources.list.d/more.sources"
     machine.files[other] = DEB822.replace(b"v1.36", b"v1.37")
     stage = Stage(world, "packages.repository", "node-1")
@@ -181,7 +181,7 @@ def test_one_repository_of_all_minors_is_left_as_it_is(world):
     assert stage.doing.decide({"sources": {LIST: []}}, stage.step, {}) == Done(ANY)
 
 
-def test_a_node_without_a_repository_cannot_have_it_moved(world):
+def test_missing_repository_blocks_the_switch(world):
     world.machine("node-1").files.clear()
     assert isinstance(Stage(world, "packages.repository", "node-1").decide(), Blocked)
 
@@ -212,7 +212,7 @@ def test_a_package_is_installed_and_held_as_it_was_found(world, held):
         (None, Needed(Mentions("kubeadm", "v1.37.2"))),
     ],
 )
-def test_a_package_is_wanted_whole_and_at_the_version(world, package, decision):
+def test_package_must_be_fully_installed_at_the_target_version(world, package, decision):
     stage = Stage(world, "packages.install", "node-1")
     world.machine("node-1").packages["kubeadm"] = package
     if package is None:
@@ -223,7 +223,7 @@ def test_a_package_is_wanted_whole_and_at_the_version(world, package, decision):
 
 
 @pytest.mark.parametrize("fault", ["refuses", "lock", "disk"])
-def test_a_hold_is_put_back_though_the_installation_failed(world, fault):
+def test_hold_is_restored_after_a_failed_installation(world, fault):
     moved(world, "node-1")
     stage = Stage(world, "packages.install", "node-1")
     world.machine("node-1").faults["apt"] = fault
@@ -238,7 +238,7 @@ def test_a_hold_is_put_back_though_the_installation_failed(world, fault):
     assert world.machine("node-1").packages["kubeadm"] == FakePackage(TO)
 
 
-def test_a_hold_that_was_found_and_lost_with_the_hosts_power_is_put_back(world):
+def test_hold_is_restored_after_a_power_cut(world):
     """Only the journal remembers the hold."""
     moved(world, "node-1")
     machine, stage = world.machine("node-1"), Stage(world, "packages.install", "node-1")
@@ -255,7 +255,7 @@ def test_a_hold_that_was_found_and_lost_with_the_hosts_power_is_put_back(world):
     assert machine.packages["kubeadm"] == FakePackage(TO, held=True)
 
 
-def test_a_package_that_is_not_offered_is_not_installed(world):
+def test_installing_an_unavailable_version_fails(world):
     """The repository was not moved: it has only what it had."""
     stage = Stage(world, "packages.install", "node-1")
 
@@ -281,7 +281,7 @@ def test_a_package_that_is_not_offered_is_not_installed(world):
         (None, None, Blocked(ANY, ANY, "3/node-1/node.cordon", ANY)),
     ],
 )
-def test_a_node_goes_back_into_service_only_if_this_run_took_it_out(world, found, now, decision):
+def test_node_is_uncordoned_only_if_this_run_cordoned_it(world, found, now, decision):
     stage = Stage(world, "node.return", "node-1")
     previous = {} if found is None else {stage.step.params.cordon: {"unschedulable": found}}
     facts = {"unschedulable": now is not None, "reason": "disk", "run": "run-1", **(now or {"owner": None})}
@@ -306,7 +306,7 @@ def test_a_run_pauses_once(world):
 
 
 @pytest.mark.parametrize(("on_node", "where"), [(False, "laptop"), (True, "node-1")])
-def test_a_hook_is_told_its_node_and_its_run(world, on_node, where):
+def test_hook_gets_its_node_and_run(world, on_node, where):
     hook = HookCommand(("notify", "the team"), 30.0, on_node=on_node)
     stage = Stage(world, "hook.run", "node-1", more="before", request={"before": hook})
     assert stage.decide() == Needed(Mentions("notify the team"))
@@ -326,7 +326,7 @@ def test_a_hook_that_ran_in_another_process_runs_again(world):
     assert stage.decide() == Needed(Mentions("tell"))
 
 
-def test_a_hook_that_fails_stops_the_run_with_its_words(world):
+def test_failing_hook_stops_the_run_with_its_output(world):
     stage = Stage(world, "hook.run", "node-1", more="before", request={"before": HookCommand(("ask",), 30.0)})
     world.site.hook_rc = 3
 
@@ -337,7 +337,7 @@ def test_a_hook_that_fails_stops_the_run_with_its_words(world):
     assert isinstance(stage.decide(), Needed)
 
 
-def test_what_a_plans_commands_left_is_removed_and_nothing_else(world):
+def test_cleanup_removes_only_this_plans_files(world):
     stage, machine = Stage(world, "host.tidy", "node-1"), world.machine("node-1")
     machine.left |= {"upgrade-1", "upgrade-0"}
     machine.files["/var/lib/orchestrator/upgrade-0/x"] = b""
@@ -349,7 +349,7 @@ def test_what_a_plans_commands_left_is_removed_and_nothing_else(world):
     assert "/var/lib/orchestrator/upgrade-0/x" in machine.files
 
 
-def test_the_directory_of_all_plans_goes_with_the_last_one(tmp_path):
+def test_state_directory_is_removed_with_the_last_plan(tmp_path):
     state, others = tmp_path / "a b", tmp_path / "a b/upgrade-0"
     for plan in ("upgrade-0", "upgrade-1"):
         (state / plan / "step").mkdir(parents=True)
@@ -362,7 +362,7 @@ def test_the_directory_of_all_plans_goes_with_the_last_one(tmp_path):
         assert not state.exists()
 
 
-def test_before_anything_ran_there_is_something_to_remove_in_the_end(world):
+def test_preview_includes_the_cleanup(world):
     stage = Stage(world, "host.tidy", "node-1")
     assert isinstance(stage.decide(), Needed)
 

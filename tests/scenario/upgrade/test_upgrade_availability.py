@@ -44,7 +44,7 @@ def perform(api, directory, kind):
     return report.load(runs.last().id)
 
 
-def test_an_application_that_falls_during_an_upgrade_is_in_its_report(api, tmp_path):
+def test_workload_that_loses_replicas_is_in_the_report(api, tmp_path):
     cordon, watched = api._patch_node, Stream()
     api.on("WATCH", DEPLOYMENTS, watched)
 
@@ -62,7 +62,7 @@ def test_an_application_that_falls_during_an_upgrade_is_in_its_report(api, tmp_p
     assert (row.name, row.lowest, row.wanted, row.before) == ("shop/web", 1, 3, False)
 
 
-def test_an_upgrade_without_the_permission_to_list_applications_works_and_knows_nothing(api, tmp_path):
+def test_upgrade_works_without_permission_to_list_workloads(api, tmp_path):
     for path, _ in PATHS.values():
         api.on("GET", path, said(403, "forbidden"))
 

@@ -134,7 +134,7 @@ def test_manifests_are_compared_with_the_patches_that_kubeadm_gets(site):
     assert ("edited", "v1.36.3", "/etc/patches") in app.reader.asked
 
 
-def test_the_plan_leads_over_all_nodes_control_planes_first(site, said):
+def test_plan_covers_all_nodes_control_plane_first(site, said):
     found = prepared(site, said)
 
     assert (str(found.current), [str(h.to) for h in found.hops]) == ("v1.36.3", ["v1.37.2"])
@@ -143,7 +143,7 @@ def test_the_plan_leads_over_all_nodes_control_planes_first(site, said):
     assert any("3 hosts" in line for line in said)
 
 
-def test_without_a_version_it_is_the_next_minor(site):
+def test_default_target_is_the_next_minor_version(site):
     assert [str(h.to) for h in prepared(site, to="").hops] == ["v1.37.2"]
 
 
@@ -151,7 +151,7 @@ def test_two_minors_are_two_hops(site):
     assert [str(h.to) for h in prepared(site, to="1.38").hops] == ["v1.37.2", "v1.38.1"]
 
 
-def test_nothing_newer_on_offer_is_nothing_to_do(site):
+def test_nothing_to_do_without_a_newer_version(site):
     for machine in site.machines.values():
         machine.offers = {"1.36": ("1.36.3",)}
 
@@ -159,7 +159,7 @@ def test_nothing_newer_on_offer_is_nothing_to_do(site):
     assert (found.hops, list(found.plan.steps()), found.unaccepted) == ((), [], ())
 
 
-def test_a_hosts_clock_is_held_against_this_machines_at_that_moment(site):
+def test_host_clocks_are_compared_with_this_machines(site):
     site.machines["node-2"].ahead_s = 60.0
 
     assert [f.where for f in prepared(site).unaccepted if f.check == "ClockSkew"] == ["node-2"]
@@ -171,7 +171,7 @@ def test_a_hosts_clock_is_held_against_this_machines_at_that_moment(site):
 UNREAD = ("@@update 0\n", "@@update 0\n W: Failed to fetch http://x  Could not connect\n")
 
 
-def test_a_repository_that_does_not_answer_is_not_taken_for_one_that_has_nothing_newer(site):
+def test_unreachable_repository_is_not_mistaken_for_no_newer_version(site):
     for machine in site.machines.values():
         machine.offers = {"1.36": ("1.36.3",), "1.37": ("1.36.3",)}
 
@@ -195,7 +195,7 @@ def test_a_newer_version_without_its_kubelet_is_no_way(site):
         prepared(site)
 
 
-def test_of_nodes_that_are_done_it_is_said_who_is_behind(site):
+def test_older_unselected_nodes_are_reported(site):
     for name in ("cp-1", "node-1"):
         machine = site.machines[name]
         machine.manifests = {n: v.replace("1.36.3", "1.37.2") for n, v in machine.manifests.items()}
@@ -210,7 +210,7 @@ def test_of_nodes_that_are_done_it_is_said_who_is_behind(site):
     assert (found.hops, found.unaccepted, found.behind) == ((), (), ("node-2 (v1.36.3)",))
 
 
-def test_a_control_plane_alone_has_its_own_kubelet_to_follow(tmp_path):
+def test_single_node_with_an_old_kubelet_is_upgraded(tmp_path):
     site = FakeSite(FakeClock(), tmp_path, planes=1, workers=0)
     machine = site.machines["cp-1"]
     machine.manifests = {name: version.replace("1.36.3", "1.37.2") for name, version in machine.manifests.items()}
@@ -230,7 +230,7 @@ def test_a_control_plane_alone_has_its_own_kubelet_to_follow(tmp_path):
         ({"nodes": ("node-9",)}, BadUsage, "node-9"),
     ],
 )
-def test_what_cannot_be_reached_is_refused_before_a_plan_is_made(site, wish, error, words):
+def test_invalid_target_or_node_is_refused(site, wish, error, words):
     with pytest.raises(error, match=words):
         prepared(site, **wish)
 
@@ -241,7 +241,7 @@ def test_a_downgrade_is_refused_with_the_source_of_its_rule(site):
     assert "https://kubernetes.io/docs/tasks/administer-cluster/kubeadm/kubeadm-upgrade/" in caught.value.remedy
 
 
-def test_a_cluster_that_a_run_holds_is_refused_at_once(site):
+def test_locked_cluster_is_refused_immediately(site):
     held = Locked("bob holds it", remedy="wait")
 
     with pytest.raises(Locked, match="bob"):
@@ -257,7 +257,7 @@ def test_a_managed_cluster_is_refused_with_its_own_command(site):
     assert "gcloud" in caught.value.remedy
 
 
-def test_what_a_boot_would_change_stops_only_an_upgrade_that_reboots_hosts(site):
+def test_reboot_readiness_blocks_only_an_upgrade_that_reboots(site):
     site.machines["node-1"].readiness = ("@@services\n Id=kubelet.service\n UnitFileState=disabled\n", float("inf"))
     hosts = HostOptions(policy=RebootPolicy.ALWAYS, here=lambda _: False)
 
@@ -267,7 +267,7 @@ def test_what_a_boot_would_change_stops_only_an_upgrade_that_reboots_hosts(site)
     assert severities == [[("node-1", "warning")], [("node-1", "error")]]
 
 
-def test_an_upgrade_waits_for_others_who_change_packages_before_it_looks_at_them(site, said):
+def test_upgrade_waits_for_a_package_lock_before_its_checks(site, said):
     locked_s = 60.0
     site.machines["node-1"].readiness = ("@@lock /var/lib/dpkg/lock 812\n apt-get\n", site.clock.wall() + locked_s)
     began = site.clock.wall()
@@ -279,7 +279,7 @@ def test_an_upgrade_waits_for_others_who_change_packages_before_it_looks_at_them
     assert site.clock.wall() - began >= locked_s
 
 
-def test_a_worker_that_cannot_be_reached_is_a_finding_and_the_others_are_judged(site):
+def test_unreachable_worker_is_a_finding_and_the_others_are_checked(site):
     site.machines["node-2"].cut = True
     site.machines["node-1"].offers = {"1.36": ("1.36.3",)}
 
@@ -292,7 +292,7 @@ def test_a_worker_that_cannot_be_reached_is_a_finding_and_the_others_are_judged(
     assert "node-1" in lacking.text
 
 
-def test_a_worker_that_cannot_be_reached_keeps_no_other_from_its_upgrade(site):
+def test_unreachable_worker_does_not_block_other_nodes(site):
     site.machines["node-2"].cut = True
 
     found = prepared(site, nodes=("cp-1", "node-1"))
@@ -315,7 +315,7 @@ def test_a_control_plane_that_cannot_be_reached_is_a_finding(tmp_path):
 
 
 @pytest.mark.parametrize("nodes", [("node-2",), ("node-1", "node-2")])
-def test_none_of_the_nodes_asked_for_can_be_reached_and_nothing_is_judged(site, nodes):
+def test_error_if_all_selected_nodes_are_unreachable(site, nodes):
     for name in nodes:
         site.machines[name].cut = True
 
@@ -324,12 +324,12 @@ def test_none_of_the_nodes_asked_for_can_be_reached_and_nothing_is_judged(site, 
     assert len(getattr(caught.value, "__notes__", ())) == len(nodes) - 1
 
 
-def test_without_a_control_plane_nothing_can_be_judged(site):
+def test_error_if_the_control_plane_is_unreachable(site):
     with pytest.raises(HostUnreachable):
         prepared(site, app=asking(site, lambda node, _: LOST if node == "cp-1" else None))
 
 
-def test_a_host_that_is_lost_while_it_is_looked_at_is_a_finding(site):
+def test_host_lost_during_the_checks_is_a_finding(site):
     later = (("node-2", OFFERS), ("cp-1", queries.API))
 
     found = prepared(site, app=asking(site, lambda *asked: LOST if asked in later else None))
@@ -345,7 +345,7 @@ def test_a_host_that_is_lost_during_kubeadms_checks_is_a_finding(site):
     assert {f.where for f in found.unaccepted if f.check == "KubeadmPreflight"} == {"cp-1", "node-1", "node-2"}
 
 
-def test_a_restore_by_hand_that_kubeadm_does_not_know_forbids_the_upgrade(site):
+def test_manually_moved_etcd_data_blocks_the_upgrade(site):
     site.machines["cp-1"].data_dir = "/var/lib/etcd-from-backup"
     site.machines["cp-1"].written["/var/lib/etcd"] = "2026-12-01 08:00 UTC"
 
@@ -382,7 +382,7 @@ def test_a_host_without_packages_needs_files_or_is_left_out(site):
     assert "--skip-node" in refused.value.remedy
 
 
-def test_a_version_that_one_node_is_not_offered_is_a_finding_that_names_it(site):
+def test_version_missing_on_one_node_is_a_finding(site):
     site.machines["node-2"].offers = {"1.36": ("1.36.3",)}
 
     found = prepared(site)
@@ -397,7 +397,7 @@ def test_only_some_nodes_are_upgraded_when_only_they_are_named(site):
     assert set(found.plan.nodes()) == {"cp-1"}
 
 
-def test_all_at_once_is_one_wave_of_workers_that_asks_no_budgets(site):
+def test_all_at_once_drains_all_workers_together_and_ignores_pdbs(site):
     found = prepared(site, strategy="all-at-once")
 
     [wave] = [w for w in found.plan.waves if any(s.action == "kubelet.upgrade" for s in w.lanes[0].steps)][1:]
@@ -406,7 +406,7 @@ def test_all_at_once_is_one_wave_of_workers_that_asks_no_budgets(site):
     assert all(step.params.disable_eviction for step in drains)
 
 
-def test_what_a_drain_would_refuse_cannot_be_accepted(site):
+def test_pods_that_block_a_drain_cannot_be_accepted(site):
     site.add_pod("default", "bare", "node-1")
 
     found = prepared(site, accept=("PodsRefused",))
@@ -415,7 +415,7 @@ def test_what_a_drain_would_refuse_cannot_be_accepted(site):
     assert (refused.check, refused.where, refused.remedy) == ("PodsRefused", "node-1", Mentions("--force"))
 
 
-def test_pods_are_judged_as_the_plans_own_drains_take_them(site):
+def test_pods_are_checked_with_the_plans_drain_options(site):
     site.add_budget("default", "web-too", max_unavailable=1, app="web")
 
     assert {f.check for f in prepared(site).unaccepted} == {"PodsRefused"}
@@ -424,7 +424,7 @@ def test_pods_are_judged_as_the_plans_own_drains_take_them(site):
     assert "ReplicaSet default/web" in next(f.text for f in found.findings if f.check == "AllAtOnce")
 
 
-def test_what_is_accepted_is_handed_to_kubeadm_and_kept_in_the_plan(site):
+def test_accepted_checks_are_passed_to_kubeadm(site):
     found = prepared(site, accept=("SystemVerification",))
 
     assert {tuple(s.params.accept) for s in found.plan.steps() if s.action == "kubeadm.upgrade"} == {
@@ -462,14 +462,14 @@ def test_endpoint_that_a_control_plane_node_cannot_reach_is_found_in_the_plan(si
     assert [(f.check, f.where) for f in prepared(site).unaccepted] == [("HealthCheck", "cp-1")]
 
 
-def test_the_member_that_leads_comes_last(tmp_path):
+def test_etcd_leader_comes_last(tmp_path):
     site = FakeSite(FakeClock(), tmp_path, planes=3, workers=1)
     site.leader = "cp-2"
 
     assert nodes_of(prepared(site).plan, "kubeadm.upgrade")[:3] == ["cp-1", "cp-3", "cp-2"]
 
 
-def test_of_an_etcd_elsewhere_no_snapshot_is_planned(site):
+def test_no_snapshot_is_planned_for_external_etcd(site):
     assert nodes_of(prepared(site).plan, "etcd.snapshot") == ["cp-1"]
     site.use_external_etcd("https://etcd-1:2379")
 
@@ -493,7 +493,7 @@ def upgraded(site, name, *, etcd="3.7.0-0", kept=True, data=True):
     return machine
 
 
-def test_a_control_plane_does_not_go_back_to_older_data_of_etcd(site):
+def test_rollback_refuses_a_stale_data_directory(site):
     upgraded(site, "cp-1", etcd="3.6.8-0")
     site.machines["cp-1"].data_dir = "/var/lib/etcd-from-backup"
 
@@ -501,7 +501,7 @@ def test_a_control_plane_does_not_go_back_to_older_data_of_etcd(site):
         back(site)
 
 
-def test_a_control_plane_goes_back_to_what_kubeadm_kept(site):
+def test_rollback_uses_kubeadms_backups(site):
     upgraded(site, "cp-1", etcd="3.6.8-0")
 
     found = back(site)
@@ -511,7 +511,7 @@ def test_a_control_plane_goes_back_to_what_kubeadm_kept(site):
     assert step.params.manifests == tuple(f"{kept}/{name}.yaml" for name in STATIC)
 
 
-def test_a_copy_beside_a_manifest_is_named_before_anything_goes_forward_or_back(site):
+def test_stray_manifest_blocks_upgrade_and_rollback(site):
     copy = "/etc/kubernetes/manifests/etcd.yaml.backup"
     site.machines["cp-1"].files[copy] = b""
 
@@ -535,7 +535,7 @@ def test_deleted_images_are_pulled_before_a_rollback_drains(site, image, pulls):
     assert ("packages.prefetch" in actions[: actions.index("node.cordon")]) is pulls
 
 
-def test_the_only_members_data_go_back_with_an_older_etcd_and_what_is_lost_is_said(site):
+def test_rollback_of_a_single_etcd_member_reports_the_data_loss(site):
     upgraded(site, "cp-1")
 
     found = back(site)
@@ -546,7 +546,7 @@ def test_the_only_members_data_go_back_with_an_older_etcd_and_what_is_lost_is_sa
     assert step.params.data.endswith("2026-11-24-10-00-00/etcd")
 
 
-def test_the_data_of_before_the_first_of_two_runs_of_kubeadm_go_back(site):
+def test_rollback_uses_the_data_from_the_first_of_two_kubeadm_runs(site):
     """It was cut short once: what the second one copied is of the new etcd already."""
     machine = upgraded(site, "cp-1")
     old = machine.kept[0][1]
@@ -566,7 +566,7 @@ def test_the_data_of_before_the_first_of_two_runs_of_kubeadm_go_back(site):
     ]
 
 
-def test_an_etcd_that_kubeadm_replaced_alone_stays_where_its_data_would_have_to_go_back(site):
+def test_etcd_upgraded_alone_is_kept_if_its_rollback_would_lose_data(site):
     machine = site.machines["cp-1"]
     machine.packages["kubeadm"].version = "1.37.2"
     machine.manifests["etcd"] = machine.components["etcd"] = "3.7.0-0"
@@ -577,7 +577,7 @@ def test_an_etcd_that_kubeadm_replaced_alone_stays_where_its_data_would_have_to_
     assert (found.losses, nodes_of(found.plan, "kubeadm.rollback")) == ((), [])
 
 
-def test_an_etcd_that_kubeadm_replaced_alone_goes_back_where_its_data_can_stay(tmp_path):
+def test_etcd_upgraded_alone_is_rolled_back_if_it_can_keep_its_data(tmp_path):
     site = FakeSite(FakeClock(), tmp_path, planes=3, workers=1)
     machine = site.machines["cp-1"]
     machine.packages["kubeadm"].version = "1.37.2"
@@ -591,7 +591,7 @@ def test_an_etcd_that_kubeadm_replaced_alone_goes_back_where_its_data_can_stay(t
     assert [path.rpartition("/")[2] for path in step.params.manifests] == ["etcd.yaml"]
 
 
-def test_without_a_copy_of_the_data_there_is_no_way_back(site):
+def test_rollback_is_refused_without_a_backup_of_the_data(site):
     upgraded(site, "cp-1", data=False)
 
     with pytest.raises(Refused, match=r"etcd v3\.6\.8"):
@@ -606,7 +606,7 @@ def test_rollback_with_the_old_data_needs_a_restore_tool_for_the_old_etcd(site):
         back(site)
 
 
-def test_a_kubelet_that_would_be_newer_closes_the_way_back(site):
+def test_newer_kubelet_blocks_the_rollback(site):
     upgraded(site, "cp-1")
     site.change_node("node-1", kubelet_version="v1.37.2")
 
@@ -614,7 +614,7 @@ def test_a_kubelet_that_would_be_newer_closes_the_way_back(site):
         back(site)
 
 
-def test_one_that_kubeadm_took_back_itself_has_only_packages_to_put_back(site):
+def test_only_packages_are_downgraded_if_kubeadm_restored_the_manifests(site):
     site.machines["cp-1"].packages["kubeadm"].version = "1.37.2"
 
     found = back(site)
@@ -623,12 +623,12 @@ def test_one_that_kubeadm_took_back_itself_has_only_packages_to_put_back(site):
 
 
 @pytest.mark.parametrize(("node", "error"), [("node-1", BadUsage), ("nobody", BadUsage), ("cp-1", Refused)])
-def test_what_was_never_upgraded_does_not_go_back(site, node, error):
+def test_node_that_was_never_upgraded_cannot_be_rolled_back(site, node, error):
     with pytest.raises(error):
         back(site, node)
 
 
-def test_a_held_cluster_is_refused_for_the_way_back_too(site):
+def test_locked_cluster_refuses_a_rollback(site):
     upgraded(site, "cp-1")
 
     with pytest.raises(Locked):
@@ -673,7 +673,7 @@ def goes_back(site, said=None, app=None):
     )  # fmt: skip
 
 
-def test_the_only_control_plane_goes_back_though_its_api_server_is_away(site, upgrading, said):
+def test_only_control_plane_node_is_rolled_back_without_the_api(site, upgrading, said):
     upgrading(ssh=True).close()
     app = application(site)
 
@@ -688,7 +688,7 @@ def test_the_only_control_plane_goes_back_though_its_api_server_is_away(site, up
     assert app.machines.places() == PLACES
 
 
-def test_who_holds_the_lock_cannot_be_asked_then(site, upgrading):
+def test_unreachable_lock_does_not_block_that_rollback(site, upgrading):
     upgrading().close()
     held = ApiUnreachable("no answer", remedy="see to it")
 
@@ -697,7 +697,7 @@ def test_who_holds_the_lock_cannot_be_asked_then(site, upgrading):
     assert nodes_of(found.plan, "kubeadm.rollback") == ["cp-1"]
 
 
-def test_what_the_latest_upgrade_of_that_cluster_knew_counts(site, upgrading):
+def test_latest_upgrade_of_the_same_cluster_supplies_the_nodes(site, upgrading):
     upgrading("upgrade-1", at=NOW - 30).close()
     upgrading("upgrade-2", planes=("cp-1", "cp-2"), at=NOW - 20).close()
     upgrading("restore-1", kind="restore", at=NOW - 10).close()
@@ -723,7 +723,7 @@ def test_what_the_latest_upgrade_of_that_cluster_knew_counts(site, upgrading):
         ("cp-1", ("cp-1", "cp-2", "cp-3"), SERVER, "cp-2, cp-3"),
     ],
 )
-def test_without_an_api_server_that_is_known_to_be_the_only_one_nothing_goes_back(
+def test_rollback_without_the_api_requires_a_single_known_control_plane_node(
     site, upgrading, node, planes, server, note
 ):
     upgrading(planes=planes, server=server).close()
@@ -734,7 +734,7 @@ def test_without_an_api_server_that_is_known_to_be_the_only_one_nothing_goes_bac
     assert note in caught.value.__notes__[0]
 
 
-def test_an_api_server_that_only_we_do_not_reach_is_not_away(site, upgrading):
+def test_api_server_that_responds_locally_does_not_count_as_down(site, upgrading):
     upgrading().close()
     site.machines["cp-1"].components["kube-apiserver"] = "1.37.2"
     app = application(site, dry_run=DryRun.NONE, held=ApiUnreachable("no way there", remedy="see to it"))
@@ -752,14 +752,14 @@ def test_an_api_server_that_only_we_do_not_reach_is_not_away(site, upgrading):
         ApiThrottled("too many requests", remedy="wait", status=429),
     ],
 )
-def test_an_api_server_that_answers_is_not_away(site, upgrading, err):
+def test_api_error_response_does_not_count_as_down(site, upgrading, err):
     upgrading().close()
 
     with pytest.raises(type(err)):
         goes_back(site, app=application(site, dry_run=DryRun.NONE, held=err))
 
 
-def test_members_of_etcd_that_no_run_knew_close_the_way_back_without_an_api_server(tmp_path, upgrading):
+def test_other_etcd_members_block_a_rollback_without_the_api(tmp_path, upgrading):
     three = FakeSite(FakeClock(), tmp_path / "three", planes=3, workers=2)
     upgraded(three, "cp-1")
     for machine in three.planes():
@@ -770,7 +770,7 @@ def test_members_of_etcd_that_no_run_knew_close_the_way_back_without_an_api_serv
         goes_back(three)
 
 
-def test_an_etcd_that_does_not_tell_of_members_goes_back_within_the_upgrade_that_found_it_alone(site, upgrading):
+def test_unresponsive_etcd_is_rolled_back_during_an_unfinished_upgrade(site, upgrading):
     silent(site)
     upgrading().close()
 
@@ -782,7 +782,7 @@ def test_an_etcd_that_does_not_tell_of_members_goes_back_within_the_upgrade_that
 
 
 @pytest.mark.parametrize("why", ["ended", "long ago", "not begun there"])
-def test_an_etcd_that_does_not_tell_of_members_may_have_others_when_no_upgrade_is_under_way(site, upgrading, why):
+def test_unresponsive_etcd_blocks_a_rollback_without_an_unfinished_upgrade(site, upgrading, why):
     silent(site)
     with upgrading(at=NOW - (100_000.0 if why == "long ago" else 0.0), under_way=why != "not begun there") as journal:
         if why == "ended":
@@ -792,7 +792,7 @@ def test_an_etcd_that_does_not_tell_of_members_may_have_others_when_no_upgrade_i
         goes_back(site)
 
 
-def test_what_a_way_back_that_was_cut_short_took_away_is_no_sign_of_a_worker(site, upgrading):
+def test_node_with_an_interrupted_rollback_is_not_mistaken_for_a_worker(site, upgrading):
     """It had set aside the manifests of the API server and etcd."""
     silent(site)
     for name in ("kube-apiserver", "etcd"):
@@ -807,7 +807,7 @@ def test_what_a_way_back_that_was_cut_short_took_away_is_no_sign_of_a_worker(sit
 
 
 @pytest.mark.parametrize("name", ["upgrade-1", "upgrade-0"])
-def test_no_run_that_is_at_work_on_the_cluster_is_worked_against(site, upgrading, name):
+def test_active_run_blocks_a_rollback_without_the_api(site, upgrading, name):
     upgrading().close()
     busy = runs.directory(name)
 
@@ -818,7 +818,7 @@ def test_no_run_that_is_at_work_on_the_cluster_is_worked_against(site, upgrading
 
 
 @pytest.mark.parametrize("away", [True, False])
-def test_nothing_goes_back_under_a_kubeadm_that_is_at_work(site, upgrading, away):
+def test_running_kubeadm_blocks_a_rollback(site, upgrading, away):
     upgrading().close()
     if not away:
         site.machines["cp-1"].components["kube-apiserver"] = "1.37.2"
@@ -829,7 +829,7 @@ def test_nothing_goes_back_under_a_kubeadm_that_is_at_work(site, upgrading, away
 
 
 @pytest.mark.parametrize("which", ["running", "installed"])
-def test_without_an_api_server_kubelets_are_asked_by_their_hosts(site, upgrading, which):
+def test_without_the_api_kubelet_versions_come_from_the_hosts(site, upgrading, which):
     upgrading().close()
     if which == "running":
         site.machines["node-2"].running = "1.37.2"
@@ -840,7 +840,7 @@ def test_without_an_api_server_kubelets_are_asked_by_their_hosts(site, upgrading
         goes_back(site)
 
 
-def test_a_host_that_is_not_reached_is_said_when_there_is_no_api_server(site, upgrading, said):
+def test_unreachable_host_is_a_warning_without_the_api(site, upgrading, said):
     upgrading().close()
 
     goes_back(site, said, asking(site, lambda node, _: LOST if node == "node-2" else None))

@@ -87,7 +87,7 @@ def options_of(*words):
         (("--bogus",), "--bogus"),
     ],
 )
-def test_what_cannot_be_meant_is_refused_before_anything_is_asked(run, command, words, said):
+def test_invalid_flag_is_refused_before_the_cluster_is_contacted(run, command, words, said):
     found = run(command, *words)
 
     assert (found.code, found.out) == (2, "")
@@ -105,7 +105,7 @@ def test_what_cannot_be_meant_is_refused_before_anything_is_asked(run, command, 
         ("--kubeadm-timeout", "10s"),
     ],
 )
-def test_a_hook_or_a_limit_that_cannot_be_meant_is_refused(run, words):
+def test_invalid_hook_or_timeout_is_refused(run, words):
     assert (run("apply", *words).code, run("plan", *words).code) == (2, 2)
 
 
@@ -145,7 +145,7 @@ def stopped(kubeconfig):
 
 
 @pytest.mark.parametrize("command", ["plan", "apply"])
-def test_a_refused_upgrade_after_one_that_stopped_is_told_to_continue_that(blocked, stopped, command):
+def test_blocked_upgrade_suggests_resuming_a_stopped_one(blocked, stopped, command):
     stopped("upgrade-1")
 
     found = blocked(command)
@@ -155,7 +155,7 @@ def test_a_refused_upgrade_after_one_that_stopped_is_told_to_continue_that(block
 
 
 @pytest.mark.parametrize("other", [("https://elsewhere:6443",), (SERVER, "ended")])
-def test_an_upgrade_of_another_cluster_or_that_has_ended_is_not_continued(blocked, stopped, other):
+def test_finished_run_or_one_on_another_cluster_is_not_suggested(blocked, stopped, other):
     stopped("upgrade-1", *other)
 
     found = blocked("apply")
@@ -180,7 +180,7 @@ def test_an_upgrade_that_was_refused_is_in_its_metrics_file(blocked, tmp_path):
     assert 'orchestrator_run_success{command="upgrade apply",context="c"} 0\n' in text
 
 
-def test_the_words_of_the_command_line_arrive(blocked, apps):
+def test_flags_reach_the_plan(blocked, apps):
     words = ["--to", "1.37", "--nodes", "cp-1, node/node-1,", "--accept", "A,B", "--accept", "A", "--workers", "last"]
     words += ["--max-unavailable", "3", "--pause-after", "first-worker", "--force", "--delete-emptydir-data"]
     words += [
@@ -225,12 +225,12 @@ def test_the_words_of_the_command_line_arrive(blocked, apps):
         ("./lb.sh off\necho off", ("sh", "-ec", "./lb.sh off\necho off")),
     ],
 )
-def test_a_hook_of_several_lines_is_for_the_shell_and_ends_with_the_first_that_fails(text, argv):
+def test_multiline_hook_runs_in_a_shell_and_stops_at_the_first_failure(text, argv):
     assert hook_command(text) == argv
 
 
 @pytest.mark.parametrize(("asks_budgets", "asked"), [(True, False), (False, True)])
-def test_an_upgrade_that_takes_workloads_down_is_asked_about_though_it_is_of_one_node(asks_budgets, asked):
+def test_single_node_upgrade_needs_confirmation_if_it_ignores_pdbs(asks_budgets, asked):
     request = UpgradeOptions("u", "ann", msgspec.structs.replace(FLAGS, disable_eviction=not asks_budgets), None)
     plan = upgrade([UpgradeNode("cp-1", control_plane=True)], (Stage(NEXT, workers=True),), request)
     shown = []
@@ -241,7 +241,7 @@ def test_an_upgrade_that_takes_workloads_down_is_asked_about_though_it_is_of_one
     assert shown == ([plan] if asked else [])
 
 
-def test_what_will_be_lost_is_said_before_it_is_asked(run, apps):
+def test_data_loss_is_shown_before_a_rollback(run, apps):
     upgraded(apps.site, "cp-1")
     apps.asks = True
 

@@ -55,7 +55,7 @@ def test_progress_names_each_component_and_expected_api_downtime(tmp_path, plane
     assert {fields["api_down"] for fields in progress} == {api_down}
 
 
-def test_what_may_fail_and_further_options_come_to_kubeadm(world):
+def test_accepted_checks_and_extra_flags_reach_kubeadm(world):
     upgraded(world, "cp-1")
     installed(world, "node-1", TO, "kubeadm")
     request = {"accept": ("Swap", "SystemVerification"), "options": ("--certificate-renewal=false",)}
@@ -68,7 +68,7 @@ def test_what_may_fail_and_further_options_come_to_kubeadm(world):
     assert argv == ("kubeadm", "upgrade", "node", *words)
 
 
-def test_kubeadm_does_not_start_after_a_restore_by_hand_that_it_does_not_know(world):
+def test_kubeadm_does_not_start_after_etcds_data_was_moved(world):
     installed(world, "cp-1", TO, "kubeadm")
     world.machine("cp-1").data_dir = "/var/lib/etcd-from-backup"
 
@@ -78,7 +78,7 @@ def test_kubeadm_does_not_start_after_a_restore_by_hand_that_it_does_not_know(wo
     assert not world.machine("cp-1").errands
 
 
-def test_a_pre_release_is_allowed_to_kubeadm_by_its_flag(world):
+def test_prerelease_adds_kubeadms_flag(world):
     stage = Stage(world, "kubeadm.upgrade", "cp-1")
     stage.change(version="v1.38.0-rc.1")
 
@@ -88,7 +88,7 @@ def test_a_pre_release_is_allowed_to_kubeadm_by_its_flag(world):
 
 
 @pytest.mark.parametrize("node", ["cp-1", "node-1"])
-def test_another_kubeadm_cannot_lead_there(world, node):
+def test_wrong_kubeadm_version_blocks_the_step(world, node):
     stage = Stage(world, "kubeadm.upgrade", node)
 
     found = stage.decide()
@@ -109,7 +109,7 @@ def test_a_worker_follows_all_api_servers(world):
     assert found.until == "2/cp-1/kubeadm.upgrade"
 
 
-def test_a_worker_does_not_follow_an_api_server_that_only_its_manifest_is_of_the_version(world):
+def test_worker_waits_until_the_new_api_server_is_running(world):
     installed(world, "node-1", TO, "kubeadm")
     world.machine("cp-1").manifests["kube-apiserver"] = TO
 
@@ -128,7 +128,7 @@ def test_api_servers_are_never_two_minors_apart(tmp_path):
     assert found.why == Mentions("cp-3", "v1.35.0")
 
 
-def test_an_api_server_whose_version_cannot_be_told_is_in_the_way(tmp_path):
+def test_unknown_api_server_version_blocks_the_step(tmp_path):
     world = SiteWorld(tmp_path / "three", planes=3)
     installed(world, "node-1", TO, "kubeadm")
     lost(world, "cp-1")
@@ -139,7 +139,7 @@ def test_an_api_server_whose_version_cannot_be_told_is_in_the_way(tmp_path):
     assert found.why == Mentions("cp-1", "API server")
 
 
-def test_a_worker_whose_kubelet_is_there_needs_no_settings(world):
+def test_upgraded_worker_needs_no_kubeadm_run(world):
     stage = Stage(world, "kubeadm.upgrade", "node-1")
     installed(world, "node-1", TO)
     world.machine("node-1").running = TO
@@ -147,14 +147,14 @@ def test_a_worker_whose_kubelet_is_there_needs_no_settings(world):
     assert stage.decide() == Done(Mentions("kubelet", "v1.37.2"))
 
 
-def test_a_first_control_plane_is_done_only_when_its_kubeadm_ended_well(world):
+def test_first_control_plane_node_is_done_only_after_kubeadm_succeeded(world):
     upgraded(world, "cp-1")
     assert Stage(world, "kubeadm.upgrade", "cp-1", request={"configuration": ""}).decide() == Needed(
         Mentions("v1.37.2")
     )
 
 
-def test_a_further_control_plane_that_is_there_is_done(world):
+def test_other_control_plane_node_is_done_once_its_kubelet_is_new(world):
     """The cluster's settings tell that another one led, and its kubelet that kubeadm came to its end there."""
     upgraded(world, "cp-1")
     stage = Stage(world, "kubeadm.upgrade", "cp-1")
@@ -175,7 +175,7 @@ def test_a_further_control_plane_that_is_there_is_done(world):
         ("ended", 1, "exit code 1"),
     ],
 )
-def test_what_became_of_kubeadm_before_is_said_and_it_is_not_done(world, state, rc, text):
+def test_outcome_of_the_last_attempt_is_reported(world, state, rc, text):
     upgraded(world, "cp-1")
     stage = Stage(world, "kubeadm.upgrade", "cp-1")
     now = {**stage.facts(), "trace": state, "rc": rc}
@@ -184,7 +184,7 @@ def test_what_became_of_kubeadm_before_is_said_and_it_is_not_done(world, state, 
 
 
 @pytest.mark.parametrize(("for_s", "waited_s"), [(30.0, 30.0), (9999.0, 120.0)])
-def test_kubeadm_is_started_when_the_api_knows_the_static_pods_that_run(world, for_s, waited_s):
+def test_kubeadm_waits_for_current_mirror_pods(world, for_s, waited_s):
     """It waits until that knowledge changes; longer than it waits itself, nobody waits for it."""
     installed(world, "cp-1", TO, "kubeadm")
     machine, stage, began = world.machine("cp-1"), Stage(world, "kubeadm.upgrade", "cp-1"), world.clock.now()
@@ -200,7 +200,7 @@ def test_kubeadm_is_started_when_the_api_knows_the_static_pods_that_run(world, f
     assert world.clock.now() > began + waited_s
 
 
-def test_a_kubeadm_that_refuses_is_told_by_its_own_words(world):
+def test_kubeadm_error_is_quoted(world):
     installed(world, "cp-1", TO, "kubeadm")
     world.machine("cp-1").faults["kubeadm"] = "refuses"
 
@@ -212,7 +212,7 @@ def test_a_kubeadm_that_refuses_is_told_by_its_own_words(world):
     assert "kube-apiserver v1.36.3" in str(caught.value)
 
 
-def test_a_worker_whose_kubeadm_fails_is_not_told_to_roll_a_control_plane_back(world):
+def test_failed_worker_gets_no_rollback_hint(world):
     upgraded(world, "cp-1")
     installed(world, "node-1", TO, "kubeadm")
     world.machine("node-1").faults["kubeadm"] = "fails late"
@@ -246,7 +246,7 @@ def test_a_kubelet_is_installed_held_and_restarted(world):
     assert machine.packages["kubeadm"].version == OLD
 
 
-def test_a_kubelet_that_was_installed_and_not_restarted_does_not_run(world):
+def test_installed_kubelet_is_restarted(world):
     ready_for_kubelet(world)
     installed(world, "node-1", TO)
     world.machine("node-1").replaced = True
@@ -258,7 +258,7 @@ def test_a_kubelet_that_was_installed_and_not_restarted_does_not_run(world):
     assert world.machine("node-1").running == TO
 
 
-def test_a_file_that_was_replaced_by_one_of_the_same_version_is_not_what_runs(world):
+def test_replaced_binary_of_the_same_version_needs_a_restart(world):
     ready_for_kubelet(world)
     installed(world, "node-1", TO)
     world.machine("node-1").running, world.machine("node-1").replaced = TO, True
@@ -305,7 +305,7 @@ def test_an_api_server_of_an_unknown_version_counts_as_older(tmp_path):
     assert found.why == Mentions("cp-2", "unknown")
 
 
-def test_a_kubelet_is_not_touched_on_a_node_that_takes_pods(world):
+def test_kubelet_is_not_upgraded_on_a_schedulable_node(world):
     ready_for_kubelet(world)
     world.uncordon("node-1")
     stage = Stage(world, "kubelet.upgrade", "node-1")
@@ -349,7 +349,7 @@ def test_a_kubelet_that_runs_needs_no_drained_node(world):
         (OLD, False, {"kubelet": FakePackage(OLD, state="ok unpacked")}, ""),
     ],
 )
-def test_a_node_is_at_one_version_when_all_of_it_is_there_and_runs(world, running, replaced, packages, version):
+def test_node_has_a_version_only_if_everything_is_installed_and_running(world, running, replaced, packages, version):
     machine = world.machine("node-1")
     machine.running, machine.replaced = running, replaced
     machine.packages |= packages

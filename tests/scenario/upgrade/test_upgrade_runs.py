@@ -34,7 +34,7 @@ def root(tmp_path):
 # ---- whole runs -------------------------------------------------------------------------------------------------
 
 
-def test_one_control_plane_and_two_workers_end_at_the_version_as_they_were_found(root):
+def test_whole_upgrade_changes_only_the_version(root):
     world = SiteWorld(root)
 
     world.start(world.upgrade(TO))
@@ -46,7 +46,7 @@ def test_one_control_plane_and_two_workers_end_at_the_version_as_they_were_found
 
 
 @pytest.mark.parametrize("asks_itself", [True, False])
-def test_of_three_control_planes_the_one_whose_etcd_leads_is_the_last(root, asks_itself):
+def test_etcd_leader_is_upgraded_last(root, asks_itself):
     world = SiteWorld(root, planes=3, workers=1)
     for machine in world.site.planes():
         machine.asks_itself = asks_itself
@@ -98,7 +98,7 @@ def test_no_more_workers_than_allowed_are_out_of_service_at_once(root):
     assert world.shortcomings(TO) == []
 
 
-def test_what_another_run_left_half_done_is_brought_to_its_end(root):
+def test_new_run_completes_a_half_finished_upgrade(root):
     world = SiteWorld(root)
     world.machine("node-2").faults["kubeadm"] = "refuses"
     with pytest.raises(CommandFailed):
@@ -113,7 +113,7 @@ def test_what_another_run_left_half_done_is_brought_to_its_end(root):
     assert world.effects.count(("cordon", "node-1")) == 1
 
 
-def test_a_node_that_somebody_had_cordoned_stays_so(root):
+def test_cordoned_node_stays_cordoned(root):
     world = SiteWorld(root)
     world.cluster.change_node("node-2", unschedulable=True)
     world.cluster.pass_time(1)
@@ -132,7 +132,7 @@ def test_a_cordon_that_somebody_takes_over_in_the_middle_stays(root):
     assert world.shortcomings(TO, cordoned={"node-1"}) == []
 
 
-def test_a_preview_of_every_kind_of_cluster_finds_nothing_in_the_way(root):
+def test_preview_is_not_blocked_for_any_cluster_shape(root):
     for number, site in enumerate(({}, {"planes": 3}, {"workers": 0}, {"workers": 4, "max_unavailable": 2})):
         world = SiteWorld(root / str(number), **site)
         before = world.site.standing()
@@ -189,7 +189,7 @@ def repeated(effects, reference):
 @pytest.mark.matrix
 @pytest.mark.parametrize("part", range(PARTS))
 @pytest.mark.parametrize("kind", KINDS)
-def test_an_upgrade_killed_at_any_point_resumes_to_the_end_of_one_that_was_not(root, kind, part):
+def test_upgrade_killed_at_any_point_resumes_to_the_same_result(root, kind, part):
     site, request, every = KINDS[kind]
     reference, life = SiteWorld(root / "reference", **site), Life()
     reference.start(reference.upgrade(TO, **request), life=life)
@@ -215,7 +215,7 @@ def test_an_upgrade_killed_at_any_point_resumes_to_the_end_of_one_that_was_not(r
 
 
 @pytest.mark.matrix
-def test_an_upgrade_killed_again_and_again_comes_to_its_end(root):
+def test_upgrade_killed_repeatedly_finishes(root):
     reference, life = SiteWorld(root / "reference"), Life()
     reference.start(reference.upgrade(TO), life=life)
     reference.cluster.pass_time(120)

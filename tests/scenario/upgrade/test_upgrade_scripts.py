@@ -35,7 +35,7 @@ def asked(host):
     return [told for line, told in zip(lines, host.did("apt-get"), strict=True) if " --print-uris " not in line]
 
 
-def test_what_was_fetched_is_installed_whatever_became_of_its_repository(host):
+def test_downloaded_packages_install_without_the_repository(host):
     host.program("apt-get", "[ $1 != update ] || exit 100")
 
     assert host.run(INSTALL, "", "/etc/apt/a.list", WANTED) == 0
@@ -51,7 +51,7 @@ def test_lists_that_do_not_know_the_version_are_read_again(host):
     assert asked(host) == ["apt-get update", f"apt-get install {WANTED}"]
 
 
-def test_dependencies_that_a_pin_keeps_back_are_named(host):
+def test_pinned_dependencies_are_installed_explicitly(host):
     host.program("apt-get", 'case "$*" in *" --print-uris "*) exit 100 ;; esac')
     host.program("apt-cache", 'for v in 1.37.1 1.37.0; do echo "  cri-tools | $v-1.1 | http://a ./ Packages"; done')
 
@@ -60,7 +60,7 @@ def test_dependencies_that_a_pin_keeps_back_are_named(host):
     assert asked(host)[-1] == f"apt-get install {WANTED} cri-tools=1.37.1-1.1"
 
 
-def test_what_was_left_unfinished_is_finished_first(host):
+def test_interrupted_dpkg_is_completed_first(host):
     host.program("dpkg", '[ "$1" != --audit ] || echo kubelet is only half configured')
 
     assert host.run(INSTALL, "", "/etc/apt/a.list", WANTED) == 0
@@ -69,7 +69,7 @@ def test_what_was_left_unfinished_is_finished_first(host):
 
 
 @pytest.mark.parametrize("verb", ["update", "install"])
-def test_holds_are_back_whatever_fails_and_the_failure_is_told(host, verb):
+def test_holds_are_restored_after_a_failure(host, verb):
     host.program("apt-get", f'{NOT_FETCHED}[ "$1" != {verb} ] || exit 100')
 
     assert host.run(INSTALL_KUBELET, "kubelet", "/etc/apt/a.list", WANTED) == 100
@@ -78,7 +78,7 @@ def test_holds_are_back_whatever_fails_and_the_failure_is_told(host, verb):
     assert host.did("systemctl") == []
 
 
-def test_holds_are_back_when_the_command_is_ended_for_taking_too_long(host):
+def test_holds_are_restored_after_a_timeout(host):
     host.program("apt-get", f"[ $1 != install ] || {{ {TOO_LONG}; }}")
 
     assert host.run(INSTALL, "kubelet", "/etc/apt/a.list", WANTED) == 124
@@ -105,7 +105,7 @@ def test_an_older_kubeadm_is_installed_without_a_restart_of_the_kubelet(host):
 
 
 @pytest.mark.parametrize("script", [INSTALL_KUBELET, INSTALL_AND_RESTART, DOWNGRADE])
-def test_a_kubelet_that_does_not_restart_is_told(host, script):
+def test_failed_kubelet_restart_is_reported(host, script):
     host.program("systemctl", '[ "$1" != restart ] || exit 5')
 
     assert host.run(script, "kubelet", "/etc/apt/a.list", WANTED) == 5
@@ -125,7 +125,7 @@ def updating(host, then):
     return made
 
 
-def test_what_the_packages_need_beside_themselves_is_fetched_with_them(host):
+def test_dependencies_are_downloaded_too(host):
     lines = (
         "'http://a/k.deb' kubelet_1.37.2-1.1_amd64.deb 9 X",
         "'http://a/c.deb' kubernetes-cni_1.9.0-1.1_amd64.deb 9 X",
@@ -138,7 +138,7 @@ def test_what_the_packages_need_beside_themselves_is_fetched_with_them(host):
     assert host.did("apt-get")[-1] == f"apt-get download {WANTED} kubernetes-cni=1.9.0-1.1"
 
 
-def test_what_cannot_be_fetched_is_told_and_nothing_is_left(host):
+def test_failed_download_is_reported_and_cleaned_up(host):
     made = updating(host, "exit 100")
 
     assert host.run(*PREFETCH) == 100
@@ -148,7 +148,7 @@ def test_what_cannot_be_fetched_is_told_and_nothing_is_left(host):
 
 
 @pytest.mark.parametrize("script", [PREFETCH, OFFERS])
-def test_nothing_is_left_of_what_is_ended_for_taking_too_long(host, script):
+def test_timeout_leaves_no_files(host, script):
     made = updating(host, TOO_LONG)
 
     assert host.run(*script) == 124
@@ -162,7 +162,7 @@ def test_nothing_is_left_of_what_is_ended_for_taking_too_long(host, script):
 
 @pytest.mark.parametrize("closes", ["yes", "no"])
 @pytest.mark.parametrize("rc", [0, 1])
-def test_kubeadm_ends_as_it_ends_with_whatever_runs_beside_it(host, rc, closes):
+def test_wrapper_returns_kubeadms_exit_code(host, rc, closes):
     host.program("kubeadm", f"exit {rc}")
 
     assert host.run(RUN_KUBEADM, closes, "kubeadm", "upgrade", "apply", "v1.37.2") == rc

@@ -53,7 +53,7 @@ def fixed_after(world, node, fault):
     world.machine(node).faults.clear()
 
 
-def test_a_kubeadm_that_fails_stops_the_run_and_its_state_is_told(root):
+def test_failed_kubeadm_stops_the_run_and_reports_the_state(root):
     world = SiteWorld(root)
     world.machine("cp-1").faults["kubeadm"] = "fails"
 
@@ -79,7 +79,7 @@ def test_a_kubeadm_that_is_killed_does_not_give_its_warnings_as_the_reason(root)
     assert "137: Killed\n" in str(err)
 
 
-def test_after_a_kubeadm_that_failed_was_mended_the_run_goes_on(root):
+def test_run_resumes_after_kubeadm_is_fixed(root):
     world = SiteWorld(root)
     world.machine("cp-1").faults["kubeadm"] = "fails"
     stopped(world, CommandFailed)
@@ -119,7 +119,7 @@ def test_a_pod_that_tolerates_the_cordon_holds_up_no_upgrade(root):
     assert world.site.pods["calico/operator-2"].node == node
 
 
-def test_a_node_is_not_drained_while_its_kubeadm_goes_on(root):
+def test_node_is_not_drained_while_kubeadm_is_running(root):
     """The process dies while it runs, and comes back when the static pods are new, but kubeadm has more to do."""
     world = SiteWorld(root, planes=3, workers=1)
     plan, machine = world.upgrade(TO), world.machine("cp-3")
@@ -135,7 +135,7 @@ def test_a_node_is_not_drained_while_its_kubeadm_goes_on(root):
     assert world.shortcomings(TO) == []
 
 
-def test_a_kubeadm_that_hangs_is_ended_and_the_run_stops_with_the_state(root):
+def test_hanging_kubeadm_times_out_and_the_state_is_reported(root):
     world = SiteWorld(root)
     world.machine("cp-1").faults["kubeadm"] = "hangs"
 
@@ -152,7 +152,7 @@ def test_a_kubeadm_that_hangs_is_ended_and_the_run_stops_with_the_state(root):
 
 @pytest.mark.parametrize("fault", ["refuses", "lock", "disk"])
 @pytest.mark.parametrize(("node", "step"), [("cp-1", "packages.install"), ("node-1", "kubelet.upgrade")])
-def test_an_apt_that_fails_stops_the_run_with_its_words_holds_back_and_resuming_goes_on(root, fault, node, step):
+def test_failed_apt_stops_the_run_restores_holds_and_can_be_resumed(root, fault, node, step):
     world = SiteWorld(root)
     machine = world.machine(node)
     before = next(s.id for s in world.upgrade(TO).steps() if (s.action, s.node) == (step, node))
@@ -171,7 +171,7 @@ def test_an_apt_that_fails_stops_the_run_with_its_words_holds_back_and_resuming_
     assert world.shortcomings(TO) == []
 
 
-def test_an_apt_that_hangs_is_ended_with_holds_back_and_resuming_goes_on(root):
+def test_hanging_apt_times_out_restores_holds_and_can_be_resumed(root):
     world = SiteWorld(root)
     machine = world.machine("node-1")
     life = At(("evict", "default/web-1"), lambda: machine.faults.update(apt="hangs"))
@@ -185,7 +185,7 @@ def test_an_apt_that_hangs_is_ended_with_holds_back_and_resuming_goes_on(root):
     assert world.shortcomings(TO) == []
 
 
-def test_a_host_that_loses_power_in_the_middle_is_done_again_when_it_is_back(root):
+def test_step_is_repeated_after_a_power_cut(root):
     world = SiteWorld(root)
     machine = world.machine("node-1")
 
@@ -204,7 +204,7 @@ def test_a_host_that_loses_power_in_the_middle_is_done_again_when_it_is_back(roo
 
 
 @pytest.mark.parametrize("step", ["2/node-1/packages.install", "3/node-1/kubelet.upgrade"])
-def test_a_release_puts_back_the_holds_that_were_lost_with_the_hosts_power(root, step):
+def test_undo_restores_holds_lost_in_a_power_cut(root, step):
     world = SiteWorld(root)
     machine = world.machine("node-1")
     life = At(("start", "node-1", step), lambda: world.cluster.after(3.5, machine.power_off))
@@ -222,7 +222,7 @@ def test_a_release_puts_back_the_holds_that_were_lost_with_the_hosts_power(root,
     assert all(p.held for p in machine.packages.values())
 
 
-def test_a_control_plane_that_loses_power_under_kubeadm_is_told_with_its_state_and_done_again(root):
+def test_power_cut_during_kubeadm_is_reported_and_can_be_resumed(root):
     world = SiteWorld(root, planes=3, workers=1)
     machine = world.machine("cp-2")
 
@@ -238,7 +238,7 @@ def test_a_control_plane_that_loses_power_under_kubeadm_is_told_with_its_state_a
     assert world.shortcomings(TO) == []
 
 
-def test_a_host_that_stays_away_stops_the_run_and_nothing_else_is_touched(root):
+def test_unreachable_host_stops_the_run_before_other_nodes(root):
     world = SiteWorld(root)
     machine = world.machine("node-1")
     life = At(("cordon", "node-1"), machine.power_off)
@@ -254,7 +254,7 @@ def test_a_host_that_stays_away_stops_the_run_and_nothing_else_is_touched(root):
 
 
 @pytest.mark.parametrize("step", ["2/node-1/packages.install", "3/node-1/kubeadm.upgrade", "3/node-1/kubelet.upgrade"])
-def test_a_network_that_is_cut_in_the_middle_of_a_command_neither_ends_nor_repeats_it(root, step):
+def test_network_outage_neither_kills_nor_repeats_a_command(root, step):
     world = SiteWorld(root)
     machine = world.machine("node-1")
 
@@ -284,7 +284,7 @@ def lose_during(world, node, for_s):
 
 
 @pytest.mark.parametrize("node", ["cp-2", "cp-3"])
-def test_a_member_that_was_lost_since_the_run_stopped_keeps_kubeadm_from_the_next_one(root, node):
+def test_etcd_member_lost_before_a_resume_blocks_kubeadm(root, node):
     """The gate before that node was passed before."""
     world = SiteWorld(root, planes=3, workers=1)
     fixed_after(world, node, "fails")
@@ -316,7 +316,7 @@ def test_a_member_that_is_lost_during_a_drain_keeps_the_kubelet_from_being_repla
     assert world.shortcomings(TO) == []
 
 
-def test_a_member_that_is_away_for_a_moment_is_waited_for(root):
+def test_brief_etcd_member_outage_is_waited_for(root):
     world = SiteWorld(root, planes=3, workers=1)
 
     world.start(world.upgrade(TO), life=lose_during(world, "cp-2", 20.0))
@@ -325,7 +325,7 @@ def test_a_member_that_is_away_for_a_moment_is_waited_for(root):
     assert world.shortcomings(TO) == []
 
 
-def test_who_asks_it_to_stop_while_it_waits_for_a_member_is_heard_at_once(root):
+def test_stop_request_interrupts_the_wait_for_quorum(root):
     world = SiteWorld(root, planes=3, workers=1)
     stop, waits = Stop(), []
 
@@ -343,7 +343,7 @@ def test_who_asks_it_to_stop_while_it_waits_for_a_member_is_heard_at_once(root):
     assert world.machine("cp-2").packages["kubelet"].version == "1.36.3"
 
 
-def test_a_whole_control_plane_that_is_lost_during_a_drain_is_told_as_a_lost_member(root):
+def test_lost_control_plane_node_counts_as_a_lost_member(root):
     world = SiteWorld(root, planes=3, workers=1)
 
     def lose():
@@ -359,7 +359,7 @@ def test_a_whole_control_plane_that_is_lost_during_a_drain_is_told_as_a_lost_mem
     assert world.shortcomings(TO) == []
 
 
-def test_where_no_member_tells_how_it_is_none_is_restarted(root):
+def test_no_member_is_restarted_if_none_responds(root):
     world = SiteWorld(root, planes=3, workers=1)
 
     def silence():
@@ -409,7 +409,7 @@ def test_a_node_that_was_uncordoned_while_the_run_was_dead_is_drained_again(root
     assert world.effects.count(("cordon", "node-1")) == 2
 
 
-def test_a_second_run_is_refused_while_the_first_is_at_work(root):
+def test_second_run_is_refused_while_the_first_is_running(root):
     world = SiteWorld(root)
     refusals = []
 
@@ -460,7 +460,7 @@ def test_a_repository_that_loses_the_version_later_stops_the_run_with_no_node_ou
     assert world.shortcomings(TO) == []
 
 
-def test_a_repository_that_loses_the_version_of_what_is_there_stops_nothing(root):
+def test_downloaded_version_may_disappear_from_the_repository(root):
     world = SiteWorld(root)
     life = At(("cordon", "node-2"), lambda: world.machine("node-2").offers.update({"1.37": ()}))
 
@@ -469,7 +469,7 @@ def test_a_repository_that_loses_the_version_of_what_is_there_stops_nothing(root
     assert world.shortcomings(TO) == []
 
 
-def test_a_static_pod_that_somebody_took_back_in_the_middle_is_upgraded_again(root):
+def test_static_pod_reverted_during_the_run_is_upgraded_again(root):
     """What is done is looked at, and not remembered: neither by the run nor by the command that ended well."""
     world = SiteWorld(root, workers=1)
     machine = world.machine("cp-1")

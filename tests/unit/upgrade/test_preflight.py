@@ -32,7 +32,7 @@ from tests.fakes.situations import (
 # ---- all of it --------------------------------------------------------------------------------------------------
 
 
-def test_a_cluster_in_order_has_notes_only():
+def test_healthy_cluster_has_only_notes():
     notes = all_checks.findings(situation())
 
     assert [(f.check, f.severity, f.where) for f in notes] == [
@@ -45,11 +45,11 @@ def test_a_cluster_in_order_has_notes_only():
     assert "downtime" in notes[1].text
 
 
-def test_three_control_planes_in_order_have_nothing_against_them():
+def test_healthy_ha_cluster_has_no_warnings():
     assert found(situation(plane("cp1"), plane("cp2"), plane("cp3"), worker("w1"), worker("w2"))) == []
 
 
-def test_with_nothing_to_do_there_is_nothing_to_check_against():
+def test_version_checks_are_skipped_without_a_target():
     made = situation(to=(), deprecated_requests=("apps/v1beta1/deployments@1.16",), kubeadm_checks={})
 
     assert [f.check for f in all_checks.findings(made)] == ["HeldPackages", "HeldPackages"]
@@ -111,7 +111,7 @@ def test_every_finding_has_evidence_and_a_remedy():
 # ---- API servers and nodes --------------------------------------------------------------------------------------
 
 
-def test_an_api_server_that_is_not_well_forbids_the_start():
+def test_unhealthy_api_server_blocks_the_upgrade():
     one = only(situation(api_problems={"cp1": "readyz: [-]etcd failed"}), "ApiServer")
 
     assert (one.severity, one.where) == (Severity.FORBIDDEN, "cp1")
@@ -119,7 +119,7 @@ def test_an_api_server_that_is_not_well_forbids_the_start():
     assert only(situation(api_problems={}), "ApiServer").severity is Severity.FORBIDDEN
 
 
-def test_a_single_control_plane_is_away_once_for_each_hop():
+def test_single_control_plane_node_has_downtime_for_each_version():
     made = situation(plane(), worker(), to=(V136, V137))
 
     assert "2 times" in only(made, "SingleControlPlane").text
@@ -128,7 +128,7 @@ def test_a_single_control_plane_is_away_once_for_each_hop():
 
 
 @pytest.mark.parametrize(("upgrading", "severity"), [(("cp1", "w1"), Severity.ERROR), (("cp1",), Severity.WARNING)])
-def test_a_node_that_is_not_ready_stops_the_plan_that_has_it(upgrading, severity):
+def test_unready_node_is_an_error_only_if_selected(upgrading, severity):
     made = situation(
         nodes=(node("cp1"), node("w1", ready=False, ready_reason="NodeStatusUnknown")), upgrading=upgrading
     )
@@ -141,7 +141,7 @@ def test_a_node_that_is_not_ready_stops_the_plan_that_has_it(upgrading, severity
     assert only(unknown, "NodesReady").where == "w1"
 
 
-def test_a_node_that_was_cordoned_stays_so_and_that_is_no_fault():
+def test_cordoned_node_is_a_note():
     made = situation(nodes=(node("cp1"), node("w1", unschedulable=True)))
 
     one = only(made, "Cordoned")
@@ -156,7 +156,7 @@ def test_a_node_that_was_cordoned_stays_so_and_that_is_no_fault():
 HA = (plane("cp1"), plane("cp2"), plane("cp3"))
 
 
-def test_the_learner_of_a_failed_join_is_told_with_the_command_that_removes_it():
+def test_learner_of_a_failed_join_gets_the_command_to_remove_it():
     healthy = etcd(3)
     lost = Member(0x9F, "", ("https://lost:2380",), (), learner=True)
 
@@ -170,7 +170,7 @@ def test_the_learner_of_a_failed_join_is_told_with_the_command_that_removes_it()
     )
 
 
-def test_of_three_members_one_down_forbids_the_start_with_the_numbers():
+def test_one_of_three_members_down_blocks_the_upgrade():
     made = situation(*HA, etcd=etcd(3, down=(2,)))
 
     assert [(f.check, f.severity) for f in found(made)] == [
@@ -194,7 +194,7 @@ def test_of_three_members_one_down_forbids_the_start_with_the_numbers():
         (5, (3, 4), Severity.FORBIDDEN),
     ],
 )
-def test_what_is_left_of_the_members_when_one_stops(count, down, severity):
+def test_quorum_must_survive_one_restart(count, down, severity):
     hosts = [plane(f"cp{i}") for i in range(1, count + 1)]
 
     assert [f.severity for f in found(situation(*hosts, etcd=etcd(count, down=down)), "EtcdQuorum")] == (
@@ -202,13 +202,13 @@ def test_what_is_left_of_the_members_when_one_stops(count, down, severity):
     )
 
 
-def test_a_member_whose_health_was_not_told_does_not_count_as_healthy():
+def test_member_of_unknown_health_is_not_healthy():
     made = situation(*HA, etcd=replace(etcd(3), health={}))
 
     assert only(made, "EtcdQuorum").severity is Severity.FORBIDDEN
 
 
-def test_an_alarm_forbids_the_start():
+def test_etcd_alarm_blocks_the_upgrade():
     one = only(situation(etcd=replace(etcd(), alarms=("NOSPACE on member ff",))), "EtcdAlarm")
 
     assert one.severity is Severity.FORBIDDEN
@@ -216,13 +216,13 @@ def test_an_alarm_forbids_the_start():
     assert "etcdctl alarm disarm" in one.remedy
 
 
-def test_members_that_cannot_be_asked_are_not_members_in_order():
+def test_unresponsive_etcd_blocks_the_upgrade():
     one = only(situation(etcd=EtcdFacts()), "EtcdHealth")
 
     assert one.severity is Severity.FORBIDDEN
 
 
-def test_an_etcd_elsewhere_is_said_not_to_be_looked_at():
+def test_external_etcd_is_a_warning_with_a_snapshot_command():
     bare = plane(manifests={n: m for n, m in plane().manifests.items() if n != "etcd"})
 
     one = only(situation(bare, worker(), etcd=EtcdFacts()), "ExternalEtcd")
@@ -237,7 +237,7 @@ def test_an_etcd_elsewhere_is_said_not_to_be_looked_at():
     assert found(situation(worker(), etcd=EtcdFacts()), "ExternalEtcd", "EtcdHealth") == []
 
 
-def test_an_etcd_that_is_no_static_pod_is_looked_at_and_said_not_to_be_touched():
+def test_etcd_service_is_checked_but_not_upgraded():
     bare = plane(manifests={n: m for n, m in plane().manifests.items() if n != "etcd"})
     facts = replace(etcd(2, version="3.5.21"), alarms=("NOSPACE on member ff",))
     old = situation(bare, worker(), to=(parse("v1.34.1"),), etcd=facts)
@@ -264,7 +264,7 @@ GB = 2**30
         (int(1.7 * GB), 0, "many", Severity.WARNING),
     ],
 )
-def test_a_database_near_its_quota_is_told_with_its_numbers(used, quota, flag, severity):
+def test_database_near_its_quota_is_reported(used, quota, flag, severity):
     manifest = plane().manifests["etcd"]
     manifest = replace(manifest, text=f"{manifest.text}\n    - --quota-backend-bytes={flag}\n")
     host = plane(manifests={**plane().manifests, "etcd": manifest})
@@ -279,7 +279,7 @@ def test_a_database_near_its_quota_is_told_with_its_numbers(used, quota, flag, s
 # ---- versions beside one another --------------------------------------------------------------------------------
 
 
-def test_a_kubelet_newer_than_its_api_server_is_an_error_and_one_of_another_patch_is_none():
+def test_kubelet_with_a_newer_minor_version_is_an_error():
     newer = situation(plane(), at(worker(), V136, kubelet=V137))
     patch = situation(plane(), at(worker(), V136, kubelet=parse("v1.36.9")))
 
@@ -291,7 +291,7 @@ def test_a_kubelet_newer_than_its_api_server_is_an_error_and_one_of_another_patc
 
 
 @pytest.mark.parametrize(("to", "severity"), [((V137,), Severity.WARNING), ((parse("v1.36.9"),), Severity.ERROR)])
-def test_a_kube_proxy_that_a_control_plane_left_behind_when_it_went_back_bars_no_upgrade_that_mends_it(to, severity):
+def test_newer_kube_proxy_does_not_block_an_upgrade_that_resolves_the_skew(to, severity):
     made = situation(plane(), worker(proxy=V137), to=to)
 
     one = only(made, "Skew")
@@ -300,7 +300,7 @@ def test_a_kube_proxy_that_a_control_plane_left_behind_when_it_went_back_bars_no
     assert one.text == Mentions("kube-proxy", "v1.37.2")
 
 
-def test_a_control_plane_that_is_done_before_the_others_is_on_the_way_and_no_violation():
+def test_partly_upgraded_control_plane_is_not_a_skew_violation():
     made = situation(at(plane("cp1"), V137), plane("cp2"), plane("cp3"), worker())
 
     assert found(made, "Skew", "SkewOnTheWay") == []
@@ -315,7 +315,7 @@ def test_api_servers_two_minors_apart_are_an_error():
     assert all(f.severity is Severity.ERROR for f in reported)
 
 
-def test_a_worker_that_the_plan_leaves_too_far_behind_forbids_it_and_says_when():
+def test_worker_left_too_far_behind_blocks_the_upgrade():
     hosts = (at(plane(), parse("v1.36.3")), at(worker(), parse("v1.33.1")), at(worker("w2"), parse("v1.36.3")))
 
     one = only(situation(*hosts, upgrading=("cp1", "w2")), "SkewOnTheWay")
@@ -325,7 +325,7 @@ def test_a_worker_that_the_plan_leaves_too_far_behind_forbids_it_and_says_when()
     assert found(situation(plane(), at(worker(), parse("v1.34.1")), upgrading=("cp1",)), "SkewOnTheWay") == []
 
 
-def test_control_planes_that_the_plan_leaves_out_are_too_old_for_those_it_takes_two_minors_up():
+def test_unselected_control_plane_nodes_block_a_jump_of_two_versions():
     hosts = [at(plane(f"cp{i}"), V135) for i in (1, 2, 3)]
 
     made = situation(*hosts, to=(V136, V137), upgrading=("cp1",))
@@ -371,7 +371,7 @@ def test_a_static_pod_that_does_not_run_counts_as_its_manifest_says():
     assert found(situation(bare, worker(running=None, kubelet=None), etcd=EtcdFacts()), "Skew") == []
 
 
-def test_kubelets_of_several_minors_are_told():
+def test_mixed_kubelet_versions_are_a_note():
     made = situation(plane(), at(worker("w1"), V136, kubelet=V135), worker("w2"))
 
     one = only(made, "MixedVersions")
@@ -389,11 +389,11 @@ def test_kubelets_of_several_minors_are_told():
         ({}, False),
     ],
 )
-def test_a_kubelet_that_was_replaced_and_runs_on_is_told(changes, told):
+def test_kubelet_that_was_not_restarted_is_reported(changes, told):
     assert bool(found(situation(plane(), worker(**changes)), "KubeletNotRestarted")) is told
 
 
-def test_a_kube_proxy_and_a_kubectl_are_held_against_the_skew_policy():
+def test_skew_policy_covers_kube_proxy_and_kubectl():
     old = Package("kubectl", "1.34.1-1.1", held=False, whole=True)
     host = worker(proxy=parse("v1.32.1"), packages={**worker().packages, "kubectl": old})
 
@@ -414,7 +414,7 @@ def test_kube_proxy_follows_the_last_control_plane():
 # ---- pods -------------------------------------------------------------------------------------------------------
 
 
-def test_budgets_that_let_nobody_go_are_named_with_their_numbers():
+def test_exhausted_pdbs_are_reported():
     made = situation(
         pods=(pod("a"), pod("b", where="elsewhere", labels={"app": "other"})),
         budgets=(
@@ -433,13 +433,13 @@ def test_budgets_that_let_nobody_go_are_named_with_their_numbers():
 
 
 @pytest.mark.parametrize("change", [{"phase": "Succeeded"}, {"mirror": True}, {"node": "w9"}])
-def test_budgets_of_pods_that_nobody_moves_do_not_matter(change):
+def test_pdbs_of_pods_that_stay_are_ignored(change):
     made = situation(pods=(pod("a", **change),), budgets=(budget("stuck", 0),))
 
     assert found(made, "NoDisruptionAllowed") == []
 
 
-def test_budgets_that_are_not_asked_keep_no_drain_waiting():
+def test_all_at_once_warns_that_it_ignores_pdbs():
     made = situation(pods=(pod("a"),), budgets=(budget("stuck", 0),), at_once=True)
 
     one = only(made, "NoDisruptionAllowed")
@@ -518,7 +518,7 @@ def test_of_many_refused_pods_a_few_are_named_and_all_are_in_the_detail():
     assert len(one.detail.split("\n")) == 9
 
 
-def test_workloads_of_one_replica_are_told():
+def test_single_replica_workloads_are_a_note():
     def workload(kind, name, wanted, controller=None):
         return Workload(kind, "web", name, "u", controller, wanted, 1)
 

@@ -22,7 +22,7 @@ def answer(now, new, name="coredns"):
     return f"@@now {name}\n {now}\n@@new {name}\n {new}\n@@job\n"
 
 
-def test_memory_that_coredns_would_lose_is_told_with_both_values_and_the_way_to_keep_it():
+def test_edited_coredns_is_reported_with_both_values():
     told = only(situation(addons=answer(addon("512Mi"), addon())), "EditedAddons")
 
     line = 'containers[coredns].resources.limits.memory: "512Mi" -> "170Mi"'
@@ -31,7 +31,7 @@ def test_memory_that_coredns_would_lose_is_told_with_both_values_and_the_way_to_
     assert "corednsdeployment+strategic.yaml" in told.remedy
 
 
-def test_what_kubeadm_keeps_of_an_addon_is_no_finding():
+def test_settings_that_kubeadm_preserves_are_ignored():
     env = [{"name": "HTTPS_PROXY", "value": "http://10.0.0.9:3128"}]
     restarted = {"kubectl.kubernetes.io/restartedAt": "2026-12-01T08:00:00Z"}
     now = addon(replicas=5, annotations=restarted, env=env)
@@ -55,7 +55,7 @@ def test_kube_proxys_settings_have_patches_only_since_1_37():
     assert "1.37" in told.remedy
 
 
-def test_a_kube_proxy_that_was_replaced_does_not_come_back_unnoticed():
+def test_absent_kube_proxy_that_kubeadm_would_install_is_reported():
     made = situation(addons="@@absent kube-proxy\n@@job\n")
     disabled = f"{made.configuration}proxy:\n  disabled: true\n"
 

@@ -64,7 +64,7 @@ def usual(*on):
         [THREE, deployment("large", "w1", "w2", cpu="3")],
     ],
 )
-def test_applications_that_are_down_at_most_do_not_stop_an_upgrade(cluster, strategy, to):
+def test_downtime_alone_does_not_block_an_upgrade(cluster, strategy, to):
     found = findings(*cluster, strategy=strategy, to=to)
 
     assert "ApplicationsDown" in found
@@ -78,14 +78,14 @@ def test_new_workers_have_room_for_the_pods_of_those_that_they_replace(to):
     assert findings(SMALL, large, budget("large", 1, of=2), strategy="replace", to=to) == {}
 
 
-def test_data_on_a_worker_that_is_replaced_forbid_the_upgrade():
+def test_local_data_on_a_replaced_worker_blocks_the_upgrade():
     one = findings(SMALL, usual("w1"), strategy="replace")["ApplicationsAtRisk"]
 
     assert one.severity is Severity.FORBIDDEN
     assert one.detail == Mentions("shop/db", "data loss")
 
 
-def test_a_budget_that_never_opens_forbids_the_upgrade_until_it_is_accepted_or_ignored():
+def test_unsatisfiable_pdb_blocks_the_upgrade_until_accepted():
     cluster = (THREE, stateful_set("db", "w1"), budget("db", 1, of=1))
 
     one, accepted = findings(*cluster)["ApplicationsAtRisk"], findings(*cluster, despite=("shop/db",))
@@ -98,7 +98,7 @@ def test_a_budget_that_never_opens_forbids_the_upgrade_until_it_is_accepted_or_i
     assert "ApplicationsAtRisk" not in findings(*cluster, strategy="all-at-once")
 
 
-def test_applications_that_wait_or_that_only_a_scheduler_knows_of_are_warnings():
+def test_delayed_and_unknown_workloads_are_warnings():
     found = findings(THREE, job("import", "w1"), deployment("batch", "w1", schedulerName="other"), wait_for_jobs_s=60.0)
 
     assert {name: (each.severity, each.text.rpartition(": ")[2]) for name, each in found.items()} == {
@@ -135,7 +135,7 @@ def test_pods_without_room_are_named_with_what_they_lack():
     assert "NowhereToGo" not in found
 
 
-def test_room_for_one_of_two_pods_is_told_without_saying_for_which():
+def test_room_for_only_one_pod_is_reported_as_an_upper_bound():
     nodes = [control_plane("cp"), node("w1"), node("w2", room={"cpu": "2"})]
 
     found = findings(nodes, deployment("a", "w1", cpu="2"), deployment("b", "w1", cpu="2"))

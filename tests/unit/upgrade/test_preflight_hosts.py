@@ -32,7 +32,7 @@ from tests.fakes.situations import (
 GONE = ("w9: no connection", "see that it is up")
 
 
-def test_a_host_that_could_not_be_looked_at_forbids_its_upgrade_and_no_other():
+def test_unreachable_worker_blocks_only_its_own_upgrade():
     made = situation(plane(), worker("w1"))
     made = replace(made, nodes=(*made.nodes, node("w9")), unreachable={"w9": GONE})
 
@@ -47,7 +47,7 @@ def test_a_host_that_could_not_be_looked_at_forbids_its_upgrade_and_no_other():
     assert found(made, "KubeadmPreflight", "PackageVersion") == []
 
 
-def test_a_control_plane_that_could_not_be_looked_at_forbids_every_upgrade():
+def test_unreachable_control_plane_node_blocks_every_upgrade():
     made = situation(plane("cp1"), worker("w1"), etcd=etcd(2))
     made = replace(made, nodes=(*made.nodes, node("cp2", roles=("control-plane",))), unreachable={"cp2": GONE})
 
@@ -58,7 +58,7 @@ def test_a_control_plane_that_could_not_be_looked_at_forbids_every_upgrade():
     assert found(made, "SingleControlPlane") == []
 
 
-def test_the_kubelet_of_a_host_that_could_not_be_looked_at_is_held_against_the_skew_policy():
+def test_skew_policy_covers_unreachable_hosts():
     made = situation(plane(), worker("w1"))
     made = replace(made, nodes=(*made.nodes, node("w9", kubelet_version="v1.33.1")), unreachable={"w9": GONE})
 
@@ -67,7 +67,7 @@ def test_the_kubelet_of_a_host_that_could_not_be_looked_at_is_held_against_the_s
     assert found(unread, "SkewOnTheWay") == []
 
 
-def test_a_version_that_one_node_is_not_offered_forbids_the_start_and_names_it():
+def test_version_missing_on_a_node_blocks_the_upgrade():
     made = situation(plane(), worker("w1"), worker("w2"))
     available = {**made.available, "w1": {"1.37": AvailablePackages({parse("v1.37.0"): "1.37.0-1.1"}, "")}, "w2": {}}
 
@@ -78,7 +78,7 @@ def test_a_version_that_one_node_is_not_offered_forbids_the_start_and_names_it()
     assert "/v1.37/" in one.remedy
 
 
-def test_a_repository_that_cannot_be_used_is_told_in_apts_words():
+def test_unusable_repository_is_reported_with_apts_error():
     made = situation()
     error = "W: GPG error: http://x InRelease: NO_PUBKEY 234654DA9A296436"
     available = {**made.available, "w1": {"1.37": AvailablePackages({}, error)}}
@@ -105,7 +105,7 @@ MIRROR = "http://198.18.0.1:8089/core:/stable:/v1.37/deb/Release.key"
         (None, "/k.sources", MIRROR),
     ],
 )
-def test_a_key_that_ends_soon_is_told_with_the_line_that_renews_it(sources, path, line):
+def test_expiring_key_is_reported_with_the_command_to_renew_it(sources, path, line):
     host = worker() if sources is None else worker(sources=sources)
     made = situation(plane(), host)
 
@@ -154,7 +154,7 @@ def test_a_version_without_one_of_its_packages_is_not_offered():
     ],
 )
 @pytest.mark.parametrize(("to", "severity"), [((), Severity.ERROR), ((V137,), Severity.WARNING)])
-def test_a_minor_that_could_not_be_looked_for_is_told(available, told, to, severity):
+def test_unreachable_repository_of_the_next_version_is_reported(available, told, to, severity):
     made = situation(plane(), worker(), to=to, missing_minor="1.38")
     mine = {"cp1": {"1.38": AvailablePackages({}, "", absent=True)}, "w1": {"1.38": available} if available else {}}
     both = {name: {**minors, **mine[name]} for name, minors in made.available.items()}
@@ -165,7 +165,7 @@ def test_a_minor_that_could_not_be_looked_for_is_told(available, told, to, sever
     assert all("1.38" in f.text for f in reported)
 
 
-def test_each_hop_has_to_be_offered_but_to_workers_only_where_they_go():
+def test_workers_need_only_the_versions_that_they_get():
     made = situation(*(at(h, V135) for h in (plane(), worker())), to=(V136, V137))
     available = {**made.available, "w1": {"1.37": made.available["w1"]["1.37"]}}
     lazy = (Stage(V136, workers=False), Stage(V137, workers=True))
@@ -202,7 +202,7 @@ def test_packages_that_cannot_be_installed_now_are_an_error(changes, check, text
     assert text in one.text
 
 
-def test_what_a_boot_would_change_is_told_and_half_installed_packages_once():
+def test_readiness_findings_are_included_without_duplicates():
     ready = tuple(Finding(check, Severity.ERROR, "w1", "why", "do") for check in ("SwapReturns", "UnfinishedPackages"))
     made = replace(situation(plane(), worker(unfinished="x")), readiness=ready)
 
@@ -210,7 +210,7 @@ def test_what_a_boot_would_change_is_told_and_half_installed_packages_once():
     assert "dpkg" in only(made, "UnfinishedPackages").text
 
 
-def test_held_packages_are_told_and_those_that_are_not_are_none():
+def test_held_packages_are_a_note():
     free = {n: Package(n, "1.36.3-1.1", held=False, whole=True) for n in ("kubeadm", "kubelet")}
 
     assert [f.where for f in found(situation(plane(), worker(packages=free)), "HeldPackages")] == ["cp1"]
@@ -242,7 +242,7 @@ MB = 1_000_000
         ({}, 0, 1, Mentions("0 kB", "1.2 GB")),
     ],
 )
-def test_room_is_counted_for_each_file_system(disks, etcd_mb, hops, text):
+def test_disk_space_is_checked_per_file_system(disks, etcd_mb, hops, text):
     host = plane(
         disks={path: Disk(mount, 10**12, free * MB) for path, (mount, free) in disks.items()},
         sizes_bytes={"/var/lib/etcd": etcd_mb * MB},
@@ -261,7 +261,7 @@ def test_a_worker_needs_no_room_for_copies_of_etcd():
     assert found(situation(plane(), worker(disks=disks)), "DiskSpace") == []
 
 
-def test_kubeadms_complaints_keep_its_own_names():
+def test_kubeadms_findings_keep_their_names():
     fatal = PreflightError("SystemVerification", fatal=True, text="cgroups v1")
     mild = PreflightError("ContainerRuntimeVersion", fatal=False, text="update it")
     made = situation(kubeadm_checks={"cp1": ((fatal, mild), ""), "w1": ((), "E: no package")})
@@ -295,7 +295,7 @@ def test_manifests_that_were_edited_come_with_their_diff():
     assert found(replace(made, upgrading=("w1",)), "EditedManifests") == []
 
 
-def test_a_copy_beside_a_manifest_is_named_with_where_to_put_it():
+def test_stray_manifest_is_reported_with_the_command_to_move_it():
     copy = "/etc/kubernetes/manifests/etcd.yaml.backup"
 
     one = only(situation(plane(second_manifests=(copy,)), worker()), "StrayManifest")
@@ -305,7 +305,7 @@ def test_a_copy_beside_a_manifest_is_named_with_where_to_put_it():
     assert f"mv '{copy}' /etc/kubernetes/" in one.remedy
 
 
-def test_manifests_that_nobody_could_compare_are_no_manifests_in_order():
+def test_failed_manifest_comparison_is_reported():
     made = situation(not_compared={"cp1": "no configuration"})
 
     failed = only(made, "ManifestsNotCompared")
@@ -320,21 +320,21 @@ def test_manifests_that_nobody_could_compare_are_no_manifests_in_order():
     assert found(situation(to=(), manifest_diffs={}), "ManifestsNotCompared") == []
 
 
-def test_certificates_that_could_not_be_looked_at_are_an_error():
+def test_unreadable_certificates_are_an_error():
     one = only(situation(plane(certificates=(), certificates_unread="no such file"), worker()), "CertificatesUnread")
 
     assert (one.severity, one.where) == (Severity.ERROR, "cp1")
     assert "no such file" in one.text
 
 
-def test_without_renewal_certificates_that_end_soon_are_told():
+def test_expiring_certificates_are_reported_without_renewal():
     certificate = Certificate("apiserver", NOW + 5 * DAY, authority=False, external=False, missing=False)
     made = situation(plane(certificates=(certificate,)), worker(), renews=False)
 
     assert "apiserver" in only(made, "CertificateEnds").text
 
 
-def test_certificates_are_not_renewed_on_a_control_plane_that_is_there_already():
+def test_certificates_are_not_renewed_on_an_already_upgraded_node():
     certificate = Certificate("etcd-server", NOW + 3 * DAY, authority=False, external=False, missing=False)
     ahead = at(plane(certificates=(certificate,)), V137)
 
@@ -357,7 +357,7 @@ def test_certificates_are_not_renewed_on_a_control_plane_that_is_there_already()
         (400, True, False, False, True, "", None),
     ],
 )
-def test_certificates_near_their_end(days, authority, external, missing, upgrading, check, severity):
+def test_expiring_and_expired_certificates(days, authority, external, missing, upgrading, check, severity):
     certificate = Certificate("x", NOW + days * DAY, authority, external, missing)
     made = situation(plane(certificates=(certificate,)), worker(), upgrading=("cp1", "w1") if upgrading else ("w1",))
 
@@ -383,7 +383,7 @@ def test_certificates_near_their_end(days, authority, external, missing, upgradi
         ((-5, -5, -105), {"cluster": Severity.WARNING, "h2": Severity.ERROR}),
     ],
 )
-def test_clocks_are_held_against_the_median_this_machines_own_too(offsets, told):
+def test_clocks_are_compared_with_the_median(offsets, told):
     hosts = [worker(f"h{i}") for i, _ in enumerate(offsets)] or [worker("h0")]
     clocks = {f"h{i}": float(off) for i, off in enumerate(offsets)}
 
@@ -392,7 +392,7 @@ def test_clocks_are_held_against_the_median_this_machines_own_too(offsets, told)
     assert {f.where: f.severity for f in reported} == told
 
 
-def test_a_clock_that_is_off_is_told_with_its_direction():
+def test_clock_skew_is_reported_with_its_direction():
     ahead = only(situation(plane(), worker(), clocks={"cp1": 0.0, "w1": 60.0}), "ClockSkew")
     here = only(situation(plane(), worker(), clocks={"cp1": 20.0, "w1": 20.0}), "ClockSkew")
 
@@ -411,7 +411,7 @@ def test_images_that_are_not_on_a_control_plane_yet_are_named():
     assert found(situation(here, worker(), needed_images={"cp1": wanted["cp1"][:1]}), "ImagesToPull") == []
 
 
-def test_images_of_later_versions_are_said_not_to_be_looked_at():
+def test_images_of_later_versions_are_reported_as_unknown():
     made = situation(*(at(h, V135) for h in (plane(), worker())), to=(V136, V137), needed_images={"cp1": ("pause:9",)})
 
     assert "v1.37.2" in only(made, "ImagesToPull").text
@@ -445,7 +445,7 @@ def test_trial_warns_about_etcd_certificates_because_it_does_not_renew_them():
 
 
 @pytest.mark.parametrize(("importing", "nodes"), [((), ["cp1", "cp1"]), (("w1",), ["cp1", "cp1", "w1"])])
-def test_missing_binaries_forbid_the_upgrade_only_where_it_calls_them(importing, nodes):
+def test_missing_binaries_block_the_upgrade_only_where_needed(importing, nodes):
     missing = frozenset({"ctr", "kubectl"})
     made = situation(plane(missing_binaries=missing), worker(missing_binaries=missing), importing=frozenset(importing))
 

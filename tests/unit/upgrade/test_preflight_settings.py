@@ -26,7 +26,7 @@ from tests.fakes.situations import (
 )
 
 
-def test_a_flag_that_is_gone_is_told_with_the_file_that_has_it():
+def test_removed_flag_is_reported_with_its_file():
     host = kubelet(
         files={"/etc/default/kubelet": "# --boot-id-file=/x\nKUBELET_EXTRA_ARGS=--containerd=/run/c.sock --v=2\n"},
         arguments=("--containerd=/run/c.sock", "--machine_id_file=/y", "value", "--v=2"),
@@ -45,7 +45,7 @@ def test_a_flag_that_is_gone_is_told_with_the_file_that_has_it():
     ("paths", "told"),
     [([ENV], False), (["/etc/default/kubelet"], True), ([ENV, "/etc/default/kubelet"], True)],
 )
-def test_a_flag_that_kubeadm_takes_out_itself_is_no_finding(paths, told):
+def test_flag_that_kubeadm_removes_is_ignored(paths, told):
     flag = "--pod-infra-container-image=registry.k8s.io/pause:3.10"
     host = at(kubelet(files=dict.fromkeys(paths, f'KUBELET_ARGS="--v=2 {flag}"'), arguments=(flag,)), parse("v1.34.1"))
 
@@ -63,7 +63,7 @@ def test_a_flag_that_kubeadm_takes_out_itself_is_no_finding(paths, told):
         ("{enable-v2: 'true', experimental-enable-v2v3: /x}", "v1.36.9", ["--enable-v2", "--experimental-enable-v2v3"]),
     ],
 )  # fmt: skip
-def test_flags_of_etcd_that_are_gone_with_the_etcd_of_a_new_version(arguments, to, gone):
+def test_removed_etcd_flags(arguments, to, gone):
     configuration = f"{CONFIGURATION}etcd:\n  local:\n    extraArgs: {arguments}\n"
     version = {"to": (parse(to),)} if to else {}
     made = situation(plane(), worker(), configuration=configuration, **version)
@@ -105,7 +105,7 @@ ARGUMENT = "etcd:\n  local:\n    extraArgs:\n    - name: {}\n      value: {}\n"
         ((("-client-urls=https://127.0.0.1:2379", "-client-urls=https://[::1]:2379"),), "", []),
     ],
 )
-def test_flags_that_were_set_by_hand_in_etcds_manifest_are_told(changes, configuration, told):
+def test_manual_flags_in_etcds_manifest_are_reported(changes, configuration, told):
     made = situation(with_etcd(*changes), worker(), configuration=CONFIGURATION + configuration)
 
     reported = found(made, "EditedManifests")
@@ -138,11 +138,11 @@ def test_an_upgrade_that_would_start_etcd_on_old_data_is_forbidden_whatever_is_a
     ("configuration", "directories", "line"),
     [
         (LOCAL, (BACKUP, BACKUP), f"sed 's#dataDir: /var/lib/etcd$#dataDir: {BACKUP}#'"),
-        ("", (BACKUP,), "edit configmap kubeadm-config"),
+        ("", (BACKUP,), "etcd.local.dataDir"),
         (LOCAL, (BACKUP, "/var/lib/etcd"), f"mv -T {BACKUP} /var/lib/etcd.new"),  # there is one for all members
     ],
 )
-def test_the_way_out_keeps_the_data_of_every_member(configuration, directories, line):
+def test_hint_keeps_the_data_of_every_member(configuration, directories, line):
     assert line in keep_data("cp1", OLD, configuration, directories)
 
 
@@ -168,7 +168,7 @@ def test_the_directory_of_etcds_data_on_the_host_follows_from_flag_mount_and_vol
         ("featureGates: {NodeSwap: true}", ("--feature-gates=",), []),
     ],
 )
-def test_feature_gates_of_a_kubelet_that_are_gone(config, arguments, gates):
+def test_removed_kubelet_feature_gates(config, arguments, gates):
     reported = found(situation(plane(), kubelet(config, arguments=arguments)), "RemovedFeatureGates")
 
     assert [f.text for f in reported] == [Mentions(gate) for gate in gates]
@@ -192,14 +192,14 @@ def test_feature_gates_of_a_kubelet_that_are_gone(config, arguments, gates):
         ("featureGates: {KubeletPSI: false}", ("--feature-gates=KubeletPSI=true",), "v1.36.3", ""),
     ],
 )
-def test_a_locked_feature_gate_with_the_other_value_is_told(config, arguments, to, told):
+def test_locked_feature_gate_with_the_other_value_is_reported(config, arguments, to, told):
     reported = found(situation(plane(), kubelet(config, arguments=arguments), to=(parse(to),)), "LockedFeatureGates")
 
     assert [(f.where, f.severity) for f in reported] == ([("w1", Severity.ERROR)] if told else [])
     assert all(f.text == Mentions("kubelet", told) for f in reported)
 
 
-def test_locked_feature_gates_of_all_other_components_are_told_with_the_remedy():
+def test_locked_feature_gates_of_other_components_are_reported():
     extra = "  extraArgs: {feature-gates: 'WatchList=false,PodCertificateRequest=true'}\n"
     sections = "".join(f"{name}:\n{extra}" for name in ("apiServer", "controllerManager", "scheduler"))
     to, proxy = (parse("v1.38.0"),), "featureGates: {WatchList: false}\n"
@@ -213,7 +213,7 @@ def test_locked_feature_gates_of_all_other_components_are_told_with_the_remedy()
 
 
 @pytest.mark.parametrize("config", ["{", "- a\n- b\n", "just text"])
-def test_a_configuration_that_cannot_be_read_is_not_one_without_faults(config):
+def test_invalid_kubelet_configuration_is_an_error(config):
     one = only(situation(plane(), kubelet(config)), "KubeletConfig")
 
     assert (one.severity, one.where) == (Severity.ERROR, "w1")
@@ -250,7 +250,7 @@ def test_without_kubeadms_configuration_there_is_no_upgrade(text):
     assert only(situation(configuration=text), "ClusterConfiguration").severity is Severity.ERROR
 
 
-def test_a_manifest_is_told_of_only_where_kubeadms_configuration_does_not_have_it():
+def test_manifest_is_reported_only_if_kubeadms_configuration_is_not():
     server = plane().manifests["kube-apiserver"]
     text = server.text.replace("- --runtime-config=", '- "--feature-gates=APIServerTracing=true,BtreeWatchCache=true"')
     host = plane(manifests={**plane().manifests, "kube-apiserver": replace(server, text=text)})
@@ -305,7 +305,7 @@ def test_the_version_that_replaces_another_is_named_where_it_is_known():
         ("failSwapOn: false", ("--fail-swap-on",), True),
     ],
 )
-def test_swap_is_a_fault_unless_the_kubelet_bears_it(config, arguments, told):
+def test_swap_is_an_error_unless_the_kubelet_allows_it(config, arguments, told):
     reported = found(situation(plane(), kubelet(config, arguments=arguments, swap=True)), "SwapOn")
 
     assert [f.severity for f in reported] == ([Severity.ERROR] if told else [])
@@ -322,7 +322,7 @@ def test_swap_is_a_fault_unless_the_kubelet_bears_it(config, arguments, told):
         ("", ("--fail-cgroupv1=false",), "v1.37.2", Severity.WARNING),
     ],
 )
-def test_cgroup_v1_is_a_fault_where_the_new_kubelet_refuses_it(config, arguments, to, severity):
+def test_cgroup_v1_is_an_error_if_the_new_kubelet_refuses_it(config, arguments, to, severity):
     host = kubelet(config, arguments=arguments, cgroup="v1")
 
     assert only(situation(plane(), host, to=(parse(to),)), "CgroupV1").severity is severity
@@ -340,7 +340,7 @@ def test_cgroup_v1_is_a_fault_where_the_new_kubelet_refuses_it(config, arguments
         ("", "v1.38.0", None),
     ],
 )
-def test_an_old_containerd_is_a_warning_and_keeps_no_kubelet_from_starting(runtime, to, severity):
+def test_old_containerd_is_a_warning(runtime, to, severity):
     made = situation(nodes=(node("cp1"), node("w1", container_runtime=runtime)), to=(parse(to),))
 
     reported = found(made, "Containerd")
@@ -349,7 +349,7 @@ def test_an_old_containerd_is_a_warning_and_keeps_no_kubelet_from_starting(runti
     assert all(runtime in f.text for f in reported)
 
 
-def test_who_wrote_objects_in_a_version_that_goes_is_told_with_an_example():
+def test_objects_written_in_a_removed_api_are_reported():
     entry = FieldManagerUse("networking.k8s.io/v1beta1/servicecidrs", "helm", 3, "extra")
 
     one = only(situation(removed_api_uses=(entry,)), "WrittenInRemovedApis")
@@ -359,14 +359,14 @@ def test_who_wrote_objects_in_a_version_that_goes_is_told_with_an_example():
     assert one.remedy.endswith(" networking.k8s.io/v1")
 
 
-def test_of_a_version_that_stays_who_wrote_is_no_matter():
+def test_objects_written_in_a_served_api_are_ignored():
     entry = FieldManagerUse("networking.k8s.io/v1/ingresses", "helm", 1, "shop/web")
 
     assert found(situation(removed_api_uses=(entry,)), "WrittenInRemovedApis") == []
 
 
 @pytest.mark.parametrize("hidden", [{"deprecated_requests": None}, {"removed_api_uses": None}])
-def test_what_may_not_be_read_is_told_to_be_unknown(hidden):
+def test_missing_permission_is_a_note(hidden):
     one = only(situation(**hidden), "ApisUnread")
 
     assert one.severity is Severity.NOTE
@@ -374,7 +374,7 @@ def test_what_may_not_be_read_is_told_to_be_unknown(hidden):
 
 
 @pytest.mark.parametrize(("name", "told"), [("cp1", True), ("w1", False)])
-def test_a_control_plane_with_another_runtime_cannot_be_fetched_for(name, told):
+def test_control_plane_node_requires_containerd(name, told):
     made = situation()
     nodes = tuple(replace(n, container_runtime="cri-o://1.36.0") if n.name == name else n for n in made.nodes)
 
@@ -395,9 +395,7 @@ def test_a_control_plane_with_another_runtime_cannot_be_fetched_for(name, told):
         ([("v1.36.3", True)], True, True),
     ],
 )
-def test_a_flag_that_only_one_minor_of_kubeadm_takes_out_is_told_where_the_way_leads_past_it(
-    hops, plane_told, worker_told
-):
+def test_flag_is_reported_if_the_node_skips_the_kubeadm_that_removes_it(hops, plane_told, worker_told):
     flag = "--pod-infra-container-image=registry.k8s.io/pause:3.10"
     files = {ENV: f'KUBELET_KUBEADM_ARGS="{flag}"'}
     hosts = replace(plane(), files={**plane().files, **files}), kubelet(files=files)
@@ -420,7 +418,7 @@ def test_a_setting_of_the_node_alone_does_not_help_the_new_kubelet():
     assert [(f.check, f.severity) for f in kept] == [("CgroupV1", Severity.WARNING)]
 
 
-def test_settings_that_the_upgrade_replaces_are_told_with_both_values():
+def test_overwritten_kubelet_settings_are_reported_with_both_values():
     host = kubelet("maxPods: 250\nresolvConf: /run/x\nfailSwapOn: false\n")
 
     settings = "maxPods: 110\nfailSwapOn: false\nsyncFrequency: 1m\n"
@@ -430,7 +428,7 @@ def test_settings_that_the_upgrade_replaces_are_told_with_both_values():
     assert told.text.endswith("maxPods 250 -> 110, syncFrequency unset -> 1m")
 
 
-def test_a_feature_gate_that_only_the_cluster_gives_its_kubelets_is_told():
+def test_feature_gate_in_the_kubelet_configmap_is_reported():
     made = situation(
         plane(), kubelet("maxPods: 110\n"), kubelet="maxPods: 110\nfeatureGates: {SidecarContainers: true}\n"
     )
@@ -438,7 +436,7 @@ def test_a_feature_gate_that_only_the_cluster_gives_its_kubelets_is_told():
     assert {f.where for f in found(made, "RemovedFeatureGates")} == {"cp1", "w1"}
 
 
-def test_feature_gates_of_kube_proxy_are_looked_at():
+def test_kube_proxy_feature_gates_are_checked():
     told = only(situation(proxy="featureGates: {TopologyAwareHints: true}\n"), "RemovedFeatureGates")
 
     assert told.text == Mentions("kube-proxy", "TopologyAwareHints", "1.36")
@@ -460,11 +458,11 @@ def test_objects_that_the_new_version_cannot_read_have_to_be_deleted_before():
     assert "kubectl delete workloads.scheduling.k8s.io --all --all-namespaces" in told.remedy
 
 
-def test_where_nobody_tells_how_many_objects_there_are_that_is_said():
+def test_unreadable_object_counts_are_a_note():
     assert "/metrics" in only(situation(unreadable_objects=None), "ApisUnread").text
 
 
-def test_an_api_version_that_a_flag_turns_on_and_that_goes_is_told():
+def test_removed_api_in_runtime_config_is_reported():
     extra = (
         "apiServer:\n  extraArgs:\n  - {name: runtime-config, value: 'api/all=true,scheduling.k8s.io/v1alpha2=true'}\n"
     )

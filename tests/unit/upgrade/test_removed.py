@@ -44,7 +44,7 @@ def test_each_component_has_flags_of_its_own():
     assert removed_apis.flags(arguments, parse("1.37.0"), "kube-scheduler") == ()
 
 
-def test_a_flag_given_twice_is_told_once_and_in_the_order_of_the_arguments():
+def test_repeated_flag_is_reported_once():
     found = removed_apis.flags(["--machine-id-file=a", "--boot-id-file=b", "--machine-id-file=c"], parse("1.38.0"))
 
     assert [each.name for each in found] == ["--machine-id-file", "--boot-id-file"]
@@ -117,7 +117,7 @@ def test_an_api_version_is_gone_at_its_minor_and_after_it(name, target, since, i
     assert found == ((RemovedFeature(name, since, instead),) if since else ())
 
 
-def test_the_data_is_well_formed_and_nothing_stands_in_it_twice():
+def test_tables_are_well_formed_and_have_no_duplicates():
     gates = [gate for names in removed_apis.GATES.values() for gate in names]
     flags = [(name, flag) for name, lists in removed_apis.FLAGS.items() for flags in lists.values() for flag in flags]
     apis = [api for lists in removed_apis.APIS.values() for api in lists]
@@ -144,13 +144,13 @@ def test_the_data_is_well_formed_and_nothing_stands_in_it_twice():
         ("1.37.0", "1.37.2", []),
     ],
 )
-def test_kinds_that_have_to_be_deleted_are_those_that_a_version_on_the_way_cannot_read(now, target, kinds):
+def test_unreadable_kinds_cover_the_whole_upgrade_path(now, target, kinds):
     found = removed_apis.unreadable(parse(now), parse(target))
 
     assert [f"{each.name.partition('.')[0]} {each.since}" for each in found] == kinds
 
 
-def test_objects_are_counted_as_both_metrics_of_api_servers_have_them():
+def test_object_counts_are_read_from_both_metrics():
     metrics = """# TYPE apiserver_resource_objects gauge
 apiserver_resource_objects{group="scheduling.k8s.io",resource="workloads"} 3
 apiserver_storage_objects{resource="podgroups.scheduling.k8s.io"} 1e+01
@@ -165,14 +165,14 @@ other{resource="x"} 1
     }
 
 
-def test_api_versions_that_go_on_the_way_are_those_after_the_current_minor_up_to_the_target():
+def test_removed_apis_cover_only_the_upgrade_path():
     assert "networking.k8s.io/v1beta1/servicecidrs" in removed_apis.until(parse("1.36.3"), parse("1.37.2"))
     assert "scheduling.k8s.io/v1alpha1" not in removed_apis.until(parse("1.36.3"), parse("1.37.2"))
     assert "scheduling.k8s.io/v1alpha1" in removed_apis.until(parse("1.35.0"), parse("1.37.2"))
     assert removed_apis.until(parse("1.37.0"), parse("1.37.2")) == ()
 
 
-def test_deprecated_apis_that_somebody_asked_for_are_told():
+def test_requested_deprecated_apis_are_parsed():
     metrics = """apiserver_requested_deprecated_apis{group="batch",removed_release="1.25",resource="cronjobs",version="v1beta1"} 1
 apiserver_requested_deprecated_apis{group="",removed_release="",resource="componentstatuses",version="v1"} 1
 apiserver_requested_deprecated_apis{group="policy",removed_release="1.25",resource="podsecuritypolicies",version="v1beta1"} 0

@@ -62,7 +62,7 @@ def test_what_is_not_asked_for_is_left_out(changes, missing):
     assert missing not in actions(plan(**changes))
 
 
-def test_manifests_that_kubeadm_moved_back_itself_are_left_alone():
+def test_manifests_that_kubeadm_restored_are_left_alone():
     assert "kubeadm.rollback" not in actions(plan(kept=None))
 
 
@@ -110,7 +110,7 @@ def lost(*, unanswered=True):
 
 
 @pytest.mark.parametrize("err", [lost(), ApiUnreachable("no answer", remedy="wait")])
-def test_an_upgrade_that_lost_the_only_api_server_is_told_the_way_back_that_needs_none(err):
+def test_losing_the_only_api_server_suggests_a_rollback(err):
     assert rollback_hint(upgrading(), {UPGRADE.id: {}}, err).endswith("orchestrator upgrade rollback cp-1")
 
 
@@ -129,7 +129,7 @@ def test_an_upgrade_that_lost_the_only_api_server_is_told_the_way_back_that_need
     ],
     ids=["not begun", "another end", "somebody took it", "a worker", "others serve"],
 )
-def test_whose_api_server_is_not_the_only_one_or_not_away_is_told_no_such_way(found, previous, err):
+def test_other_failures_do_not_suggest_a_rollback(found, previous, err):
     assert rollback_hint(found, previous, err) == ""
 
 
@@ -151,7 +151,7 @@ def release(made, last, before=BEFORE):
     return undo("run-1", made, {step.id: before.get(step.action, {}) for step in begun})
 
 
-def test_release_undoes_the_last_change_first():
+def test_undo_reverts_the_last_change_first():
     released = release(plan(), "cluster.gate")
 
     assert [step.id.split("/")[2] for step in released.steps() if step.action != "host.tidy"] == [
@@ -165,25 +165,25 @@ def test_release_undoes_the_last_change_first():
     assert list(released.steps())[-1].params.only_if == "0/cp-1/kubeadm.reinstate"
 
 
-def test_release_does_not_wait_for_an_api_server_that_was_down_before():
+def test_undo_does_not_wait_for_an_api_server_that_was_already_down():
     before = BEFORE | {"kubeadm.rollback": {"manifests": {"kube-apiserver": "v1.37.2"}, "components": {}}}
 
     assert "cluster.gate" not in actions(release(plan(api_down=True), "kubeadm.rollback", before))
 
 
-def test_release_before_any_change_of_the_host_only_uncordons():
+def test_undo_before_any_host_change_only_uncordons():
     assert actions(release(plan(), "node.drain")) == ["node.restore_scheduling"]
 
 
 @pytest.mark.parametrize(("changes", "last"), [({"data": "/copy"}, "kubeadm.rollback"), ({}, "kubeadm.settings")])
-def test_release_is_refused_if_it_would_not_undo_the_rollback(changes, last):
+def test_undo_is_refused_after_an_irreversible_step(changes, last):
     with pytest.raises(Refused) as refused:
         release(plan(**changes), last)
 
     assert "orchestrator uncordon cp-1" in refused.value.remedy
 
 
-def test_release_of_a_finished_rollback_points_to_a_new_upgrade():
+def test_undo_of_a_finished_rollback_suggests_a_new_upgrade():
     with pytest.raises(Refused) as refused:
         release(plan(), "host.tidy")
 

@@ -113,7 +113,7 @@ def test_findings_fit_what_the_command_changes(phase, host, checks):
     assert [f.check for f in facts.findings(phase, situation(host), found)] == checks
 
 
-def test_the_way_back_skips_patches_of_the_trial_and_takes_the_latest_copy_of_each_component():
+def test_rollback_uses_the_latest_backup_from_before_the_trial():
     kept = [copies(4, "1.37.1"), copies(3, "1.36.3", CONTROL_PLANE[1:]), copies(2, "1.36.3"), copies(1, "1.36.1")]
 
     back = facts.rollback_target(on_trial(), kept, ON.emulated)
@@ -122,7 +122,7 @@ def test_the_way_back_skips_patches_of_the_trial_and_takes_the_latest_copy_of_ea
     assert (back.version, back.manifests) == (V136, paths)
 
 
-def test_images_that_the_kubelet_deleted_meanwhile_are_missed():
+def test_deleted_images_are_detected():
     images = frozenset(f"registry.k8s.io/{name}:v1.36.3" for name in CONTROL_PLANE)
     hosts = (replace(on_trial(), images=images), replace(on_trial(), images=frozenset()))
 
@@ -141,7 +141,7 @@ def test_no_rollback_after_the_trial_or_if_nothing_shows_the_old_version(host, s
         facts.rollback_target(host, [], ON.emulated)
 
 
-def test_components_without_a_copy_go_back_to_the_version_of_the_others_or_of_the_kubelet():
+def test_components_without_a_backup_get_the_version_of_the_others_or_the_kubelet():
     some = facts.rollback_target(on_trial(), [copies(1, "1.36.1", CONTROL_PLANE[:2])], ON.emulated)
     none = facts.rollback_target(on_trial(), [], ON.emulated)
 

@@ -114,7 +114,7 @@ def test_no_two_steps_share_an_id_and_each_begins_with_its_wave_and_node(name):
 
 
 @pytest.mark.parametrize("name", PLANS)
-def test_every_step_that_a_step_names_comes_before_it(name):
+def test_steps_refer_only_to_earlier_steps(name):
     seen = set()
     for step in PLANS[name].steps():
         named = [getattr(step.params, key) for key in ("cordon", "drained", "kubeadm") if hasattr(step.params, key)]
@@ -126,7 +126,7 @@ def test_every_step_that_a_step_names_comes_before_it(name):
 
 
 @pytest.mark.parametrize("name", PLANS)
-def test_a_plan_is_the_same_after_it_was_kept(name):
+def test_plan_survives_json(name):
     assert Plan.from_json(PLANS[name].to_json()).read(KINDS) == PLANS[name]
 
 
@@ -157,7 +157,7 @@ def test_kubelets_of_control_planes_that_may_ask_any_api_server_come_after_all_s
     assert {len(s.params.after) for s in steps(made, "kubelet.upgrade")} == {3}
 
 
-def test_after_static_pods_alone_their_api_servers_have_to_last():
+def test_api_servers_must_stay_up_after_the_static_pod_upgrade():
     gates = [s for s in PLANS["mixed"].steps() if s.id.endswith(":static-pods")]
 
     assert [s.node for s in gates] == ["p1", "p2"]
@@ -171,7 +171,7 @@ def test_one_control_plane_leads_the_upgrade_and_the_others_follow():
     ]
 
 
-def test_where_one_led_already_all_others_follow():
+def test_kubeadm_apply_is_not_repeated():
     begun = CONFIGURATION.replace("1.36.3", "1.37.2")
 
     done = UpgradeNode("p0", control_plane=True, at=parse("1.37.2"))
@@ -184,7 +184,7 @@ def test_where_one_led_already_all_others_follow():
     assert params(plan(planes("p1"), configuration=""), "kubeadm.upgrade", "mode") == [("p1", "apply")]
 
 
-def test_one_that_led_and_was_cut_short_leads_again():
+def test_interrupted_kubeadm_apply_is_repeated():
     """kubeadm writes its configuration before the addons, and before it cleans the kubelet's flags."""
     begun = CONFIGURATION.replace("1.36.3", "1.37.2")
 
@@ -224,7 +224,7 @@ def test_workers_wait_for_the_hop_that_they_are_in():
     assert waves(made) == [["cp"], ["cp"], ["cp", "a"], ["cp"], ["cp", "a"], ["a"]]
 
 
-def test_a_node_that_is_not_chosen_is_left_out_and_still_known():
+def test_unselected_node_has_no_steps():
     made = PLANS["only a worker"]
 
     assert made.nodes() == ("a",)
@@ -232,7 +232,7 @@ def test_a_node_that_is_not_chosen_is_left_out_and_still_known():
     assert steps(made, "etcd.snapshot") == []
 
 
-def test_a_worker_that_is_there_already_is_not_drained_for_nothing():
+def test_upgraded_worker_is_not_drained():
     there = [UpgradeNode("a", control_plane=False, at=parse("1.37.2")), UpgradeNode("b", control_plane=False)]
 
     assert waves(plan([*planes("cp"), *there]))[1:] == [["cp"], ["cp", "b"], ["b"]]
@@ -287,7 +287,7 @@ def test_no_gate_comes_before_the_baseline_that_it_compares_with(made):
             assert step.params.noted in recorded, step.id
 
 
-def test_workers_are_made_ready_while_the_nodes_before_them_are_worked_at():
+def test_workers_are_prepared_during_the_previous_node():
     made = PLANS["three"]
 
     _, *others = [line for line in shown(made).splitlines() if line.startswith("4 ")]
@@ -311,7 +311,7 @@ def test_workers_are_not_touched_ahead_of_a_pause_or_of_their_hook(request_):
     ]
 
 
-def test_a_control_plane_that_only_gets_static_pods_is_tidied_up_and_waited_for_all_the_same():
+def test_node_that_gets_only_static_pods_is_checked_and_cleaned_up():
     made = plan([*planes("cp", at=V137.to), *workers("a")])
 
     assert waves(made)[1:] == [["cp"], ["cp", "a"], ["a"]]
@@ -339,7 +339,7 @@ def test_jobs_end_between_the_cordon_and_the_drain_of_each_node():
     assert shown(made).count("node.cordon, node.wait_for_jobs, node.drain") == 2
 
 
-def test_what_is_asked_for_comes_to_the_steps():
+def test_options_reach_the_steps():
     made = plan(
         [*planes("cp"), *workers("a")],
         accept=("Swap",),
@@ -391,7 +391,7 @@ def test_an_upgrade_of_no_node_is_refused():
         ("yolo", "", 'invalid --strategy "yolo"', STRATEGIES),
     ],
 )
-def test_what_cannot_be_meant_is_refused_with_what_can(wanted, pause, why, known):
+def test_invalid_choice_is_refused_with_the_valid_ones(wanted, pause, why, known):
     with pytest.raises(BadUsage, match=why) as caught:
         check(wanted, pause)
 
@@ -400,11 +400,11 @@ def test_what_cannot_be_meant_is_refused_with_what_can(wanted, pause, why, known
 
 @pytest.mark.parametrize("wanted", STRATEGIES)
 @pytest.mark.parametrize("pause", ["", *PAUSES])
-def test_what_can_be_meant_is_not_refused(wanted, pause):
+def test_valid_choices_are_accepted(wanted, pause):
     check(wanted, pause)
 
 
-def test_an_upgrade_to_nowhere_is_an_empty_plan():
+def test_upgrade_without_a_target_is_an_empty_plan():
     assert (PLANS["nothing to go to"].title, PLANS["nothing to go to"].waves) == ("upgrade", ())
 
 
@@ -435,13 +435,13 @@ def test_workers_follow_in_each_hop_or_in_the_last(text, mode):
     assert workers_mode(text) is mode
 
 
-def test_another_way_for_workers_is_refused():
+def test_invalid_workers_value_is_refused():
     with pytest.raises(BadUsage, match='invalid --workers "never"'):
         workers_mode("never")
 
 
 @pytest.mark.parametrize("asks_itself", [True, False])
-def test_a_control_plane_whose_kubelet_is_there_already_is_not_drained_again(asks_itself):
+def test_control_plane_node_with_a_new_kubelet_is_not_drained_again(asks_itself):
     """kubeadm runs once more, for it may have failed late; that harms nobody."""
     done = planes("p1", at=V137.to, uses_own_api_server=asks_itself)
     found = plan([*done, *planes("p2", uses_own_api_server=asks_itself)])

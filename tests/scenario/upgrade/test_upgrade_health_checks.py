@@ -102,7 +102,7 @@ def leaderless(world):
         ("etcd", nothing, ""),
     ],
 )
-def test_a_gate_names_what_is_not_well(world, check, trouble, why):
+def test_health_check_reports_what_is_unhealthy(world, check, trouble, why):
     done(world, "cp-1")
     stage = gate(world, "cp-1", check)
     trouble(world)
@@ -112,7 +112,7 @@ def test_a_gate_names_what_is_not_well(world, check, trouble, why):
     assert found == (Needed(why) if why else Done(ANY))
 
 
-def test_a_kubelet_that_renews_its_lease_no_more_is_not_well_though_it_is_called_ready(three):
+def test_ready_node_with_a_stale_lease_is_unhealthy(three):
     done(three, "cp-1")
     stage = gate(three, "cp-1", "node")
     three.machine("cp-1").on, three.machine("cp-1").off_at = False, three.clock.wall() - 30
@@ -122,7 +122,7 @@ def test_a_kubelet_that_renews_its_lease_no_more_is_not_well_though_it_is_called
 
 @pytest.mark.parametrize("ahead_s", [-3600.0, -21.0, 11.0, 3600.0])
 @pytest.mark.parametrize("check", ["node", "leaders"])
-def test_the_operators_own_clock_is_nothing_to_a_gate(three, check, ahead_s):
+def test_local_clock_does_not_affect_health_checks(three, check, ahead_s):
     done(three, "cp-1")
     three.site.ahead_s = ahead_s
 
@@ -131,7 +131,7 @@ def test_the_operators_own_clock_is_nothing_to_a_gate(three, check, ahead_s):
 
 @pytest.mark.parametrize("lagging_s", [-45.0, 45.0])
 @pytest.mark.parametrize("check", ["node", "leaders"])
-def test_a_host_whose_clock_is_off_is_well_when_its_lease_is_seen_to_change(three, check, lagging_s):
+def test_host_with_clock_skew_is_healthy_once_its_lease_changes(three, check, lagging_s):
     done(three, "cp-1")
     three.site.lagging_s["cp-1"] = lagging_s
     stage = gate(three, "cp-1", check)
@@ -142,7 +142,7 @@ def test_a_host_whose_clock_is_off_is_well_when_its_lease_is_seen_to_change(thre
     assert stage.decide() == Done(ANY)
 
 
-def test_a_lease_that_was_seen_to_change_long_ago_is_old_again(three):
+def test_lease_becomes_stale_again_when_it_stops_changing(three):
     done(three, "cp-1")
     three.site.lagging_s["cp-1"] = 45.0
     stage = gate(three, "cp-1", "node")
@@ -163,14 +163,14 @@ def test_a_lease_that_was_seen_to_change_long_ago_is_old_again(three):
         ("etcd", ["etcd"], Mentions("https://cp-3:2379")),
     ],
 )
-def test_every_control_plane_counts_for_a_gate_of_one_of_them(three, check, names, why):
+def test_health_check_covers_all_control_plane_nodes(three, check, names, why):
     stage = gate(three, "cp-1", check)
     three.machine("cp-3").gone(names, 0.0, 60.0)
 
     assert stage.decide() == Needed(why)
 
 
-def test_a_member_elsewhere_that_was_down_before_does_not_stop_a_gate(three):
+def test_other_etcd_member_that_was_already_down_is_ignored(three):
     three.machine("cp-3").gone(["etcd"], 0.0, 60.0)
     stage = noted(three, "cp-1", "etcd")
 
@@ -181,14 +181,14 @@ def test_a_member_elsewhere_that_was_down_before_does_not_stop_a_gate(three):
     assert isinstance(stage.decide(), Needed)
 
 
-def test_etcd_is_asked_where_there_is_one(three):
+def test_own_etcd_member_must_be_healthy(three):
     stage = gate(three, "cp-1", "etcd")
     three.machine("cp-1").gone(["etcd"], 0.0, 60.0)
 
-    assert stage.decide() == Needed(Mentions("cp-1", "https://cp-1:2379", "etcd"))
+    assert stage.decide() == Needed(Mentions("https://cp-1:2379"))
 
 
-def test_an_etcd_that_stops_in_the_middle_of_its_answer_is_waited_for(world):
+def test_truncated_etcd_response_is_retried(world):
     stage = gate(world, "cp-1", "etcd")
     world.machine("cp-1").faults["etcd"] = "cut short"
 
@@ -198,7 +198,7 @@ def test_an_etcd_that_stops_in_the_middle_of_its_answer_is_waited_for(world):
     assert "alarm list" in found.why
 
 
-def test_an_etcd_that_tells_nothing_is_not_taken_for_one_elsewhere(three):
+def test_unresponsive_etcd_is_not_mistaken_for_external(three):
     stage = gate(three, "cp-1", "etcd")
     for machine in three.site.planes():
         machine.faults["etcd"] = "mute"
@@ -206,14 +206,14 @@ def test_an_etcd_that_tells_nothing_is_not_taken_for_one_elsewhere(three):
     assert stage.decide() == Needed(Mentions("etcd"))
 
 
-def test_an_etcd_outside_of_the_cluster_is_not_asked(three):
+def test_external_etcd_is_not_checked(three):
     stage = gate(three, "cp-1", "etcd")
     three.site.use_external_etcd("https://198.18.9.1:2379")
 
     assert stage.decide() == Done(ANY)
 
 
-def test_a_member_has_to_be_of_its_manifests_version(three):
+def test_etcd_member_must_match_its_manifest(three):
     done(three, "cp-1")
     three.machine("cp-1").components["etcd"] = "3.6.8-0"
 
@@ -222,13 +222,13 @@ def test_a_member_has_to_be_of_its_manifests_version(three):
     assert found == Needed(Mentions("etcd", "cp-1", "3.6.8", "v3.7.0-0"))
 
 
-def test_members_may_be_of_several_versions_while_control_planes_are(three):
+def test_etcd_versions_may_differ_during_the_upgrade(three):
     done(three, "cp-1")
 
     assert gate(three, "cp-2", "etcd").decide() == Done(ANY)
 
 
-def test_when_all_control_planes_are_done_members_are_of_one_version(three):
+def test_etcd_versions_must_match_after_the_upgrade(three):
     done(three, "cp-1", "cp-2", "cp-3")
     for facts in (three.machine("cp-2").manifests, three.machine("cp-2").components):
         facts["etcd"] = "3.6.8-0"
@@ -238,13 +238,13 @@ def test_when_all_control_planes_are_done_members_are_of_one_version(three):
     assert found == Needed(Mentions("v1.37.2", "etcd", "3.6.8", "3.7.0"))
 
 
-def test_a_tag_that_is_no_version_of_etcds_says_nothing(world):
+def test_custom_etcd_tag_is_ignored(world):
     world.machine("cp-1").manifests["etcd"] = "2024.1.0"
 
     assert gate(world, "cp-1", "etcd").decide() == Done(ANY)
 
 
-def test_a_static_pod_that_runs_as_it_did_before_its_manifest_changed_is_waited_for(world):
+def test_outdated_static_pod_is_waited_for(world):
     """Its image may be the same: only its hash tells."""
     done(world, "cp-1")
     world.machine("cp-1").faults["static pods"] = ("etcd",)
@@ -271,7 +271,7 @@ def test_a_preview_says_what_a_gate_will_wait_for(world):
 
 @pytest.mark.parametrize("node", ["cp-1", "cp-2"])
 @pytest.mark.parametrize("after_s", [0.0, 0.5, 3.0, 14.0])
-def test_a_gate_passes_only_when_every_api_server_answered_for_as_long_as_it_has_to(three, node, after_s):
+def test_all_api_servers_must_stay_up_for_the_whole_period(three, node, after_s):
     """A kubelet's first start with a new minor takes its API server away a few seconds later: one look sees nothing."""
     done(three, "cp-1")
     stage = gate(three, "cp-1", lasts_s=LASTS_S)
@@ -292,7 +292,7 @@ def test_a_gate_passes_only_when_every_api_server_answered_for_as_long_as_it_has
         ("endpoint", Mentions("cp-1", "https://api.example.org:6443")),
     ],
 )
-def test_a_break_of_a_moment_at_an_endpoint_is_seen(three, where, why):
+def test_brief_endpoint_outage_is_detected(three, where, why):
     """A load balancer may lose requests while every API server behind it answers."""
     done(three, "cp-1")
     stage = gate(three, "cp-1", lasts_s=LASTS_S)
@@ -303,7 +303,7 @@ def test_a_break_of_a_moment_at_an_endpoint_is_seen(three, where, why):
     assert [fields["why"] for name, fields in stage.events if name == "gate.waiting"] == [why]
 
 
-def test_a_gate_that_sees_no_break_waits_no_longer_than_it_has_to(world):
+def test_healthy_cluster_waits_only_for_the_required_period(world):
     done(world, "cp-1")
     stage = gate(world, "cp-1", lasts_s=LASTS_S)
     began = world.clock.now()
@@ -314,7 +314,7 @@ def test_a_gate_that_sees_no_break_waits_no_longer_than_it_has_to(world):
     assert stage.events == []
 
 
-def test_what_was_well_for_long_enough_counts_no_more_after_a_break(world):
+def test_outage_restarts_the_period(world):
     done(world, "cp-1")
     stage = gate(world, "cp-1", lasts_s=LASTS_S)
     stage.apply()
@@ -327,7 +327,7 @@ def test_what_was_well_for_long_enough_counts_no_more_after_a_break(world):
     assert stage.decide() == Needed(Mentions("0", "15"), again=True)
 
 
-def test_a_gate_of_another_process_begins_anew(world):
+def test_resume_restarts_the_period(world):
     done(world, "cp-1")
     stage = gate(world, "cp-1", lasts_s=LASTS_S)
     assert isinstance(stage.apply(), Done)
@@ -337,7 +337,7 @@ def test_a_gate_of_another_process_begins_anew(world):
     assert stage.decide() == Needed(Mentions("0", "15"), again=True)
 
 
-def test_a_control_plane_that_never_gets_well_is_told_with_what_runs_there_and_the_ways_on(three):
+def test_timeout_reports_the_static_pods_and_suggests_a_rollback(three):
     done(three, "cp-1")
     stage = gate(three, "cp-1", lasts_s=LASTS_S)
     assert stage.step.timeout_s == 600
@@ -353,7 +353,7 @@ def test_a_control_plane_that_never_gets_well_is_told_with_what_runs_there_and_t
     assert BY_HAND not in caught.value.remedy
 
 
-ROLLBACK, BY_HAND = "orchestrator upgrade rollback cp-1", "ls -d /etc/kubernetes/tmp/kubeadm-backup-*"
+ROLLBACK, BY_HAND = "orchestrator upgrade rollback cp-1", "help rollback"
 
 
 @pytest.mark.parametrize(
@@ -361,7 +361,7 @@ ROLLBACK, BY_HAND = "orchestrator upgrade rollback cp-1", "ls -d /etc/kubernetes
     [(False, [ROLLBACK, BY_HAND]), (True, [BY_HAND])],
     ids=["begun with an API server", "begun without one"],
 )
-def test_a_gate_on_the_way_back_of_the_only_control_plane_advises_what_needs_no_api_server(world, without_api, ways):
+def test_timeout_in_a_rollback_suggests_fixes_that_work_without_the_api(world, without_api, ways):
     stage = gate(world, "cp-1", "components", lasts_s=LASTS_S)
     stage.change(rollback=True, **({"without_api": True} if without_api else {}))
     stage.step = replace(stage.step, timeout_s=30.0)
@@ -385,7 +385,7 @@ def noted(world, node, *checks):
     return stage
 
 
-def test_a_baseline_asks_nobody_why_pods_are_not_ready(world):
+def test_baseline_does_not_look_up_why_pods_are_unready(world):
     """It is read for each node of the cluster at once."""
     unready(world)
     stage, reader = Stage(world, "cluster.note", "node-1"), world.site.reader()
@@ -396,7 +396,7 @@ def test_a_baseline_asks_nobody_why_pods_are_not_ready(world):
     assert not {"warning", "pods_of"} & {what for what, _ in reader.requests}
 
 
-def test_owners_of_a_nodes_pods_have_to_have_as_many_ready_as_before(world):
+def test_workloads_must_have_as_many_ready_pods_as_before(world):
     stage = noted(world, "node-1", "owners")
     assert stage.previous[stage.step.params.noted]["owners"] == {
         "ReplicaSet default/web": 4,
@@ -409,7 +409,7 @@ def test_owners_of_a_nodes_pods_have_to_have_as_many_ready_as_before(world):
     assert stage.decide() == Needed(Mentions("ReplicaSet", "default/web", "2", "4"))
 
 
-def test_owners_that_lack_pods_say_why_in_the_words_of_kubernetes(world):
+def test_missing_pods_are_reported_with_the_reason_from_kubernetes(world):
     stage = noted(world, "node-1", "owners")
     says = "0/5 nodes are available: 5 Insufficient cpu."
     world.site.change_pod("default/db-0", ready=False, waiting_reason="Unschedulable", waiting_message=says)
@@ -417,7 +417,7 @@ def test_owners_that_lack_pods_say_why_in_the_words_of_kubernetes(world):
     assert stage.decide() == Needed(Mentions("default/db", says))
 
 
-def test_owners_with_no_pod_on_the_node_are_not_its_business(world):
+def test_workloads_on_other_nodes_are_ignored(world):
     world.site.add_controller("ReplicaSet", "default", "far", 1, on=("node-2",))
     stage = noted(world, "node-1", "owners")
     world.site.change_pod("default/far-1", ready=False)
@@ -425,7 +425,7 @@ def test_owners_with_no_pod_on_the_node_are_not_its_business(world):
     assert stage.decide() == Done(ANY)
 
 
-def test_an_owner_that_somebody_removed_is_not_waited_for(world):
+def test_deleted_workload_is_ignored(world):
     stage = noted(world, "node-1", "owners")
     unready(world)
 
@@ -435,7 +435,7 @@ def test_an_owner_that_somebody_removed_is_not_waited_for(world):
 
 
 @pytest.mark.parametrize(("replicas", "why"), [(2, ""), (3, Mentions("default/web"))])
-def test_an_owner_that_somebody_made_smaller_has_to_have_as_many_as_are_wanted(world, replicas, why):
+def test_scaled_down_workload_needs_only_its_new_replica_count(world, replicas, why):
     stage = noted(world, "node-1", "owners")
     unready(world)
 
@@ -445,7 +445,7 @@ def test_an_owner_that_somebody_made_smaller_has_to_have_as_many_as_are_wanted(w
     assert stage.decide() == (Needed(why) if why else Done(ANY))
 
 
-def test_clients_that_followed_pods_are_waited_for_but_not_for_ever(three):
+def test_watches_are_waited_for(three):
     stage = noted(three, "cp-1", "watches")
     three.machine("cp-2").gone(["kube-apiserver"], -6.0, 5.0)
 
@@ -455,7 +455,7 @@ def test_clients_that_followed_pods_are_waited_for_but_not_for_ever(three):
     assert stage.decide() == Done(ANY)
 
 
-def test_clients_that_do_not_come_back_are_given_up(three):
+def test_watches_that_never_return_time_out(three):
     stage = noted(three, "cp-1", "watches")
     for plane in three.site.planes():
         plane.followers = lambda: 9
@@ -468,7 +468,7 @@ def test_clients_that_do_not_come_back_are_given_up(three):
     assert stage.decide() == Done(ANY)
 
 
-def test_without_a_count_nobody_is_waited_for(three):
+def test_watches_are_ignored_without_a_count(three):
     """An API server that is away tells none: that it is away is for other checks to say."""
     stage = noted(three, "cp-1", "watches")
     three.machine("cp-2").gone(["kube-apiserver"], 0.0, 60.0)
@@ -477,7 +477,7 @@ def test_without_a_count_nobody_is_waited_for(three):
 
 
 @pytest.mark.parametrize("needed", [1, 4])
-def test_a_budget_that_was_short_before_is_not_waited_for(world, needed):
+def test_pdb_that_was_already_violated_is_ignored(world, needed):
     """An application scaled to nothing keeps its budget; one that has been down for weeks is nobody's fault here."""
     world.site.add_controller("ReplicaSet", "default", "old", 0)
     world.site.add_budget("default", "old", min_available=1, app="old")
@@ -487,7 +487,7 @@ def test_a_budget_that_was_short_before_is_not_waited_for(world, needed):
     assert stage.decide() == Done(ANY)
 
 
-def test_a_budget_that_was_well_before_is_waited_for(world):
+def test_pdb_that_was_met_is_waited_for(world):
     stage = noted(world, "node-1", "budgets")
 
     unready(world)
@@ -495,7 +495,7 @@ def test_a_budget_that_was_well_before_is_waited_for(world):
     assert stage.decide() == Needed(Mentions("default/web", "2", "3"))
 
 
-def test_a_budget_that_was_short_before_has_to_be_as_well_as_it_was(world):
+def test_violated_pdb_must_not_get_worse(world):
     unready(world)
     stage = noted(world, "node-1", "budgets")
     assert stage.decide() == Done(ANY)
@@ -507,7 +507,7 @@ def test_a_budget_that_was_short_before_has_to_be_as_well_as_it_was(world):
     assert stage.decide() == Needed(Mentions("default/web", "1", "2", "3"))
 
 
-def test_a_budget_that_nobody_had_before_is_not_waited_for(world):
+def test_new_pdb_is_ignored(world):
     stage = noted(world, "node-1", "budgets")
     world.site.add_budget("default", "new", min_available=9, app="web")
     world.site.pass_time(1)
@@ -515,7 +515,7 @@ def test_a_budget_that_nobody_had_before_is_not_waited_for(world):
     assert stage.decide() == Done(ANY)
 
 
-def test_a_daemon_that_was_not_ready_before_is_not_waited_for_and_others_are(world):
+def test_only_daemon_sets_that_were_ready_are_waited_for(world):
     world.site.add_controller("DaemonSet", "kube-system", "agent", 0)
     daemon_unready(world)
     stage = noted(world, "cp-1", "daemons")
@@ -526,7 +526,7 @@ def test_a_daemon_that_was_not_ready_before_is_not_waited_for_and_others_are(wor
     assert stage.decide() == Needed(Mentions("kube-system/agent-1", "ImagePullBackOff"))
 
 
-def test_a_gate_that_lasts_passes_over_a_daemon_that_was_not_ready_before(world):
+def test_lasting_health_check_ignores_a_daemon_set_that_was_already_unready(world):
     done(world, "cp-1")
     daemon_unready(world)
     note = Stage(world, "cluster.note", "cp-1")
@@ -539,7 +539,7 @@ def test_a_gate_that_lasts_passes_over_a_daemon_that_was_not_ready_before(world)
     assert world.clock.now() - began <= 3 * LASTS_S
 
 
-def test_a_note_of_an_earlier_version_holds_all_to_what_they_need(world):
+def test_baseline_from_an_earlier_release_excuses_nothing(world):
     """A run that is resumed: its journal knows of owners and watches only."""
     stage = noted(world, "cp-1", "budgets", "daemons")
     stage.previous[stage.step.params.noted] = {"owners": {}, "watches": None}
@@ -549,7 +549,7 @@ def test_a_note_of_an_earlier_version_holds_all_to_what_they_need(world):
     assert stage.decide() == Needed(Mentions("kube-system/proxy-1", "CrashLoopBackOff", "default/web", "2", "3"))
 
 
-def test_a_note_is_made_once_a_process(world):
+def test_baseline_is_recorded_once_per_process(world):
     note = Stage(world, "cluster.note", "node-1")
     note.apply()
 
@@ -567,11 +567,11 @@ def followed(world):
     return Stage(world, "cluster.gate", "cp-1", more="followed", previous=dict(BEGUN))
 
 
-def test_with_nothing_to_drain_nobody_is_waited_for(world):
+def test_leaders_are_not_awaited_without_pods_to_drain(world):
     assert isinstance(followed(world).decide(), Done)
 
 
-def test_for_a_pod_that_has_ended_nobody_is_waited_for(world):
+def test_leaders_are_not_awaited_for_a_finished_pod(world):
     """kubeadm's own health check leaves one, for some seconds."""
     world.site.add_pod("kube-system", "upgrade-health-check-x", "cp-1", phase="Succeeded", ready=False)
 

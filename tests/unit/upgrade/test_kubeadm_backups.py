@@ -1,4 +1,4 @@
-"""What a control plane goes back to, out of what one or several runs of kubeadm kept."""
+"""Choosing the rollback target from the backups of one or several kubeadm runs."""
 
 import pytest
 
@@ -24,7 +24,7 @@ def files(found):
     return {name: path.split("-")[1].partition("/")[0] for name, path in found.files.items()}
 
 
-def test_one_run_has_all_of_it():
+def test_single_backup_has_everything():
     found = rollback_target([kept("2", OLD), kept("1", OLDER)], of(NEW), NEW)
 
     assert (found.version, found.etcd, found.data) == (OLD, ETCD[OLD], "/kept/etcd-2/etcd")
@@ -32,7 +32,7 @@ def test_one_run_has_all_of_it():
     assert found.files["etcd"] == "/kept/manifests-2/etcd.yaml"
 
 
-def test_a_run_that_was_cut_short_and_the_one_after_it_have_it_together():
+def test_interrupted_and_repeated_run_are_combined():
     """The second one copied etcd's data when etcd was the new one already."""
     runs = [kept("3", OLD, MANAGER, SCHEDULER), kept("2", OLD, "etcd", SERVER), kept("1", OLDER)]
 
@@ -42,7 +42,7 @@ def test_a_run_that_was_cut_short_and_the_one_after_it_have_it_together():
     assert (found.version, found.data) == (OLD, "/kept/etcd-2/etcd")
 
 
-def test_an_etcd_that_was_replaced_by_a_run_of_its_own_is_told_to_be_so():
+def test_etcd_replaced_by_a_separate_run_is_marked():
     runs = [kept("3", OLD, *CONTROL_PLANE), kept("2", OLD, "etcd"), kept("1", OLDER)]
 
     found = rollback_target(runs, of(NEW), NEW)
@@ -53,7 +53,7 @@ def test_an_etcd_that_was_replaced_by_a_run_of_its_own_is_told_to_be_so():
     assert (found.without_etcd().etcd, found.without_etcd().data) == (None, "")
 
 
-def test_an_upgrade_that_came_no_further_than_etcd_has_etcd_alone_to_take_back():
+def test_upgrade_that_stopped_after_etcd_rolls_back_only_etcd():
     """A later run of it found etcd's manifest replaced, and wrote it with other options."""
     runs = [kept("3", NEWER, "etcd"), kept("2", NEW, "etcd"), kept("1", OLD)]
 
@@ -63,7 +63,7 @@ def test_an_upgrade_that_came_no_further_than_etcd_has_etcd_alone_to_take_back()
     assert found.without_etcd() is None
 
 
-def test_what_is_still_as_it_was_is_not_touched():
+def test_unchanged_components_are_not_touched():
     now = {**of(OLD), **of(NEW, "etcd", SERVER)}
 
     found = rollback_target([kept("2", OLD, "etcd", SERVER), kept("1", OLD)], now, NEW)
@@ -71,7 +71,7 @@ def test_what_is_still_as_it_was_is_not_touched():
     assert files(found) == {"etcd": "2", SERVER: "2"}
 
 
-def test_a_second_run_with_other_options_kept_some_of_the_new_version():
+def test_backups_of_the_new_version_are_ignored():
     """The first one was cut after the API server; the second one replaced that again."""
     second = KubeadmBackup("/kept/manifests-3", {SERVER: NEW, MANAGER: OLD, SCHEDULER: OLD}, "/kept/etcd-3/etcd")
 
@@ -81,7 +81,7 @@ def test_a_second_run_with_other_options_kept_some_of_the_new_version():
     assert files(found) == {"etcd": "2", SERVER: "2", MANAGER: "3", SCHEDULER: "3"}
 
 
-def test_a_version_of_which_not_every_component_is_left_is_passed_over():
+def test_incomplete_version_is_skipped():
     """The first run, to 1.37.1, was cut after the API server; the second one went to 1.37.2."""
     between = parse("v1.37.1")
     second = KubeadmBackup("/kept/manifests-3", {SERVER: between, MANAGER: OLD, SCHEDULER: OLD}, "/kept/etcd-3/etcd")
@@ -108,7 +108,7 @@ def test_the_latest_of_several_upgrades_from_the_same_version_counts():
         ([kept("1", OLD, "etcd")], of(NEW), NEW),
     ],
 )
-def test_there_may_be_nothing_to_go_back_to(runs, now, kubeadm):
+def test_no_target_without_usable_backups(runs, now, kubeadm):
     assert rollback_target(runs, now, kubeadm) is None
 
 

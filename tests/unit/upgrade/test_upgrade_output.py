@@ -112,7 +112,7 @@ def test_kubeadms_check_name_keeps_its_dash():
     assert report.accept_flags([replace(BAD, check="Port-6443")]) == ("--accept Port-6443",)
 
 
-def test_steps_that_differ_by_node_are_told_apart():
+def test_steps_show_their_variant():
     hook = HookCommand(("true",), 60.0)
     request = UpgradeOptions("upgrade-1", "ann@laptop", FLAGS, 60.0, before=hook, after=hook)
     nodes = [UpgradeNode(name, control_plane=name != "w") for name in ("cp-1", "cp-2", "w")]
@@ -127,7 +127,7 @@ def test_steps_that_differ_by_node_are_told_apart():
     assert "after-node" in text
 
 
-def test_an_accepted_finding_has_no_remedy_and_is_counted_as_such():
+def test_accepted_finding_has_no_hint():
     text = table([BAD], ["SystemVerification"])
 
     assert "SystemVerification, accepted" in text
@@ -144,7 +144,7 @@ def test_a_diff_is_shown_with_its_finding():
     assert "    | --- a\n    | +++ b" in report.findings_text([DIFF], ())
 
 
-def test_a_refusal_names_what_can_be_accepted_and_not_what_cannot():
+def test_refusal_offers_accept_only_for_errors():
     forbidden = Finding("EtcdQuorum", Severity.FORBIDDEN, "cluster", "one is down", "bring it back")
 
     why, _ = report.refusal([forbidden, BAD])
@@ -153,7 +153,7 @@ def test_a_refusal_names_what_can_be_accepted_and_not_what_cannot():
     assert report.accept_flags([forbidden, BAD]) == ()
 
 
-def test_times_are_those_of_the_node_or_else_of_another_of_its_kind():
+def test_durations_fall_back_to_a_node_with_the_same_role():
     steps = list(plan().steps())
     took = {step.id: 7.0 for step in steps if step.node in ("cp-1", "w-0") and step.action == "kubelet.upgrade"}
     known = report.durations([(plan(), took)])
@@ -174,7 +174,7 @@ def test_a_plan_without_control_planes_has_only_workers():
 
 
 @pytest.mark.parametrize("accepted", [(), ("SystemVerification",)])
-def test_the_document_has_it_all(accepted):
+def test_json_document_has_findings_and_steps(accepted):
     body = bodies.body(report.document(prepared([BAD], accepted), {}))
 
     assert json.loads(json.dumps(body)) == body
