@@ -44,8 +44,8 @@ _ACTIVITIES = {
 }
 #: Actions that concern the whole cluster, whichever node runs them.
 _CLUSTER_ACTIVITIES = {"etcd.snapshot": "Back up etcd", "run.pause": "Pause until you resume the run"}
-#: Rough durations of the slow steps, for a cluster that has not been upgraded from this machine before. Those of kubeadm
-#: and the kubelet are rounded up from docs/reference/measurements.md. The others are guesses.
+#: Rough durations of the slow steps, for a cluster that has not been upgraded from this machine before. Those of
+#: kubeadm and the kubelet are rounded up from docs/reference/measurements.md. The others are guesses.
 _TYPICAL_S = {
     "packages.prefetch": 30.0,
     "files.stage": 30.0,

@@ -186,7 +186,7 @@ def test_unreachable_repository_is_not_mistaken_for_no_newer_version(site):
     assert any("Could not connect" in note for note in caught.value.__notes__)
 
 
-def test_a_newer_version_without_its_kubelet_is_no_way(site):
+def test_version_without_a_kubelet_package_is_not_available(site):
     for machine in site.machines.values():
         machine.lacks = {"kubelet"}
 
