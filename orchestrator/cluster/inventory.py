@@ -36,7 +36,6 @@ CONTROL_PLANE, WORKER = "control-plane", "worker"
 #: An older run may not know all current control plane nodes.
 RECENT_S = 86400.0
 _OTHER_HOSTS = ".hosts"
-BY_HAND = "do it by hand: orchestrator help upgrade"
 
 
 class SavedNode(msgspec.Struct, frozen=True, omit_defaults=True):

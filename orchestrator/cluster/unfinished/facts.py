@@ -19,10 +19,6 @@ from orchestrator.text import names
 
 STATES = define("unfinished-states", script(__file__, "describe_states.sh"), 30.0)
 
-END_TRIAL = (
-    "orchestrator upgrade finish      # keep the new version",
-    "orchestrator upgrade rollback    # go back, and keep all data",
-)
 _MANIFESTS = "/etc/kubernetes/manifests"
 #: All stops share this plan name in the drop-ins that keep units down.
 _STOP_PLAN = "cluster-stop"
