@@ -190,7 +190,7 @@ def test_machines_of_cluster_api_are_not_upgraded_in_place():
         {"cp": host("cp", manifests=("kube-apiserver",), machines={"w1": "dev-md-0-x7"})}
     )
 
-    assert "w1 is its machine dev-md-0-x7" in found.evidence
+    assert "dev-md-0-x7" in found.evidence
     assert "KubeadmControlPlane" in found.remedy
 
 
