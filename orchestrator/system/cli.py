@@ -249,7 +249,7 @@ def _carry_out(
     outcome = perform.run_plan(app, prepared.plan, summary=summary, metadata=metadata)
     more = {"hosts": report.document(prepared.work), "findings": finding_list(prepared.findings, accept)}
     done = "updated" if updates else "rebooted"
-    perform.finish(app, outcome, common.output, done, more=more, table=_last_lines(app, prepared.work, outcome))
+    perform.finish(app, outcome, common.output, done, more=more, table=last_lines(app, prepared.work, outcome))
 
 
 def _accepted(values: list[str] | None) -> tuple[str, ...]:
@@ -259,7 +259,7 @@ def _accepted(values: list[str] | None) -> tuple[str, ...]:
     return accepted_names(values, (*kubeadm_checks, *ACCEPTABLE), limited=(AT_RISK,))
 
 
-def _last_lines(app: App, work: maintenance.HostWork, outcome: RunOutcome) -> str:
+def last_lines(app: App, work: maintenance.HostWork, outcome: RunOutcome) -> str:
     """Return the result of a run; "" to use the generic result of a dry run."""
     if work.idle:
         state = "already up to date" if any(host.system for host in work.hosts.values()) else "no reboot is pending"

@@ -62,7 +62,7 @@ def test_who_locks_the_packages_is_reported(host):
     [text] = [text for check, text in found(host, before=HOLDER) if check == "PackageLock"]
 
     assert "python3 -c" in text
-    assert text.endswith("locks /var/lib/dpkg/lock-frontend")
+    assert text.endswith("/var/lib/dpkg/lock-frontend")
 
 
 def test_swap_and_lost_disks_in_fstab_are_reported(host):

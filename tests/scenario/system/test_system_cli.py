@@ -3,6 +3,8 @@
 import pytest
 
 from orchestrator.cli.main import main
+from orchestrator.operations import RunOutcome
+from orchestrator.system.cli import last_lines
 from orchestrator.system.command import HostWork
 from orchestrator.system.output import result
 from orchestrator.system.plan import HostTask
@@ -10,6 +12,7 @@ from tests.fakes.application import SiteApps
 from tests.fakes.site import FakeSite
 from tests.fakes.terminal import ROWS, on_terminal
 from tests.fakes.time import FakeClock
+from tests.scenario.system.test_os_upgrade import desk_with, prepared
 
 NOT_ENABLED = ("@@services\n Id=kubelet.service\n UnitFileState=disabled\n", float("inf"))
 
@@ -168,3 +171,16 @@ def test_last_lines_screen(screen):
     )
 
     assert result(HostWork(targets=targets, replaced={"node-2": "node-7"}), {"cp-1"}, 343.0) + "\n" == screen
+
+
+def test_last_lines_list_only_the_nodes_that_did_reboot(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    desk = desk_with(tmp_path, {"curl": "8.1"})
+    desk.site.machines["node-2"].system.asks = {"curl"}
+    found = prepared(desk)
+    desk.world.start(found.plan)
+
+    lines = last_lines(desk.app, found.work, RunOutcome(0, found.plan, "run-1", ())).splitlines()
+
+    assert [line.split()[0] for line in lines if "rebooted" in line] == ["node/node-2"]
+    assert lines[-1].endswith("orchestrator runs show run-1")
