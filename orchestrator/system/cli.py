@@ -34,8 +34,9 @@ from orchestrator.system.plan import RebootPolicy
 from orchestrator.system.readiness import ACCEPTABLE
 from orchestrator.system.reboot_steps import RebootParams
 from orchestrator.text import names
-from orchestrator.upgrade.output import durations, finding_list, findings_text, refusal
+from orchestrator.upgrade.output import accept_flags, durations, finding_list, findings_text, refusal
 from orchestrator.upgrade.preflight import all_checks
+from orchestrator.upgrade.summary import estimated_duration
 
 _UPDATES, _STRATEGY = "Updates", "Strategy"
 
@@ -234,18 +235,18 @@ def _carry_out(
     prepared = maintenance.prepare(app, options, log)
     if unaccepted := all_checks.unaccepted(prepared.findings, accept):
         why, remedy = refusal(unaccepted, "the OS upgrade" if updates else "the reboot")
-        raise Refused(why, remedy=remedy, with_flags=())
+        raise Refused(why, remedy=remedy, with_flags=accept_flags(unaccepted))
     took = durations(run for previous in ("upgrade", "os-upgrade", "reboot") for run in runs.durations(previous))
     if app.settings.verbose or app.settings.dry_run is not DryRun.NONE:
         log(report.text(prepared.work, took))
     else:
         for warning in report.release_warnings(prepared.work):
             log(warning)
-    if findings := findings_text(prepared.findings, accept):
+    if findings := findings_text(prepared.findings, accept, verbose=app.settings.verbose):
         log(findings)
     if prepared.why:
         log(f"Using strategy {prepared.strategy}: {prepared.why}")
-    summary = report.confirmation(prepared, options, app.cluster_label, took, 0.0)
+    summary = report.confirmation(prepared, options, app.cluster_label, took, estimated_duration(prepared.plan, took))
     outcome = perform.run_plan(app, prepared.plan, summary=summary, metadata=metadata)
     more = {"hosts": report.document(prepared.work), "findings": finding_list(prepared.findings, accept)}
     done = "updated" if updates else "rebooted"

@@ -7,6 +7,7 @@ from dataclasses import replace
 from itertools import groupby
 from typing import TYPE_CHECKING
 
+from orchestrator.drain.params import AT_RISK
 from orchestrator.output.bodies import build
 from orchestrator.output.text import columns, count
 from orchestrator.system import schema
@@ -73,14 +74,13 @@ def confirmation(
     options: SystemOptions,
     cluster: str,
     last_durations_s: Mapping[tuple[str, str], float],
-    estimate_s: float,
+    estimate: str,
 ) -> str:
     """Return the screen before the question: which nodes, in which order, the downtime, and what was accepted."""
     work = prepared.work
     todo = in_order(target for target in work.targets if not target.idle)
     verb = "Reboot" if options.kind == "reboot" else "Update the OS on"
-    estimate = f" (about {elapsed(max(1, round(estimate_s / 60)) * 60)})" if estimate_s else ""
-    lines = [f"{verb} {count(len(todo), 'node')} of {cluster}{estimate}"]
+    lines = [f"{verb} {count(len(todo), 'node')} of {cluster} ({estimate})"]
     alike = groupby(todo, key=lambda target: (target.control_plane, _summary(work, target)))
     groups = [(what, [target.name for target in same]) for (_, what), same in alike]
     for number, (what, nodes) in enumerate(groups[:_MOST_GROUPS], start=1):
@@ -93,10 +93,13 @@ def confirmation(
     lines += _downtime(work, last_durations_s) or ["No API downtime is expected."]
     if any(target.updates for target in todo):
         lines.append("Package updates cannot be undone. To list them, add -v.")
-    accepted = list(dict.fromkeys(f.check for f in prepared.findings if f.severity is Severity.ERROR))
-    if accepted or options.flags.despite:
-        risks = ["ApplicationsAtRisk"] if options.flags.despite else []
-        lines.append(f"Accepted errors: {', '.join([*accepted, *risks])}.")
+    accepted = _checks(prepared, Severity.ERROR)
+    if options.flags.despite:
+        accepted.append(AT_RISK)
+    if accepted:
+        lines.append(f"Accepted: {', '.join(accepted)}")
+    if warnings := _checks(prepared, Severity.WARNING):
+        lines.append(f"Warnings: {names(warnings)} (see above)")
     return "\n".join(lines)
 
 
@@ -116,6 +119,10 @@ def result(work: HostWork, rebooted: Collection[str], took_s: float) -> str:
     verb = "Updated" if work.replaced or any(target.updates for target in todo) else "Rebooted"
     lines.append(f"{verb} {count(len(todo), 'node')} in {elapsed(took_s)}. The health checks passed.")
     return "\n".join(lines)
+
+
+def _checks(prepared: PreparedMaintenance, severity: Severity) -> list[str]:
+    return list(dict.fromkeys(finding.check for finding in prepared.findings if finding.severity is severity))
 
 
 def _pace(todo: Sequence[HostTask], options: SystemOptions, strategy: str) -> list[str]:

@@ -18,6 +18,7 @@ ROOT = get_command(app)
 def steps_of(text, **names):
     playbook, mistakes = parse(text, {})
     assert not mistakes
+    assert not [mistake for task in playbook.tasks if not task.shell for mistake in words_of(task, ROOT)[1]]
     tasks = [task if task.shell else spelled_out(ROOT, task, words_of(task, ROOT)[0]) for task in playbook.tasks]
     return rehearsed(tasks, lambda name: option_names(find_command(ROOT, name.split())[0]), names, "/copy")
 
@@ -79,7 +80,7 @@ def test_a_step_for_real_hosts_or_real_snapshots_is_left_out(step):
 
 
 @pytest.mark.parametrize("flag", ["via", "node"])
-@pytest.mark.parametrize("command", ["etcd status", "certificates renew", "cluster start"])
+@pytest.mark.parametrize("command", ["etcd status", "certificates replace-ca", "cluster start"])
 @pytest.mark.parametrize(("host", "passed"), [("cp-1", [["copy-control-plane"]]), ("10.0.0.5", [])])
 def test_entry_point_is_a_node_of_the_copy_or_is_left_out(command, flag, host, passed):
     steps, left_out = steps_of(f"steps:\n- {command}: {{{flag}: {host}}}\n", **{"cp-1": "copy-control-plane"})
