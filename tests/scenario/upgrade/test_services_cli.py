@@ -37,7 +37,10 @@ class ServicesView(FakeSiteView):
         own = {name: version for (host, name), version in self._site.services.items() if host == node}
         by_kubeadm = ("cp-1", "kube-apiserver") not in self._site.services
         if query is SERVICES:
-            units = (service_answer(name, version=version, flags=f"name={node}") for name, version in own.items())
+            units = (
+                service_answer(name, version=version, flags=f"name={node}", next_flags=f"name={node}")
+                for name, version in own.items()
+            )
             return "".join(units) + section("architecture", text="x86_64")
         if query is PROGRAMS:
             return "".join(section("program", word, text=f"path={word}") for word in words if word.startswith("/"))
