@@ -27,6 +27,7 @@ from orchestrator.node.add.command import check_accepted
 from orchestrator.node.replace.machines import NO_MACHINES, Machines
 from orchestrator.node.replace.machines import check as check_machines
 from orchestrator.operations import App, RunOutcome
+from orchestrator.steps.soak import SoakParams
 from orchestrator.system import command as maintenance
 from orchestrator.system import output as report
 from orchestrator.system.facts import select
@@ -34,7 +35,7 @@ from orchestrator.system.plan import RebootPolicy
 from orchestrator.system.readiness import ACCEPTABLE
 from orchestrator.system.reboot_steps import RebootParams
 from orchestrator.text import names
-from orchestrator.upgrade.output import accept_flags, durations, finding_list, findings_text, refusal
+from orchestrator.upgrade.output import accept_flags, durations, finding_list, findings_text, refusal, step_name
 from orchestrator.upgrade.preflight import all_checks
 from orchestrator.upgrade.summary import estimated_duration
 
@@ -246,6 +247,7 @@ def _carry_out(
         log(findings)
     if prepared.why:
         log(f"Using strategy {prepared.strategy}: {prepared.why}")
+    took |= {(step_name(step), step.node): soak_s for step in prepared.plan.steps_of(SoakParams)}
     summary = report.confirmation(prepared, options, app.cluster_label, took, estimated_duration(prepared.plan, took))
     outcome = perform.run_plan(app, prepared.plan, summary=summary, metadata=metadata)
     more = {"hosts": report.document(prepared.work), "findings": finding_list(prepared.findings, accept)}

@@ -159,5 +159,5 @@ def test_nodes_are_those_of_the_copy():
         {"": ["copy-worker", "other"]},
         {"timeout": ["2s"], "": ["copy-worker"]},
         {"selector": ["kubernetes.io/hostname=copy-worker"]},
-        {"nodes": ["copy-control-plane,node/copy-worker"]},
+        {"": ["copy-control-plane,node/copy-worker"]},
     ]
