@@ -1,6 +1,7 @@
 """kubeadm on nodes with dnf: upgraded, taken back, extended and updated, while somebody uses an application."""
 
 import os
+import re
 import signal
 
 import pytest
@@ -92,7 +93,7 @@ class TestOneClusterThroughItsLife:
         with machine("dnf-new", real.cluster, command) as new:
             add, before = ("node", "add", new, "--role", "worker", *ACCEPTED), real.ssh(new, BARE)
             adding = command.start(*add)
-            until("the join", lambda: f"{new}: join the cluster\n" in command.stderr or adding.poll() is not None, 300)
+            until("the join", lambda: "join the cluster\n" in command.stderr or adding.poll() is not None, 300)
             assert adding.poll() is None, command.stderr
             kill(adding)
             command("undo", "last", timeout_s=300)
@@ -163,7 +164,8 @@ def test_a_machine_gets_unpackaged_binaries_and_is_put_back_and_then_replaces_a_
         real, command, (old,) = site.real, site.command, site.workers
         before = real.ssh(new, BARE)
         adding = command.start("node", "add", new, "--role", "worker", "--label", "a=b", *files, *ACCEPTED)
-        until("the labels", lambda: f"{new}: labels: done" in command.stderr or adding.poll() is not None, 600)
+        after_labels = re.compile(r"set labels\n.*step \d+/", re.DOTALL)
+        until("the labels", lambda: after_labels.search(command.stderr) or adding.poll() is not None, 600)
         assert adding.poll() is None, command.stderr
         kill(adding)
         joined = site.kubelets()[new][0]

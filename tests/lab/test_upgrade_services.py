@@ -171,7 +171,7 @@ def test_three_control_planes_are_upgraded_in_order_while_api_and_application_an
         assert addresses[order[2][0]] == leader
         assert versions(site) == upgraded()
         assert set(site.kubelets().values()) == {(f"v{NEW}", False)}
-        assert "nothing to do" in run("upgrade", "plan", *files(), timeout_s=PATIENCE_S).stdout
+        assert json.loads(run("upgrade", "plan", *files(), "-o", "json", timeout_s=PATIENCE_S).stdout)["steps"] == []
 
 
 @pytest.mark.parametrize("seed", [int(os.environ.get("LAB_SEED", "30"))])

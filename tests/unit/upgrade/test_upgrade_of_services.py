@@ -273,6 +273,17 @@ def test_the_preflight_finds(situation, expected):
     assert findings(**situation) == expected
 
 
+@pytest.mark.parametrize("direct", [True, False])
+def test_hint_for_a_rejected_flag_restarts_only_a_service_that_a_script_starts(direct):
+    cluster = layout(placed("w", "kubelet", direct=direct))
+    rejected = {("w", "kubelet", NEW): gone()}
+    situation = checks.ServiceSituation(ClusterServices(), cluster, made(cluster), EtcdFacts(), flag_checks=rejected)
+
+    [finding] = checks.flags(situation)
+
+    assert ("systemctl restart kubelet.service" in finding.remedy) is not direct
+
+
 # ---- the switch -----------------------------------------------------------------------------------------------------
 
 
