@@ -24,7 +24,7 @@ _ARGUMENT_WINS = frozenset(
     {("certificates renew", "node"), *((f"upgrade {name}", "nodes") for name in ("plan", "apply", "finish"))}
 )
 #: Keys of arguments that have been renamed.
-_OLD_ARGUMENTS = {"resources diff": ("a", "as", "b", "bs")}
+_OLD_ARGUMENTS = {"resources diff": ("a", "as", "b", "bs"), "hosts trust": ("names",)}
 #: The most names that an error lists.
 _MOST_NAMES = 40
 _ON, _OFF = frozenset({"true", "yes", "on", "1", ""}), frozenset({"false", "no", "off", "0"})

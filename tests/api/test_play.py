@@ -6,7 +6,7 @@ pytestmark = pytest.mark.api
 
 
 @pytest.mark.usefixtures("despite_never")
-def test_a_playbook_that_was_killed_within_a_drain_goes_on_inside_of_it(world, orchestrator, tmp_path):
+def test_a_playbook_that_was_killed_within_a_drain_continues_inside_of_it(world, orchestrator, tmp_path):
     """Neither the drain's own run nor what was finished before is begun anew."""
     world.deploy("db", 1, budget={"minAvailable": 1})
     (tmp_path / "night.yaml").write_text(
@@ -53,7 +53,7 @@ def test_right_after_a_playbook_was_killed_another_run_gets_the_cluster_and_noth
 
 @pytest.mark.usefixtures("despite_never")
 @pytest.mark.lab_full
-def test_what_a_playbook_had_under_way_is_released(world, orchestrator, tmp_path):
+def test_undo_reverts_the_running_command_of_a_playbook(world, orchestrator, tmp_path):
     world.deploy("db", 1, budget={"minAvailable": 1})
     (tmp_path / "night.yaml").write_text("steps:\n  - cordon: n2\n  - drain: {nodes: n1, timeout: 2s}\n")
     orchestrator("play", str(tmp_path / "night.yaml"), "--yes", code=11)

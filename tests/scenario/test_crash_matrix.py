@@ -132,7 +132,7 @@ def test_a_run_killed_at_any_point_resumes_to_the_state_of_one_that_was_not(refe
 
 
 @pytest.mark.matrix
-def test_a_run_killed_twice_resumes_to_the_same_state_all_the_same(reference, root):
+def test_a_run_killed_twice_resumes_to_the_same_state_anyway(reference, root):
     points = reference.life.points()
     died = 0
 
@@ -169,7 +169,7 @@ def test_every_effect_finds_its_step_in_the_journal_on_disk(reference, root):
 
 
 @pytest.mark.matrix
-def test_whatever_point_a_run_was_killed_at_its_release_leaves_the_nodes_as_they_were_found(reference, root):
+def test_whatever_point_a_run_was_killed_at_its_undo_leaves_the_nodes_as_they_were_found(reference, root):
     for number, death in enumerate(reference.life.sampled()):
         world = a_world(root / str(number))
         killed(lambda life, world=world: world.start(reference.plan, life=life), Life(death))
@@ -206,7 +206,7 @@ def finished(world):
 
 
 @pytest.mark.parametrize("ended", [stopped, failed, finished])
-def test_a_release_leaves_the_nodes_as_they_were_found(ended, root):
+def test_an_undo_leaves_the_nodes_as_they_were_found(ended, root):
     world = a_world(root)
     ended(world)
     assert settled(world)[0] == DRAINED
@@ -218,7 +218,7 @@ def test_a_release_leaves_the_nodes_as_they_were_found(ended, root):
 
 @pytest.mark.matrix
 @pytest.mark.parametrize("ended", [stopped, failed])
-def test_a_release_killed_at_any_point_resumes_or_is_asked_for_again(ended, root):
+def test_an_undo_killed_at_any_point_resumes_or_is_asked_for_again(ended, root):
     reference, life = a_world(root / "reference"), Life()
     ended(reference)
     reference.release(life=life)

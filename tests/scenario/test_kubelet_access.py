@@ -30,7 +30,7 @@ def host(tmp_path):
 
 
 @pytest.mark.parametrize("rc", [0, 1])
-def test_a_certificate_without_a_group_gets_the_binding_of_kubeadm_and_one_that_is_there_is_no_failure(host, rc):
+def test_a_certificate_without_a_group_gets_the_binding_of_kubeadm_and_one_that_is_there_is_not_a_failure(host, rc):
     asked = host("/CN=kube-apiserver-kubelet-client", rc)
 
     assert "create clusterrolebinding kubeadm:apiserver-kubelet-client" in asked

@@ -40,7 +40,7 @@ def turned_back(store, clock, record):
 
 
 @pytest.mark.parametrize("there", [True, False])
-def test_a_record_from_before_is_replaced_and_the_run_goes_on(store, clock, there):
+def test_a_record_from_before_is_replaced_and_the_run_continues(store, clock, there):
     old = an_earlier_run(store, clock)
     clock.pass_to(clock.now() + LONG_S)
 
@@ -51,7 +51,7 @@ def test_a_record_from_before_is_replaced_and_the_run_goes_on(store, clock, ther
     assert store.record is None
 
 
-def test_another_run_loses_it_all_the_same(store, clock):
+def test_run_that_does_not_restore_etcd_loses_the_lease(store, clock):
     old = an_earlier_run(store, clock)
     clock.pass_to(clock.now() + LONG_S)
 

@@ -66,7 +66,7 @@ def failed_run(kind, *steps, **meta):
         ("release", (HOST_WORK,), False),
     ],
 )
-def test_release_is_offered_only_if_it_undoes_something(cli, kind, steps, offered):
+def test_undo_is_offered_only_if_it_undoes_something(cli, kind, steps, offered):
     run, error = failed_run(kind, *steps)
 
     for text in (error, cli("runs", "show", run).out):
@@ -77,7 +77,7 @@ def test_release_is_offered_only_if_it_undoes_something(cli, kind, steps, offere
 @pytest.mark.parametrize(
     ("kind", "steps"), [("upgrade", (HOST_WORK,)), ("reboot", (CORDON, RETURN, HOST_WORK)), ("defrag", (HOST_WORK,))]
 )
-def test_release_that_undoes_nothing_keeps_the_run_open_until_it_is_abandoned(cli, kind, steps):
+def test_undo_that_undoes_nothing_keeps_the_run_open_until_it_is_abandoned(cli, kind, steps):
     run, _ = failed_run(kind, *steps)
 
     kept = cli("undo", run)

@@ -73,7 +73,7 @@ def test_another_owners_cordon_is_undone_only_by_force(facts, owner, force, deci
         (UNOWNED, False, Done),
     ],
 )
-def test_only_the_runs_own_cordon_is_put_back(facts, found_unschedulable, decision):
+def test_undo_only_removes_the_runs_own_cordon(facts, found_unschedulable, decision):
     asked = step("node.restore_scheduling", "n1", of_run="run-7", found_unschedulable=found_unschedulable)
 
     assert isinstance(RESTORE.decide(facts, asked, {}), decision)
@@ -109,12 +109,12 @@ def test_a_drain_waits_for_the_cordon_of_its_own_plan():
     assert "orchestrator cordon n1" in found.remedy
 
 
-def test_a_node_without_pods_that_takes_new_ones_is_not_drained():
+def test_empty_node_is_not_drained_until_it_is_cordoned():
     assert isinstance(drain(unschedulable=False), Blocked)
 
 
 @pytest.mark.parametrize("unschedulable", [True, False])
-def test_one_pod_that_may_not_go_blocks_the_drain_and_no_step_clears_it(unschedulable):
+def test_pod_that_cannot_be_evicted_blocks_the_drain(unschedulable):
     found = drain(
         evict=["a/p"],
         refused={"b/y": ["no controller"], "a/x": ["has local data", "no controller"]},
@@ -128,7 +128,7 @@ def test_one_pod_that_may_not_go_blocks_the_drain_and_no_step_clears_it(unschedu
     assert found.with_flags == ("--delete-emptydir-data", "--force")
 
 
-def test_what_somebody_can_mend_forbids_the_start_of_a_drain_and_not_its_end():
+def test_fixable_problem_blocks_only_the_start_of_a_drain():
     trouble = {"waits": {"a/x": ["covered by 2 budgets"]}, "remedies": ["leave each pod to one budget"]}
 
     before, meanwhile = drain(**trouble), drain(**trouble, previous=["0/n1/node.cordon"])
@@ -138,7 +138,7 @@ def test_what_somebody_can_mend_forbids_the_start_of_a_drain_and_not_its_end():
     assert meanwhile == Needed("1 pod to evict", again=True)
 
 
-def test_a_drain_tells_beforehand_what_will_hold_it_up():
+def test_drain_preview_lists_what_will_delay_it():
     found = drain(evict=["a/x"], notes=["budget a/x can never allow one"], without={"its kubelet": "it is away"})
 
     assert found.why == "1 pod to evict; without its kubelet: it is away; budget a/x can never allow one"

@@ -94,12 +94,12 @@ def test_a_drain_names_the_step_that_cordons_its_node():
     assert {s.node: s.params.cordon for s in plan.steps() if s.action == "node.drain"} == cordons
 
 
-def test_a_release_leaves_nodes_alone_that_the_run_never_came_to():
+def test_undo_skips_nodes_that_the_run_never_reached():
     assert PLANS["release"].nodes() == ("n1", "n2")
     assert list(PLANS["release-of-nothing"].steps()) == []
 
 
-def test_a_release_undoes_cordons_and_moves_only():
+def test_an_undo_undoes_cordons_and_moves_only():
     evicted, moved = {"evict": []}, {"evict": ["shop/web"], "moves": 1}
 
     plan = nodes.undo("run-7", drain("n1", "n2"), {"1/n1/node.drain": evicted, "2/n2/node.drain": moved})
@@ -107,7 +107,7 @@ def test_a_release_undoes_cordons_and_moves_only():
     assert [(step.node, step.action) for step in plan.steps()] == [("n2", "node.end_moves")]
 
 
-def test_a_release_withdraws_eviction_requests_before_it_ends_moves():
+def test_an_undo_withdraws_eviction_requests_before_it_ends_moves():
     plan = nodes.undo("run-7", drain("n1"), {"1/n1/node.drain": {"requests": 0, "moves": 1}})
 
     assert [step.action for step in plan.steps()] == ["node.withdraw_requests", "node.end_moves"]

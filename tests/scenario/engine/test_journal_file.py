@@ -80,7 +80,7 @@ def test_only_what_was_found_the_first_time_is_kept(place):
         (["ended", "released"], "released", True),
     ],
 )
-def test_the_last_mark_says_how_a_run_stands(place, marks, state, ended):
+def test_last_record_gives_the_state_of_a_run(place, marks, state, ended):
     with created(place) as record:
         for mark in marks:
             record.mark(mark)
@@ -88,7 +88,7 @@ def test_the_last_mark_says_how_a_run_stands(place, marks, state, ended):
     assert (read(place).state, read(place).ended) == (state, ended)
 
 
-def test_a_failure_is_kept_with_its_class_remedy_and_exit_code(place):
+def test_a_failure_is_kept_with_its_class_hint_and_exit_code(place):
     with created(place) as record:
         record.failed(ApiForbidden("no", remedy="ask"), "a/sweep")
 
@@ -158,9 +158,9 @@ def test_a_reader_leaves_a_torn_line_to_whoever_writes_it(place):
 
 
 def test_a_run_without_a_journal_is_not_guessed_at(tmp_path):
-    with pytest.raises(BadUsage, match="run-7.*journal"):
+    with pytest.raises(BadUsage, match=r"run-7.*journal"):
         read(tmp_path / "run-7")
-    with pytest.raises(BadUsage, match="run-7.*journal"):
+    with pytest.raises(BadUsage, match=r"run-7.*journal"):
         Journal.open(tmp_path / "run-7")
 
 
@@ -209,7 +209,7 @@ def test_a_run_that_died_before_its_plan_was_written_never_started(place, writte
         pass
     (place / FILE).write_bytes(written)
 
-    with pytest.raises(BadUsage, match="run-1.*plan"):
+    with pytest.raises(BadUsage, match=r"run-1.*plan"):
         Journal.open(place)
     assert journal.empty(place)
 
@@ -321,12 +321,12 @@ class Disk:
         os.write(fd, line)
 
 
-def test_a_record_that_does_not_fit_is_taken_back_and_nothing_goes_on(place):
+def test_partly_written_record_is_removed_and_stops_the_run(place):
     disk = Disk()
     with created(place, write=disk.write) as record:
         before = (place / FILE).read_bytes()
         disk.full = True
-        with pytest.raises(Refused, match="run-1.*No space left on device") as raised:
+        with pytest.raises(Refused, match=r"run-1.*No space left on device") as raised:
             record.started("a/sweep", {})
 
         assert (place / FILE).read_bytes() == before
@@ -359,7 +359,7 @@ def test_a_run_whose_plan_cannot_be_written_is_refused_and_free(place):
     assert not locked(place)
 
 
-def test_a_directory_that_is_in_the_way_is_an_error_with_a_remedy(place):
+def test_a_directory_that_is_in_the_way_is_an_error_with_a_hint(place):
     created(place).close()
 
     with pytest.raises(Refused, match="File exists") as raised:
@@ -384,7 +384,7 @@ def test_a_disk_that_is_full_says_so(tmp_path):
     os.close(fd)
 
 
-def test_every_record_says_when(place):
+def test_every_record_has_a_timestamp(place):
     with created(place) as record:
         record.started("a/sweep", {})
         record.finished("a/sweep", "changed")

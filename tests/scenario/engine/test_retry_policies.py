@@ -138,7 +138,7 @@ def test_a_pause_that_the_server_asked_for_and_that_ends_after_the_deadline_is_n
     assert clock.slept == []
 
 
-def test_every_error_that_is_followed_by_an_attempt_is_told_with_its_pause(clock):
+def test_each_retry_is_reported_with_its_pause(clock):
     told = []
 
     retry.call(API_READ, failing(2), clock=clock, scheduled=lambda err, pause: told.append((str(err), pause)))
@@ -147,7 +147,7 @@ def test_every_error_that_is_followed_by_an_attempt_is_told_with_its_pause(clock
     assert len(told) == 2
 
 
-def test_the_error_that_is_raised_is_not_told_as_well(clock):
+def test_final_error_is_not_reported_as_a_retry(clock):
     told = []
 
     with pytest.raises(ApiUnreachable):
@@ -195,7 +195,7 @@ def test_a_policy_without_growth_keeps_its_pause(clock):
     assert all(1 <= pause <= 2 for pause in clock.slept)
 
 
-def test_clients_that_failed_together_part(clock):
+def test_pauses_have_jitter(clock):
     retry.call(API_READ, failing(1), clock=clock)
     pauses = set(clock.slept)
     for _ in range(20):

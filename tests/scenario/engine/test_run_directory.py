@@ -68,7 +68,7 @@ def test_the_newest_run_comes_first():
     assert names() == ["drain-b", "drain-c", "drain-a"]
 
 
-def test_each_run_is_listed_with_how_it_stands():
+def test_each_run_is_listed_with_its_state():
     a_run("drain-a", "stopped", at=50.0)
     a_run("drain-b", "ended", at=40.0)
     a_run("drain-c", "ended", "released", at=30.0)
@@ -105,7 +105,7 @@ def test_a_run_is_unattended_once_its_process_is_gone():
 
 
 @pytest.mark.parametrize("name", ["", ".", "..", "drain-b", "../runs/drain-a", "drain-a/"])
-def test_of_a_run_that_was_not_started_from_here_nobody_knows_whether_it_is_attended(name):
+def test_unknown_run_may_still_be_running(name):
     left()
 
     assert not runs.owner_process_dead(name)
@@ -117,7 +117,7 @@ def test_a_run_of_another_machine_with_the_same_home_may_be_attended():
     assert not runs.owner_process_dead("drain-a")
 
 
-def test_a_run_of_before_machines_were_noted_may_be_attended():
+def test_run_without_a_recorded_machine_may_still_be_running():
     a_run("drain-a")
 
     assert not runs.owner_process_dead("drain-a")
@@ -151,7 +151,7 @@ def test_a_damaged_run_is_listed_by_its_name_and_hides_no_other():
     ]
 
 
-def test_files_beside_the_runs_are_no_runs():
+def test_stray_files_are_not_listed_as_runs():
     a_run("drain-a")
     (runs.root() / "notes.txt").write_text("")
 
@@ -170,7 +170,7 @@ def test_a_run_is_found_by_its_id_its_beginning_or_as_the_last():
     assert runs.resolve("last") == "cordon-20261124-0200-11aa"
 
 
-def test_the_last_run_is_the_newest_that_can_go_on_and_only_then_one_that_ended():
+def test_last_prefers_an_unfinished_run():
     assert runs.last() is None
     a_run("drain-1", "ended", at=10.0)
     a_run("release-2", "ended", at=20.0)
@@ -183,14 +183,14 @@ def test_the_last_run_is_the_newest_that_can_go_on_and_only_then_one_that_ended(
     assert (runs.last().id, runs.last(releases=False).id) == ("release-4", "drain-3")
 
 
-def test_an_id_that_is_the_beginning_of_another_is_itself():
+def test_exact_id_wins_over_a_prefix():
     a_run("drain-1")
     a_run("drain-12")
 
     assert runs.resolve("drain-1") == "drain-1"
 
 
-def test_a_beginning_of_several_is_asked_back():
+def test_ambiguous_prefix_lists_the_matches():
     for i in range(7):
         a_run(f"drain-{i}", at=float(i))
 
@@ -210,12 +210,12 @@ def test_a_name_that_is_nearly_right_is_suggested():
 
 
 @pytest.mark.parametrize("name", ["last", "drain", ""])
-def test_without_any_run_none_can_be_meant(name):
+def test_last_is_an_error_without_any_run(name):
     with pytest.raises(BadUsage, match="no runs"):
         runs.resolve(name)
 
 
-def test_no_name_is_the_beginning_of_no_run():
+def test_empty_name_matches_no_run():
     a_run("drain-1")
 
     with pytest.raises(BadUsage, match="not found"):
@@ -225,7 +225,7 @@ def test_no_name_is_the_beginning_of_no_run():
 # ---- kept -------------------------------------------------------------------------------------------------------
 
 
-def test_the_oldest_runs_that_are_over_go_and_what_can_be_continued_stays():
+def test_retention_removes_old_completed_runs_and_keeps_unfinished_ones():
     a_run("drain-1", "stopped", at=1.0)
     a_run("drain-2", "ended", at=2.0)
     a_run("drain-3", started=False, at=3.0)

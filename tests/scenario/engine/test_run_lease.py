@@ -61,7 +61,7 @@ def bench():
 # ---- taking it --------------------------------------------------------------------------------------------------
 
 
-def test_a_free_cluster_is_taken_with_one_request_and_given_back_with_one(bench):
+def test_a_free_cluster_is_taken_with_one_request_and_released_with_one(bench):
     with bench.lease():
         record = bench.leases.record
 
@@ -71,10 +71,10 @@ def test_a_free_cluster_is_taken_with_one_request_and_given_back_with_one(bench)
     assert bench.leases.record is None
 
 
-def test_a_lease_that_is_good_still_is_refused_at_once_and_its_holder_named(bench):
+def test_valid_lease_is_refused_immediately_with_its_holder(bench):
     bench.bobs(ago=5)
 
-    with pytest.raises(Locked, match="bob@desk.*run-9.*20\\d\\d-") as raised, bench.lease():
+    with pytest.raises(Locked, match=r"bob@desk.*run-9.*20\d\d-") as raised, bench.lease():
         pass
 
     assert raised.value.exit_code == 21
@@ -93,7 +93,7 @@ def test_a_run_of_the_same_user_is_called_theirs(bench):
     assert "ask" not in raised.value.remedy
 
 
-def test_a_lease_that_ran_out_is_taken_over_only_after_it_was_watched_for_its_whole_time(bench):
+def test_a_lease_that_expired_is_taken_over_only_after_it_was_watched_for_its_whole_time(bench):
     bench.bobs(ago=3600)
 
     with bench.lease():
@@ -114,7 +114,7 @@ def test_a_lease_that_seems_old_by_a_wrong_clock_but_is_renewed_is_refused(bench
     assert bench.clock.now() == 4
 
 
-def test_a_lease_that_is_given_back_while_it_is_watched_is_taken_at_once(bench):
+def test_a_lease_that_is_released_while_it_is_watched_is_taken_at_once(bench):
     bench.bobs(ago=3600)
     bench.leases.later(4, lambda: bench.leases.put(None))
 
@@ -133,7 +133,7 @@ def test_a_watch_that_breaks_loses_nothing(bench):
         assert bench.leases.record.run == "run-1"
 
 
-def test_a_renewal_that_nobody_saw_is_found_out_when_it_is_taken_over(bench):
+def test_missed_renewal_is_detected_during_the_takeover(bench):
     there = bench.bobs(ago=3600)
     bench.leases.watch_fails = ApiConflict("too old", remedy="again", status=410)
     ask = bench.leases.replace
@@ -163,7 +163,7 @@ def test_a_run_takes_its_own_lease_from_before_a_crash_at_once(bench):
     assert bench.sink.names() == []
 
 
-def test_a_lease_that_is_good_still_is_taken_at_once_from_a_run_that_is_known_to_be_over(bench):
+def test_valid_lease_of_a_dead_run_is_taken_immediately(bench):
     bench.bobs(ago=1)
 
     with bench.lease(unattended=lambda run: run == "run-9"):
@@ -197,7 +197,7 @@ def test_a_creation_whose_answer_is_lost_is_recognised_as_ones_own(bench):
     assert bench.leases.record is None
 
 
-def test_a_cluster_that_does_not_answer_is_not_taken(bench):
+def test_a_cluster_that_does_not_respond_is_not_taken(bench):
     bench.leases.down = True
 
     with pytest.raises(ApiUnreachable) as raised, bench.lease():
@@ -221,7 +221,7 @@ def test_two_that_take_it_at_the_same_moment_do_not_both_have_it(bench):
         pass
 
 
-def test_a_lease_that_is_given_back_between_two_requests_is_taken(bench):
+def test_a_lease_that_is_released_between_two_requests_is_taken(bench):
     bench.bobs()
     ask = bench.leases.read
 
@@ -239,7 +239,7 @@ def test_a_lease_that_is_given_back_between_two_requests_is_taken(bench):
 # ---- keeping it -------------------------------------------------------------------------------------------------
 
 
-def test_a_run_of_an_instant_is_spared_renewals_and_watches(bench):
+def test_very_short_run_neither_renews_nor_watches(bench):
     with bench.lease():
         bench.keep(0.5)
 
@@ -321,7 +321,7 @@ def test_a_lease_that_is_lost_is_not_taken_from_its_new_holder_at_the_end(bench)
     assert bench.leases.record.holder == "bob@desk"
 
 
-def test_an_api_server_that_is_away_for_minutes_during_a_step_costs_no_lease(bench):
+def test_lease_survives_minutes_of_api_downtime_during_a_step(bench):
     """As kubeadm waits for it on a slow machine: up to five minutes."""
     with bench.lease() as lease:
         bench.leases.down = True
@@ -350,7 +350,7 @@ def test_a_lease_that_may_not_be_renewed_any_more_is_lost_when_its_time_is_up(be
 # ---- proving it -------------------------------------------------------------------------------------------------
 
 
-def test_a_guard_in_time_asks_nobody(bench):
+def test_guard_sends_no_request_while_the_lease_is_valid(bench):
     with bench.lease() as lease:
         bench.clock.sleep(12)
         lease.guard()
@@ -419,7 +419,7 @@ def test_an_api_server_that_comes_back_proves_the_lease_by_its_version(bench):
     assert bench.leases.record is None
 
 
-def test_an_api_server_that_comes_back_with_another_holder_has_lost_us_the_lease(bench):
+def test_lease_is_lost_if_it_has_another_holder_after_downtime(bench):
     with bench.lease() as lease:
         bench.clock.sleep(20)
         bench.leases.down = True
@@ -480,7 +480,7 @@ def test_a_wall_clock_that_is_set_back_does_not_prolong_a_lease(bench):
 # ---- giving it back ---------------------------------------------------------------------------------------------
 
 
-def test_an_error_of_the_run_is_not_hidden_by_a_lease_that_cannot_be_given_back(bench):
+def test_an_error_of_the_run_is_not_hidden_by_a_lease_that_cannot_be_released(bench):
     def fail():
         bench.leases.down = True
         raise ZeroDivisionError
@@ -492,14 +492,14 @@ def test_an_error_of_the_run_is_not_hidden_by_a_lease_that_cannot_be_given_back(
     assert [e.fields["until_s"] for e in kept] == [engine.DURATION_S]
 
 
-def test_a_lease_is_given_back_though_an_answer_to_its_renewal_was_lost(bench):
+def test_a_lease_is_released_though_an_answer_to_its_renewal_was_lost(bench):
     with bench.lease():
         bench.leases.put(replace(bench.leases.record, renewed=bench.clock.wall()))
 
     assert bench.leases.record is None
 
 
-def test_giving_back_a_lease_whose_answer_is_lost_is_no_error(bench):
+def test_releasing_a_lease_whose_answer_is_lost_is_not_an_error(bench):
     with bench.lease():
         bench.leases.deaf = 1
 
@@ -508,7 +508,7 @@ def test_giving_back_a_lease_whose_answer_is_lost_is_no_error(bench):
     assert bench.sink.names() == []
 
 
-def test_the_keeper_of_production_is_a_thread_that_ends_with_the_run():
+def test_renewal_thread_exits_with_the_run():
     clock = FakeClock()
     before = set(threading.enumerate())
 

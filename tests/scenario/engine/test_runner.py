@@ -102,7 +102,7 @@ def test_lanes_of_one_wave_run_at_once(bench):
     assert sorted(bench.room.changes) == ["a/sweep", "b/sweep", "c/sweep"]
 
 
-def test_no_more_lanes_run_at_once_than_there_are_to_be(bench):
+def test_parallel_lanes_are_limited(bench):
     running, most, lock = [], [], threading.Lock()
     full = threading.Barrier(runner.LANES)
 
@@ -128,7 +128,7 @@ def test_a_plan_without_waves_finishes(bench):
     assert read(bench.place).state == "finished"
 
 
-def test_what_happened_is_told_in_order(bench):
+def test_events_are_emitted_in_order(bench):
     bench.room.done = {"a/dust": 0.0}
 
     bench.start(plan(["a: sweep dust"]))
@@ -247,20 +247,20 @@ def test_a_failure_stops_the_other_lanes_at_their_next_step_not_within_one(bench
     assert bench.outcomes() == {"b/sweep": "changed"}
 
 
-def test_a_failure_beside_it_leaves_no_node_out_of_service(bench):
+def test_failure_in_another_lane_leaves_no_node_out_of_service(bench):
     failing_beside(bench, ["a: sweep dust", "b: !sweep dust polish"])
 
     assert bench.room.changes == ["b/sweep", "b/dust", "b/polish"]
     assert bench.records("ended") == []
 
 
-def test_what_fails_on_a_node_that_is_out_of_service_may_fail_on_the_next_which_stops(bench):
+def test_failure_on_an_out_of_service_node_stops_the_other_lanes(bench):
     failing_beside(bench, ["a: !sweep dust", "b: !sweep dust polish"])
 
     assert bench.room.changes == ["b/sweep"]
 
 
-def test_who_is_out_of_service_stops_when_asked_whatever_failed_beside(bench):
+def test_out_of_service_lane_still_stops_on_request(bench):
     bench.room.then = {"b/dust": bench.stop.request}
     failing_beside(bench, ["a: sweep", "b: !sweep dust polish"])
 
@@ -306,7 +306,7 @@ def test_first_failure_has_the_override_flags_of_all_lanes(bench):
     assert sorted(raised.value.with_flags) == ["--a", "--b", "--force"]
 
 
-def test_what_broke_comes_before_what_a_person_stopped(bench):
+def test_failure_is_raised_before_an_interruption(bench):
     together = threading.Barrier(2)
     broken = threading.Event()
 
@@ -338,7 +338,7 @@ def test_a_bug_is_raised_as_it_is_and_only_its_kind_is_kept(bench):
     assert "hunter2" not in (bench.place / FILE).read_text()
 
 
-def test_a_step_that_is_blocked_is_refused_with_its_remedy_and_nothing_is_changed(bench):
+def test_a_step_that_is_blocked_is_refused_with_its_hint_and_nothing_is_changed(bench):
     bench.room.forbidden = {"a/sweep": "the floor is wet"}
 
     with pytest.raises(Refused, match="the floor is wet") as raised:
@@ -400,7 +400,7 @@ def test_a_step_that_wants_it_is_applied_again_until_it_holds(bench):
     assert bench.room.changes == ["a/sweep"] * 3
 
 
-def test_a_goal_that_is_not_reached_in_its_time_is_an_error_that_gives_the_time_and_a_way_on(bench):
+def test_step_that_times_out_reports_its_timeout_and_can_be_resumed(bench):
     bench.room.shows_after_s = {"a/sweep": 500.0}
 
     with pytest.raises(GoalNotReached, match=r"a: .*deed\.do.* 1m: not done") as raised:
@@ -430,7 +430,7 @@ def test_a_step_without_a_limit_is_waited_for(bench):
     assert bench.clock.now() >= 7200
 
 
-def test_a_look_that_fails_for_a_while_is_taken_again(bench):
+def test_failing_probe_is_retried(bench):
     bench.room.shows_after_s = {"a/sweep": 1.0}
     bench.room.then = {
         "a/sweep": lambda: bench.room.looking_fails.update(
@@ -444,7 +444,7 @@ def test_a_look_that_fails_for_a_while_is_taken_again(bench):
     assert bench.room.changes == ["a/sweep"]
 
 
-def test_a_look_that_is_forbidden_ends_the_wait(bench):
+def test_forbidden_probe_fails_the_step(bench):
     bench.room.then = {
         "a/sweep": lambda: bench.room.looking_fails.update({"a/sweep": [ApiForbidden("no", remedy="ask")]})
     }
@@ -528,7 +528,7 @@ def test_a_request_to_stop_after_the_last_step_does_not_spoil_a_finished_run(ben
     assert read(bench.place).state == "finished"
 
 
-def test_a_step_is_told_that_somebody_asked_to_stop_and_is_named_while_it_runs(bench):
+def test_running_step_is_listed_and_sees_the_request_to_stop(bench):
     told = []
 
     class Patient(Deed):
@@ -548,7 +548,7 @@ def test_a_step_is_told_that_somebody_asked_to_stop_and_is_named_while_it_runs(b
     assert read(bench.place).state == "stopped"
 
 
-def test_a_stopped_run_goes_on_where_it_stopped(bench):
+def test_a_stopped_run_continues_where_it_stopped(bench):
     bench.room.then = {"a/sweep": bench.stop.request}
     with pytest.raises(Interrupted):
         bench.start(plan(["a: sweep dust"], ["b: sweep"]))
@@ -590,7 +590,7 @@ def test_a_resumed_lane_whose_next_step_is_blocked_is_walked_again_from_its_star
     assert read(bench.place).state == "finished"
 
 
-def test_a_resumed_lane_is_walked_again_once_and_not_for_ever(bench):
+def test_resumed_lane_restarts_only_once(bench):
     failed_at(bench, "a/polish", plan(["a: sweep polish"]))
     bench.room.forbidden = {"a/polish": "the floor is wet"}
     looks = bench.room.looks["a/polish"]
@@ -732,7 +732,7 @@ def test_a_run_takes_the_lease_before_it_looks_and_gives_it_back_after(bench):
 def test_a_cluster_that_another_run_holds_is_left_alone(bench):
     held_by_bob(bench)
 
-    with pytest.raises(Locked, match="bob@desk.*run-9"):
+    with pytest.raises(Locked, match=r"bob@desk.*run-9"):
         bench.start(plan(["a: sweep"]))
 
     assert bench.room.looks == {}
@@ -743,7 +743,7 @@ def test_a_cluster_that_another_run_holds_is_left_alone(bench):
 def test_a_run_that_lost_the_lease_starts_no_further_step(bench):
     bench.room.then = {"a/sweep": lambda: (bench.clock.sleep(20), held_by_bob(bench))}
 
-    with pytest.raises(LeaseLost, match="bob@desk.*run-9") as raised:
+    with pytest.raises(LeaseLost, match=r"bob@desk.*run-9") as raised:
         bench.start(plan(["a: sweep dust"]))
 
     assert raised.value.exit_code == 21

@@ -46,14 +46,14 @@ class Source:
             yield item
 
 
-def test_what_work_returns_arrives(crew):
+def test_result_of_a_task_is_returned(crew):
     for i in range(10):
         crew.submit(str(i), lambda i=i: i * i)
 
     assert sorted(taken(crew, 10)) == [i * i for i in range(10)]
 
 
-def test_what_work_raises_arrives_with_its_name(crew):
+def test_error_of_a_task_is_returned_with_its_name(crew):
     crew.submit("web-1", lambda: 1 / 0)
 
     (found,) = taken(crew, 1)
@@ -62,7 +62,7 @@ def test_what_work_raises_arrives_with_its_name(crew):
     assert isinstance(found.error, ZeroDivisionError)
 
 
-def test_a_thread_goes_on_after_work_that_failed():
+def test_a_thread_continues_after_work_that_failed():
     with Workers(1) as crew:
         crew.submit("bad", lambda: 1 / 0)
         crew.submit("good", lambda: "done")
@@ -70,7 +70,7 @@ def test_a_thread_goes_on_after_work_that_failed():
         assert taken(crew, 2)[1] == "done"
 
 
-def test_as_much_work_as_the_crew_is_big_runs_at_once(crew):
+def test_all_workers_run_in_parallel(crew):
     together = threading.Barrier(3)
     for i in range(3):
         crew.submit(str(i), lambda: together.wait(PATIENCE_S))
@@ -78,7 +78,7 @@ def test_as_much_work_as_the_crew_is_big_runs_at_once(crew):
     assert sorted(taken(crew, 3)) == [0, 1, 2]
 
 
-def test_no_more_work_runs_at_once_than_the_crew_is_big(crew):
+def test_parallel_tasks_are_limited_to_the_number_of_workers(crew):
     lock, running, most = threading.Lock(), [], []
     full = threading.Barrier(3)
 
@@ -128,16 +128,16 @@ def test_a_source_that_breaks_arrives_as_such_with_its_name(crew):
     assert (found.name, str(found.error)) == ("watch.pods", "broken")
 
 
-def test_taking_without_time_does_not_wait(crew):
+def test_take_with_a_zero_timeout_does_not_wait(crew):
     assert crew.take(0) is None
     assert crew.take(-1) is None
 
 
-def test_taking_waits_no_longer_than_it_was_told(crew):
+def test_take_respects_its_timeout(crew):
     assert crew.take(0.001) is None
 
 
-def test_leaving_the_crew_leaves_its_sources_and_ends_its_threads():
+def test_exit_closes_the_sources_and_stops_the_threads():
     source = Source()
     with Workers(2) as crew:
         crew.follow("watch", source.open())
@@ -153,7 +153,7 @@ def test_leaving_the_crew_leaves_its_sources_and_ends_its_threads():
     assert not source.thread.is_alive()
 
 
-def test_a_request_that_hangs_keeps_nobody_from_leaving():
+def test_hanging_request_does_not_block_the_exit():
     hangs = threading.Event()
     with Workers(1) as crew:
         crew.submit("hangs", hangs.wait)

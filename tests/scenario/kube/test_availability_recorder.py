@@ -82,7 +82,7 @@ def recorder(api, told, tmp_path):
     return AvailabilityRecorder(api.session(tmp_path), told)
 
 
-def test_an_application_is_told_of_when_it_falls_changes_and_is_back(api, told, recorder):
+def test_workload_is_reported_when_it_drops_changes_and_recovers(api, told, recorder):
     api.on("GET", DEPLOYMENTS, ok(wire.listed(application(), application("old", 0, 1))))
     api.on("GET", BUDGETS, ok(wire.listed(wire.budget())))
     changes = [application(ready=2), application(ready=2), application(ready=1), application(), application()]
@@ -104,7 +104,7 @@ def test_each_kind_is_listed_and_watched_once_without_the_replica_sets_of_deploy
     assert {r.query.get("labelSelector") for r in api.asked(path=REPLICA_SETS)} == {"!pod-template-hash"}
 
 
-def test_a_budget_is_below_when_fewer_pods_are_healthy_than_it_asks_for(api, told, recorder):
+def test_a_pdb_is_below_when_fewer_pods_are_healthy_than_it_asks_for(api, told, recorder):
     failed = wire.budget("failed", healthy=0)
     failed["status"]["conditions"] = [{"type": "DisruptionAllowed", "status": "False", "reason": "SyncFailed"}]
     api.on("GET", BUDGETS, ok(wire.listed(wire.budget(healthy=1), wire.budget("met"), failed)))
@@ -128,7 +128,7 @@ def test_what_is_deleted_or_scaled_to_nothing_is_not_below(api, told, recorder):
 @pytest.mark.parametrize(
     "end", [lambda: Stream().cut(), lambda: said(410, "too old"), lambda: said(503, "starting"), HangUp]
 )
-def test_a_watch_that_breaks_is_told_as_a_gap_and_begins_again_with_a_list(api, told, recorder, end):
+def test_a_watch_that_breaks_is_reported_as_a_gap_and_begins_again_with_a_list(api, told, recorder, end):
     api.on("GET", DEPLOYMENTS, ok(wire.listed()), ok(wire.listed(application(ready=1))))
     api.on("WATCH", DEPLOYMENTS, end(), Stream(("MODIFIED", application())))
 
@@ -138,7 +138,7 @@ def test_a_watch_that_breaks_is_told_as_a_gap_and_begins_again_with_a_list(api, 
     assert seen == ["started", "watched", "unwatched", "watched shop/web 1/3", "back"]
 
 
-def test_a_watch_that_ends_as_it_should_goes_on_without_a_gap(api, told, recorder):
+def test_a_watch_that_ends_as_it_should_continues_without_a_gap(api, told, recorder):
     api.on("WATCH", DEPLOYMENTS, Stream(("BOOKMARK", BOOKMARK)).end(), Stream(("ADDED", application("x", 0))))
 
     with recorder:
@@ -166,14 +166,14 @@ def test_a_kind_that_may_not_be_read_leaves_the_others_alone(api, told, recorder
         assert [told.next() for _ in range(2)] == ["started", "watched shop/web 1/3"]
 
 
-def test_an_answer_that_is_not_from_an_api_server_is_told_and_raises_nothing(api, told, recorder):
+def test_an_answer_that_is_not_from_an_api_server_is_reported_and_raises_nothing(api, told, recorder):
     api.on("GET", DEPLOYMENTS, ok({"items": 7}))
 
     with recorder:
         assert [told.next() for _ in range(2)] == ["started", "unwatched"]
 
 
-def test_leaving_it_waits_for_no_answer_and_nothing_is_told_afterwards(api, told, recorder):
+def test_exit_does_not_wait_and_emits_nothing_later(api, told, recorder):
     answers = queue.Queue()
     api.on("GET", DEPLOYMENTS, lambda _: answers.get(timeout=PATIENCE_S))
 
@@ -185,7 +185,7 @@ def test_leaving_it_waits_for_no_answer_and_nothing_is_told_afterwards(api, told
     assert told._events.empty()
 
 
-def test_a_gap_tells_how_long_a_dead_connection_had_been_silent():
+def test_a_gap_reports_how_long_a_dead_connection_had_been_silent():
     class DeadConnection:
         def stream(self, path, *, query, read_timeout_s):
             raise ApiUnreachable("no answer", remedy="") from ReadTimeoutError(None, path, "")

@@ -46,7 +46,7 @@ def id_of(desk, kind):
     return re.search(rf"^{kind}-\S+", desk.run("runs").out, re.MULTILINE)[0]
 
 
-def test_its_command_ends_with_it_and_resume_goes_on(desk, api, states, draining):
+def test_killing_a_playbook_stops_its_command_and_resume_continues(desk, api, states, draining):
     draining.kill()
     wait_for_end(desk, draining)
     after = states()
@@ -60,7 +60,7 @@ def test_its_command_ends_with_it_and_resume_goes_on(desk, api, states, draining
     assert (api.pods, desk.told()) == ({}, ["finished"])
 
 
-def test_right_after_it_release_undoes_what_was_under_way(desk, draining):
+def test_undo_works_right_after_a_kill(desk, draining):
     draining.kill()
     draining.wait()
 
@@ -70,7 +70,7 @@ def test_right_after_it_release_undoes_what_was_under_way(desk, draining):
     assert desk.cordoned() == []
 
 
-def test_right_after_it_another_run_gets_the_cluster(desk, draining):
+def test_another_run_gets_the_lock_right_after_a_kill(desk, draining):
     draining.kill()
     draining.wait()
 
@@ -93,7 +93,7 @@ def test_a_new_run_after_it_names_the_commands_that_continue_and_undo_the_old_on
     assert stopped not in after.err
 
 
-def test_while_a_command_of_it_is_still_at_work_nobody_gets_the_cluster(desk, api, states, draining):
+def test_lock_is_held_while_an_orphaned_command_still_runs(desk, api, states, draining):
     """Somebody killed the shells, too, which end programs."""
     children = Path(f"/proc/{draining.pid}/task/{draining.pid}/children").read_text().split()
     shells = [int(child) for child in children if Path(f"/proc/{child}/cmdline").read_text().startswith("/bin/sh")]
@@ -122,7 +122,7 @@ def test_a_request_to_stop_that_only_the_playbook_gets_reaches_its_command(desk,
     assert states() == {"drain": "stopped", "play": "stopped"}
 
 
-def test_it_reaches_all_programs_of_a_line(desk, states):
+def test_sigterm_reaches_all_processes_of_a_script(desk, states):
     (desk.path / "night.yaml").write_text("steps:\n  - run: (echo begun; sleep 600); echo late\n")
     playing = desk.start("play", "night.yaml", "--yes")
     while playing.stderr.readline() != "begun\n":

@@ -28,7 +28,7 @@ def ids(desk):
     return (desk.path / "ids").read_text().splitlines()
 
 
-def test_the_line_hears_how_a_run_ended(desk):
+def test_hook_gets_the_result_of_the_run(desk):
     done = desk.run("cordon", "n1")
 
     assert done.code == 0, done.err
@@ -37,7 +37,7 @@ def test_the_line_hears_how_a_run_ended(desk):
 
 
 @pytest.mark.parametrize("words", [("cordon", "n1", "--dry-run"), ("status",), ("runs",), ("cordon", "n3")])
-def test_without_a_run_there_is_nothing_to_tell(desk, words):
+def test_hook_does_not_run_without_a_run(desk, words):
     desk.run(*words)
 
     assert desk.told() == []
@@ -59,7 +59,7 @@ def test_a_playbook_is_one_run_whose_error_is_one_line(desk):
     assert ids(desk)[0] == ids(desk)[1]
 
 
-def test_a_release_is_a_run_too(desk):
+def test_an_undo_is_a_run_too(desk):
     desk.run("cordon", "n1")
 
     released = desk.run("undo", "last")
@@ -76,7 +76,7 @@ def test_after_ctrl_c_the_line_still_runs(desk):
     assert told.startswith("stopped|130|play night|")
 
 
-def test_a_line_that_fails_is_a_warning_and_its_output_is_no_result(desk, settings):
+def test_failing_hook_is_a_warning_and_writes_to_stderr(desk, settings):
     settings.write_text("on-end: echo to the team; exit 7\n")
 
     done = desk.run("cordon", "n1", "-o", "json")
@@ -96,7 +96,7 @@ def test_a_command_in_the_line_does_not_start_the_line_again(desk, settings):
     assert desk.cordoned() == ["n1", "n2"]
 
 
-def test_a_line_that_hangs_is_ended_with_all_that_it_started(tmp_path, capfd):
+def test_hanging_hook_is_killed_with_its_children(tmp_path, capfd):
     os.mkfifo(tmp_path / "fifo")
 
     problem = run_line(f"cat {tmp_path}/fifo; echo late", dict(os.environ), limit_s=0.1)
@@ -112,5 +112,5 @@ def test_lines_end_with_the_first_that_fails(tmp_path):
     assert not (tmp_path / "late").exists()
 
 
-def test_a_line_that_cannot_start_is_told(capfd):
+def test_a_line_that_cannot_start_is_reported(capfd):
     assert run_line("true", {"LONG": "x" * 200_000}).startswith("could not start: ")

@@ -83,7 +83,7 @@ def test_without_a_terminal_a_playbook_has_to_be_confirmed(desk):
     assert desk.told() == []
 
 
-def test_after_a_failure_the_team_is_told_and_the_run_goes_on_where_it_failed(desk):
+def test_failure_steps_run_and_resume_continues_at_the_failed_step(desk):
     failed = desk.run("play", "night.yaml", "--yes")
     before = desk.cordoned(), desk.told()
     (desk.path / "ready").touch()
@@ -135,7 +135,7 @@ def test_lines_end_with_the_first_that_fails_and_the_next_step_does_not_start(de
     assert (desk.cordoned(), desk.told()) == ([], [])
 
 
-def test_what_a_step_lacks_is_told_as_a_key_with_its_line(desk, api):
+def test_missing_flag_is_suggested_as_a_key_with_its_line(desk, api):
     (desk.path / "night.yaml").write_text("steps:\n  - cordon: n2\n  - drain: n1\n")
     api.pods["web"] = wire.pod("web", owner=None)
 
@@ -184,7 +184,7 @@ def test_a_playbook_waits_for_one_that_holds_the_cluster(desk):
     assert desk.cordoned() == ["n1", "n2"]
 
 
-def test_killed_within_a_command_it_goes_on_inside_of_it(desk):
+def test_killed_playbook_resumes_inside_its_step(desk):
     (desk.path / "night.yaml").write_text("steps:\n  - cordon: n1\n  - run: cat fifo; echo ran >> told\n")
     os.mkfifo(desk.path / "fifo")
     playing = desk.start("play", "night.yaml", "--yes")
@@ -214,7 +214,7 @@ def test_a_command_that_stopped_halfway_is_resumed_with_the_flags_that_it_had(de
     assert api.pods == {}
 
 
-def test_after_a_failure_the_way_back_of_each_finished_command_is_named(desk):
+def test_failure_lists_the_undo_of_each_finished_command(desk):
     (desk.path / "night.yaml").write_text("steps:\n  - cordon: n1\n  - run: test -e ready\n")
     failed = desk.run("play", "night.yaml", "--yes")
 

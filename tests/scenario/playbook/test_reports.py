@@ -34,7 +34,7 @@ def test_no_report_is_written_for_commands_which_do_not_read_it(desk):
     assert [*desk.path.rglob("report.md")] == []
 
 
-def test_a_run_that_ctrl_c_stopped_tells_so(desk):
+def test_report_shows_that_ctrl_c_stopped_the_run(desk):
     code = desk.play_until_ctrl_c()
 
     run = json.loads(desk.run("runs", "show", "last", "-o", "json").out)["run"]

@@ -26,7 +26,7 @@ def codes(desk):
     return read
 
 
-def test_the_file_tells_how_the_last_run_of_each_command_and_playbook_ended(desk, codes):
+def test_the_file_reports_how_the_last_run_of_each_command_and_playbook_ended(desk, codes):
     (desk.path / "runs.prom").write_text(BACKUP)
     for name, line in (("good", "true"), ("bad", "false")):
         (desk.path / f"{name}.yaml").write_text(f"steps:\n  - run: {line}\n")
@@ -84,7 +84,7 @@ def test_a_file_that_cannot_be_written_is_refused_before_anything_is_changed(des
     assert desk.cordoned() == []
 
 
-def test_a_file_that_became_unwritable_is_a_warning_for_the_run_is_over(desk):
+def test_file_that_became_unwritable_is_only_a_warning(desk):
     (desk.path / "metrics").mkdir()
     (desk.path / "night.yaml").write_text("steps:\n  - run: rmdir metrics\n")
 

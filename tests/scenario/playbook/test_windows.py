@@ -25,7 +25,7 @@ def test_outside_of_its_window_a_run_pauses_and_changes_nothing(desk):
     assert desk.cordoned() == []
 
 
-def test_within_its_window_it_goes_on(desk):
+def test_within_its_window_it_continues(desk):
     done = desk.run("drain", "n1", "--yes", "--window", OPEN)
 
     assert done.code == 0, done.err

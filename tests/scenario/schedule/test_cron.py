@@ -98,7 +98,7 @@ def test_the_line_runs_by_the_clock_of_the_machine_whatever_the_crontab_and_the_
     assert not schedule.next.endswith(("EST", "JST"))
 
 
-def test_of_a_line_below_another_zone_the_next_run_is_told_in_that_zone(cron, programs):
+def test_of_a_line_below_another_zone_the_next_run_is_reported_in_that_zone(cron, programs):
     [line] = cron.files(job(at="daily 22:00")).values()
     (programs / "table").write_text(f"CRON_TZ=America/New_York\n{line}")
 

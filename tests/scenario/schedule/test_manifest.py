@@ -67,7 +67,7 @@ def test_the_pod_has_the_time_zone_of_its_schedule_for_windows_and_a_volume_of_t
     assert "storageClassName" not in objects("night.yaml", "-e", "node=n1")["PersistentVolumeClaim"][0]["spec"]
 
 
-def test_a_time_that_one_night_does_not_have_is_told_with_one_that_all_have(run):
+def test_time_skipped_by_daylight_saving_gets_a_warning(run):
     words = ("manifest", "nightly-etcd-backup", "--image", "x", "--time-zone", "Europe/Berlin", "--at")
 
     assert re.search(r"warning: .*02:00.*Sun .*03:00", run(*words, "daily 02:00")[2])

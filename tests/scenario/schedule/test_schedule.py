@@ -66,7 +66,8 @@ def test_a_scheduled_playbook_writes_metrics(run, programs, tmp_path, monkeypatc
 
 @pytest.mark.parametrize(("words", "last"), [((), "LAST"), (("-o", "wide"), "IN")])
 def test_table_of_schedules_drops_columns_unless_it_is_wide(run, words, last):
-    run("install", "night.yaml", "--at", "01:00", "-e", "node=n1")
+    run("install", "reboot-workers", "--at", "01:00")
+    run("install", "nightly-etcd-backup", "--at", "sat,sun 01:00")
 
     assert on_terminal("schedule", "show", *words).text.splitlines()[1].split()[-1] == last
 
@@ -93,7 +94,7 @@ def test_a_schedule_is_removed_by_the_name_of_its_playbook_unless_two_have_it(ru
     assert (programs / "table").read_text() == ""
 
 
-def test_a_program_in_a_cache_is_not_scheduled_for_a_cleanup_deletes_it(tmp_path):
+def test_program_in_a_cache_directory_is_not_scheduled(tmp_path):
     (tmp_path / "CACHEDIR.TAG").touch()
     (tmp_path / "tools" / "mine").mkdir(parents=True)
 

@@ -221,7 +221,7 @@ def test_systemd_s_own_times_are_checked_by_systemd(systemd, programs):
     ("program", "enforce", "told"),
     [("/home/jo/bin/python", "1", True), ("/home/jo/bin/python", "0", False), ("/opt/o/bin/python", "1", False)],
 )  # fmt: skip
-def test_a_program_that_selinux_would_not_let_start_is_told(tmp_path, program, enforce, told):
+def test_selinux_hint_is_given_for_a_program_in_a_home_directory(tmp_path, program, enforce, told):
     (tmp_path / "enforce").write_text(enforce)
 
     assert bool(home_hint(Path(program), tmp_path / "enforce")) is told

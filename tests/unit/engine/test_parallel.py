@@ -6,7 +6,7 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.errors import HostUnreachable
 
 
-def test_many_that_fail_alike_are_told_once():
+def test_identical_errors_are_reported_once():
     def work(node):
         raise HostUnreachable("ssh cannot use its settings" if node else f"n{node} is away", remedy="repair them")
 

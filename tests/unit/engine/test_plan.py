@@ -46,7 +46,7 @@ def test_nodes_come_once_each_in_the_order_in_which_they_come_up():
 
 
 @given(PLANS)
-def test_a_plan_that_was_written_is_read_as_it_was(subject):
+def test_plan_survives_a_json_round_trip(subject):
     assert Plan.from_json(subject.to_json()) == subject
 
 
@@ -104,7 +104,7 @@ def test_a_plan_of_another_format_is_refused_and_says_which_version_reads_it():
         plan().to_json().replace('"timeout_s"', '"timeout"'),
     ],
 )
-def test_what_is_no_plan_is_an_error_and_not_half_a_plan(text):
+def test_invalid_plan_is_an_error(text):
     with pytest.raises(FactUnreadable, match="invalid"):
         Plan.from_json(text)
 

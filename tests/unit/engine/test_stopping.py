@@ -20,7 +20,7 @@ def _handlers():
 
 
 @pytest.mark.parametrize("number", SIGNALS)
-def test_each_signal_is_a_request_and_the_second_one_is_for_at_once(number):
+def test_first_signal_stops_safely_and_the_second_immediately(number):
     signal.signal(number, signal.SIG_DFL)
     heard = []
 
@@ -60,7 +60,7 @@ def test_a_run_in_the_background_of_a_script_can_be_stopped_from_elsewhere():
         assert stop.soft
 
 
-def test_a_person_who_asks_to_stop_is_told_what_is_finished_first():
+def test_stop_message_lists_the_running_steps():
     stop = Stop()
     stop.running = {
         "1": Step("1", "node.drain", "n1", {}, None),
@@ -88,5 +88,5 @@ def test_a_person_who_asks_to_stop_is_told_what_is_finished_first():
         ("tried 3 times in 2s", "tried 3 times in 2s"),
     ],
 )
-def test_where_a_step_failed_is_told_in_words(note, shown):
+def test_failed_step_is_described_in_words(note, shown):
     assert place(note) == shown

@@ -29,7 +29,7 @@ def at(text, zone=BERLIN):
         "SAT/SUN 22h-4h EUROPE/BERLIN",
     ],
 )
-def test_people_write_the_same_in_many_ways(text):
+def test_equivalent_spellings_give_the_same_window(text):
     assert str(parse(text)) == "sat,sun 22:00-04:00 Europe/Berlin"
 
 
@@ -86,7 +86,7 @@ def test_without_a_zone_the_variable_tz_counts_as_everywhere(monkeypatch, variab
         ("daily 02:00-24:00 UTC", None),
     ],
 )
-def test_a_time_that_one_day_does_not_have_is_known(text, instead):
+def test_time_skipped_by_daylight_saving_is_detected(text, instead):
     found = parse(text).next_skipped(at("2026-12-21T08:30"))
 
     assert (found and found.isoformat()) == instead
@@ -109,7 +109,7 @@ def test_without_days_it_opens_daily_and_utc_is_a_zone():
         ("sat 22:00-04:00 Mars", "`Mars`"),
     ],
 )
-def test_what_is_not_understood_is_named(text, why):
+def test_invalid_window_is_reported_with_the_bad_part(text, why):
     with pytest.raises(BadUsage, match="invalid window") as caught:
         parse(text)
 

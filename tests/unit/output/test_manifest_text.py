@@ -27,7 +27,7 @@ VALUES = some.recursive(
 
 
 @pytest.mark.parametrize("text", AWKWARD, ids=lambda text: ascii(text[:12]))
-def test_an_awkward_text_is_read_as_it_was_as_a_value_and_as_an_item(text):
+def test_awkward_string_round_trips_as_a_value_and_as_an_item(text):
     manifest = {"kind": "X", "data": {"a": text, "b": [text, [text], {"c": text}]}}
 
     written = as_yaml(manifest)
@@ -37,7 +37,7 @@ def test_an_awkward_text_is_read_as_it_was_as_a_value_and_as_an_item(text):
 
 
 @pytest.mark.parametrize("key", [*AWKWARD[:-2], "a" * 200, "é" * 2000], ids=lambda text: ascii(text[:12]))
-def test_an_awkward_key_is_read_as_it_was(key):
+def test_awkward_key_round_trips(key):
     manifest = {"data": {key: {"a": [1]}, "z": 1}}
 
     assert yaml.safe_load(as_yaml(manifest)) == manifest
@@ -46,7 +46,7 @@ def test_an_awkward_key_is_read_as_it_was(key):
 @seed(18)
 @settings(max_examples=examples(100), deadline=None, database=None, suppress_health_check=list(HealthCheck))
 @given(some.dictionaries(TEXTS, VALUES, min_size=1, max_size=3))
-def test_whatever_is_written_is_read_as_it_was(manifest):
+def test_any_object_round_trips(manifest):
     written = as_yaml(manifest)
 
     assert yaml.safe_load(written) == manifest

@@ -30,7 +30,7 @@ def progress(left, *waiting, total=10):
     return {"total": total, "left": left, "leaving": 0, "grace_left_s": None, "waiting": list(waiting)}
 
 
-def test_a_drain_of_ten_pods_is_some_ten_lines(emit_at):
+def test_drain_of_ten_pods_prints_a_few_lines(emit_at):
     for at in range(1, 31):
         lines = emit_at("drain.progress", at, **progress(10 - at // 3))
 
@@ -54,7 +54,7 @@ SPREAD = {
 }
 
 
-def test_what_kubernetes_says_of_a_wait_is_told_as_soon_as_it_is_known_and_fits_80_columns(emit_at):
+def test_cause_of_a_wait_is_shown_promptly_and_fits_80_columns(emit_at):
     emit_at("drain.progress", 1, **progress(9, {**BUDGET, "for_s": 1}))
     for at in range(4, 30):
         lines = emit_at("drain.progress", at, **progress(9, {**BUDGET, "for_s": at, "causes": [SPREAD]}))
@@ -76,21 +76,21 @@ def test_an_answer_that_is_waited_for_in_between_is_not_emit_at(emit_at):
 
 
 @pytest.mark.parametrize(("name", "more"), [("gate.waiting", {}), ("retry.scheduled", {"in_s": 1})])
-def test_seconds_that_pass_are_nothing_new(emit_at, name, more):
+def test_changing_duration_does_not_repeat_a_line(emit_at, name, more):
     for at in range(1, 100):
         lines = emit_at(name, at, why=f"the API server is down for {elapsed(at)}", **more)
 
     assert len(lines) == 2
 
 
-def test_the_next_step_begins_anew(emit_at):
+def test_next_step_resets_the_rate_limit(emit_at):
     emit_at("gate.waiting", 1, why="no leader")
     emit_at("step.started", 2, action="cluster.gate")
 
     assert len(emit_at("gate.waiting", 3, why="no leader")) == 3
 
 
-def test_a_server_that_is_away_is_told_once_whatever_was_asked(emit_at):
+def test_api_outage_is_reported_once_for_all_requests(emit_at):
     for at in range(1, 20):
         lines = emit_at("retry.scheduled", at, why=f"no response to GET /api/{at % 3}", in_s=1, api_down=True)
 

@@ -25,7 +25,7 @@ def test_plan_has_a_line_for_each_step(screen):
 @pytest.mark.parametrize(
     ("decision", "word"), [(Done("a"), "done"), (Needed("a"), "needed"), (Blocked("a", "b"), "blocked")]
 )
-def test_a_step_for_programs_has_its_decision_in_a_word(decision, word):
+def test_json_step_has_its_decision(decision, word):
     assert step_body(preview(decision)) == {
         "id": "0/n1/node.drain",
         "action": "node.drain",

@@ -31,7 +31,7 @@ def test_optional_columns_are_dropped_in_order_until_the_table_fits():
     assert header(25, wide=True) == header(80)
 
 
-def test_only_a_row_that_is_too_long_goes_on_below():
+def test_only_a_row_that_is_too_long_wraps():
     assert columns(HEADER, ROWS, 80) == [
         "NAME                     ROLES          STATE      TAKES WORKLOADS",
         "node-1                   control-plane  ready",

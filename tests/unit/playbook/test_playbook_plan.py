@@ -20,7 +20,7 @@ def test_each_task_is_a_step():
     ]
 
 
-def test_the_release_undoes_the_command_that_was_under_way():
+def test_the_undo_undoes_the_command_that_was_in_progress():
     command = next(PLAN.steps())
 
     [undone] = undo("run-1", PLAN, {command.id: {}}).steps_of(ReleaseParams)
@@ -28,5 +28,5 @@ def test_the_release_undoes_the_command_that_was_under_way():
     assert (undone.node, undone.params.step, undone.params.of_run) == (command.node, command.id, "run-1")
 
 
-def test_the_release_of_a_playbook_that_began_nothing_is_empty():
+def test_the_undo_of_a_playbook_that_began_nothing_is_empty():
     assert list(undo("run-1", PLAN, {}).steps()) == []

@@ -49,7 +49,7 @@ def table(*events):
     ]
 
 
-def test_an_application_has_its_lowest_number_and_its_whole_time_below():
+def test_a_workload_has_its_lowest_number_and_its_whole_time_below():
     events = [
         started(0),
         watched(1),
@@ -64,7 +64,7 @@ def test_an_application_has_its_lowest_number_and_its_whole_time_below():
     assert table(*events) == ["shop/web 1 of 3 for 25"]
 
 
-def test_the_worst_comes_first_and_what_was_so_before_last():
+def test_worst_shortage_comes_first_and_existing_ones_last():
     events = [
         started(0),
         watched(0, ("shop/old", 0, 1)),
@@ -84,7 +84,7 @@ def test_the_worst_comes_first_and_what_was_so_before_last():
     ]
 
 
-def test_a_budget_is_a_row_of_its_own_and_is_named_with_its_application():
+def test_a_pdb_is_a_row_of_its_own_and_is_named_with_its_application():
     events = [
         started(0, DEPLOYMENT, BUDGET),
         below(1, "shop/web", 1, 3, budget="web"),
@@ -158,14 +158,14 @@ def test_a_run_that_was_killed_and_resumed_adds_up_without_the_time_between():
     assert unwatched_s([*first, *second, ended(7020)]) == 0
 
 
-def test_a_run_under_way_counts_to_its_last_event():
+def test_a_run_in_progress_counts_to_its_last_event():
     assert table(started(0), watched(0), below(10, "shop/web", 2, 3), event(12, "step.started")) == [
         "shop/web 2 of 3 for 2"
     ]
 
 
 @pytest.mark.parametrize("events", [[], [event(0, "run.started")], [started(0), event(9, "run.finished"), ended(9)]])
-def test_a_run_that_nobody_watched_knows_nothing(events):
+def test_unwatched_run_has_no_availability(events):
     assert unwatched_s(events) is None
     assert availability(events) == ()
 
@@ -174,7 +174,7 @@ def test_a_log_that_was_full_for_a_while_is_read_as_far_as_it_goes():
     assert table(started(0), watched(0), back(5, "shop/web"), ended(9)) == []
 
 
-def test_pods_that_serve_until_their_new_ones_do_are_counted_though_their_deployment_does_not():
+def test_pods_being_replaced_count_while_they_still_serve():
     def moving(second, pod):
         return event(second, "availability.moving", pod=pod, deployment="shop/web")
 

@@ -25,7 +25,7 @@ def progress(**fields):
     return Event("drain.progress", {"step": DRAIN, "waiting": [waiting("allows 0")], **fields})
 
 
-def test_an_event_is_handed_on_and_saved_for_this_user_only(log, sink, tmp_path):
+def test_event_is_forwarded_and_saved_for_this_user_only(log, sink, tmp_path):
     event = Event("step.failed", {"step": DRAIN, "why": "a\nb"}, "warning")
 
     log.emit(event)
@@ -61,7 +61,7 @@ def test_the_file_does_not_grow_beyond_its_limit(log, tmp_path):
     assert (tmp_path / FILE).stat().st_size <= MOST_BYTES
 
 
-def test_a_full_file_still_takes_the_return_of_an_application(log, tmp_path):
+def test_full_file_still_records_the_recovery_of_a_workload(log, tmp_path):
     log.emit(Event("kubeadm.said", {"line": "x" * (MOST_BYTES - 200)}))
     log.emit(Event("kubeadm.said", {"line": "x" * 200}))
     log.emit(Event("availability.back", {"kind": "Deployment", "name": "shop/web" * 40}))
@@ -69,7 +69,7 @@ def test_a_full_file_still_takes_the_return_of_an_application(log, tmp_path):
     assert [event["event"] for event in event_log.read(tmp_path)] == ["kubeadm.said", "availability.back"]
 
 
-def test_a_file_that_cannot_be_written_disturbs_nobody(clock, sink, tmp_path):
+def test_unwritable_file_does_not_stop_the_run(clock, sink, tmp_path):
     (tmp_path / FILE).mkdir()
 
     EventLog(tmp_path, sink, clock).emit(progress())
@@ -79,7 +79,7 @@ def test_a_file_that_cannot_be_written_disturbs_nobody(clock, sink, tmp_path):
     assert event_log.read(tmp_path) == ()
 
 
-def test_a_full_disk_disturbs_nobody(clock, sink, tmp_path):
+def test_full_disk_does_not_stop_the_run(clock, sink, tmp_path):
     (tmp_path / FILE).symlink_to("/dev/full")
 
     EventLog(tmp_path, sink, clock).emit(progress())

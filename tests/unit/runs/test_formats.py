@@ -79,7 +79,7 @@ def test_html_shows_the_failure_first(failed):
     assert text.index("n1: 1 of 2 pods left") < text.index("jo@ops") < text.index("PDB shop/web")
 
 
-def test_the_time_line_has_a_bar_for_each_step_that_started(failed):
+def test_the_timeline_has_a_bar_for_each_step_that_started(failed):
     page = Page(html.render(report.load(failed)))
 
     assert [(bar["class"], bar["style"]) for bar in page.tags["i"]] == [
@@ -88,13 +88,13 @@ def test_the_time_line_has_a_bar_for_each_step_that_started(failed):
     ]
 
 
-def test_a_run_that_started_no_step_has_no_time_line(begin):
+def test_a_run_that_started_no_step_has_no_timeline(begin):
     page = Page(html.render(report.load(begin().journal.run)))
 
     assert "i" not in page.tags
 
 
-def test_of_many_nodes_only_those_are_unfolded_that_are_not_well(begin):
+def test_with_many_nodes_only_those_with_a_problem_are_expanded(begin):
     nodes = [f"n{number}" for number in range(html.OPEN_NODES + 1)]
     lanes = tuple(Lane(node, (steps.step("node.cordon", node),)) for node in nodes)
     work = begin("cordon-1", Plan("cordon", "cordon", (Wave(lanes),)))
@@ -107,7 +107,7 @@ def test_of_many_nodes_only_those_are_unfolded_that_are_not_well(begin):
     assert "<details open>\n<summary>n1</summary>" in text
 
 
-def test_html_has_commands_on_hosts_that_are_no_nodes(begin):
+def test_html_has_commands_on_hosts_that_are_not_nodes(begin):
     work = begin()
     work.command("backup.example", ["df"], 0, "")
 
@@ -165,7 +165,7 @@ def test_junit_has_a_failure_for_a_run_that_failed_outside_of_its_steps(begin):
     assert suite.find("testcase/failure").text == "jo@ops holds the lock"
 
 
-def test_junit_tells_what_a_step_waited_for(failed):
+def test_junit_reports_what_a_step_waited_for(failed):
     suite = ET.fromstring(junit.render(report.load(failed)))
 
     assert re.search("2m30s.*PDB shop/web.*shop/web-1", suite.findtext("testcase/system-out"))
@@ -219,7 +219,7 @@ def test_a_run_during_which_nothing_fell_says_so_and_has_no_table(upgraded):
     assert "LOWEST" not in shown
 
 
-def test_a_run_that_nobody_watched_says_nothing_of_applications(failed):
+def test_a_run_that_nobody_watched_says_nothing_of_workloads(failed):
     found = report.load(failed)
 
     assert (found.availability, found.unwatched_s) == (None, None)
@@ -251,7 +251,7 @@ def test_a_long_list_is_cut_with_its_count_for_people_and_whole_for_programs(upg
     assert re.search(r"<details>\n<summary>[^<]*25</summary>", folded)
 
 
-def test_names_of_applications_stay_text_in_every_format(upgraded):
+def test_names_of_workloads_stay_text_in_every_format(upgraded):
     found = upgraded(short(HOSTILE, budget=HOSTILE))
 
     page = Page(html.render(found))
@@ -266,7 +266,7 @@ def test_names_of_applications_stay_text_in_every_format(upgraded):
     assert suite.findtext("system-out") == f"Deployment {SHOWN} (PDB {SHOWN}): 2 of 3 for 41s"
 
 
-def test_junit_has_the_applications_of_a_playbook_s_commands(begin):
+def test_junit_has_the_workloads_of_a_playbook_s_commands(begin):
     begin("play-1")
     upgrade = begin("upgrade-2", playbook=("play-1", "play-x 0/step 1 (upgrade)/playbook.command"))
     upgrade.emit("availability.started", kinds=["Deployment"])

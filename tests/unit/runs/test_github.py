@@ -25,7 +25,7 @@ def test_each_run_adds_its_report_to_the_summary(run, summary):
     assert titles == ["# cordon n1: finished", "# cordon n2: finished"]
 
 
-def test_a_refusal_is_an_annotation_and_no_run(run, summary):
+def test_refusal_is_an_annotation_without_a_summary(run, summary):
     refused = run("cordon", "n3")
 
     assert refused.code == 2
@@ -56,14 +56,14 @@ def test_a_summary_that_cannot_be_written_changes_no_exit_code(run, summary):
     assert "GITHUB_STEP_SUMMARY: Is a directory" in done.err
 
 
-def test_a_report_that_cannot_be_saved_is_no_error(begin):
+def test_report_that_cannot_be_saved_is_not_an_error(begin):
     run = begin().journal.run
     (runs.directory(run) / saved.FILE).mkdir()
 
     assert saved.save(run) == saved.save("no such run") == ""
 
 
-def test_elsewhere_nothing_of_this_happens(run, summary, monkeypatch):
+def test_nothing_is_reported_outside_of_github_actions(run, summary, monkeypatch):
     monkeypatch.delenv(github.SUMMARY)
 
     assert "::error" not in run("cordon", "n3").err

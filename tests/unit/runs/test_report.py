@@ -28,7 +28,7 @@ def states(found):
 # ---- outcome ----------------------------------------------------------------------------------------------------
 
 
-def test_a_failed_run_tells_why_where_and_what_to_do(failed):
+def test_failed_run_has_its_error_step_and_hint(failed):
     found = report.load(failed)
 
     assert (found.state, found.exit_code) == ("failed", 30)
@@ -39,7 +39,7 @@ def test_a_failed_run_tells_why_where_and_what_to_do(failed):
     assert found.nodes[0].steps[1].error == "n1: 1 of 2 pods left"
 
 
-def test_a_finished_run_has_exit_code_0_also_after_its_release(begin):
+def test_a_finished_run_has_exit_code_0_also_after_its_undo(begin):
     work = begin()
     work.step(CORDON, 1.0)
     work.step(DRAIN, outcome="skipped")
@@ -54,7 +54,7 @@ def test_a_finished_run_has_exit_code_0_also_after_its_release(begin):
     assert states(found) == {CORDON: "finished", DRAIN: "skipped"}
 
 
-def test_a_run_that_is_under_way_has_no_end(begin):
+def test_a_run_that_is_in_progress_has_no_end(begin):
     work = begin()
     work.journal.started(CORDON, {})
 
@@ -76,7 +76,7 @@ def test_a_run_whose_process_was_killed_stopped_without_an_exit_code(begin):
 
 
 @pytest.mark.parametrize(("kind", "code"), [(Interrupted, 130), (Paused, 4)])
-def test_a_run_that_was_stopped_tells_its_exit_code(begin, kind, code):
+def test_a_run_that_was_stopped_reports_its_exit_code(begin, kind, code):
     work = begin()
     err = kind("stopped as asked", remedy="go on")
     work.journal.mark("stopped", message=str(err), remedy=err.remedy, exit_code=err.exit_code)
@@ -87,7 +87,7 @@ def test_a_run_that_was_stopped_tells_its_exit_code(begin, kind, code):
     assert (found.state, found.exit_code, found.error) == ("stopped", code, "stopped as asked")
 
 
-def test_a_failure_is_forgotten_when_the_run_goes_on(failed):
+def test_a_failure_is_forgotten_when_the_run_continues(failed):
     with journal.Journal.open(runs.directory(failed), lambda: 1_800_010_000.0) as record:
         record.mark("resumed", machine="ops")
 
@@ -100,7 +100,7 @@ def test_a_failure_is_forgotten_when_the_run_goes_on(failed):
 # ---- steps ------------------------------------------------------------------------------------------------------
 
 
-def test_a_wait_lasts_until_the_step_no_longer_tells_of_it(begin, clock):
+def test_wait_lasts_until_the_step_stops_reporting_it(begin, clock):
     work = begin()
     work.journal.started(DRAIN, {})
     clock.sleep(10)
@@ -131,7 +131,7 @@ def test_a_wait_has_all_that_kubernetes_said_about_it(begin, clock):
     assert wait.why == f"web allows 0; web-7: {says}"
 
 
-def test_a_wait_that_a_kill_ended_lasts_until_it_was_last_told_of(begin, clock):
+def test_wait_of_a_killed_run_lasts_until_its_last_event(begin, clock):
     work = begin()
     work.emit("gate.waiting", DRAIN, why="n1 is not ready")
     clock.sleep(70)
@@ -175,7 +175,7 @@ def test_versions_are_those_before_the_first_and_after_the_last_finished_upgrade
     ]
 
 
-def test_each_lane_that_failed_tells_its_own_error(begin):
+def test_each_lane_that_failed_reports_its_own_error(begin):
     lanes = tuple(Lane(node, (steps.step("node.cordon", node),)) for node in ("n1", "n2"))
     work = begin("cordon-1", Plan("cordon", "cordon", (Wave(lanes),)))
     work.emit("step.failed", "0/n2/node.cordon", why="n2 is gone", outcome="failed")
@@ -203,7 +203,7 @@ def test_a_command_has_the_end_of_its_output(begin):
     assert command.output.endswith("x\nE: held")
 
 
-def test_a_command_whose_output_is_gone_is_still_told_of(failed):
+def test_command_is_listed_even_if_its_output_is_gone(failed):
     shutil.rmtree(runs.directory(failed) / "hosts")
 
     assert [(c.words, c.output) for c in report.load(failed).commands] == [(["crictl", "pods"], "")]
@@ -351,7 +351,7 @@ def test_last_is_the_run_that_resume_would_take_and_is_named(run, failed, begin)
     assert shown.err.startswith("last: drain-20270115-1000-7f3a (drain n1), failed, ")
 
 
-def test_the_run_of_a_real_drain_tells_what_it_waited_for(run, home, monkeypatch):
+def test_the_run_of_a_real_drain_reports_what_it_waited_for(run, home, monkeypatch):
     with Api(nodes=[wire.node("n1"), wire.node("n2")], pods=[wire.pod("a")], budgets=[wire.budget()]) as api:
         monkeypatch.setenv("KUBECONFIG", str(api.kubeconfig(home)))
         api.full = True
@@ -379,7 +379,7 @@ def test_runs_alone_still_lists(run, failed):
         (["shw"], "no such command 'shw'"),
     ],
 )
-def test_mistakes_are_refused_with_a_remedy(run, failed, words, error):
+def test_mistakes_are_refused_with_a_hint(run, failed, words, error):
     shown = run("runs", *words)
 
     assert (shown.code, shown.out) == (2, "")
