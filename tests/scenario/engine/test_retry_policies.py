@@ -7,6 +7,7 @@ import pytest
 from orchestrator.engine import retry
 from orchestrator.engine.retry import API_READ, API_WRITE, LEASE_RENEW, SETTLE, Policy
 from orchestrator.errors import ApiForbidden, ApiThrottled, ApiUnreachable
+from orchestrator.text import elapsed
 from tests.fakes.time import FakeClock
 
 
@@ -64,7 +65,7 @@ def test_giving_up_says_how_often_and_how_long_it_was_tried(clock):
     with pytest.raises(ApiUnreachable) as raised:
         retry.call(API_READ, work, clock=clock)
 
-    assert raised.value.__notes__ == [f"tried {work.tries} times in {clock.now():.0f}s"]
+    assert raised.value.__notes__ == [f"tried {work.tries} times in {elapsed(clock.now())}"]
     assert 30 <= work.tries <= 60
 
 

@@ -67,7 +67,7 @@ def test_a_scheduled_playbook_writes_metrics(run, programs, tmp_path, monkeypatc
 @pytest.mark.parametrize(("words", "last"), [((), "LAST"), (("-o", "wide"), "IN")])
 def test_table_of_schedules_drops_columns_unless_it_is_wide(run, words, last):
     run("install", "reboot-workers", "--at", "01:00")
-    run("install", "nightly-etcd-backup", "--at", "sat,sun 01:00")
+    run("install", "nightly-etcd-backup", "--at", "mon,tue,wed,thu 01:00")
 
     assert on_terminal("schedule", "show", *words).text.splitlines()[1].split()[-1] == last
 
