@@ -40,23 +40,19 @@ def carry_out(
     done: str,
     *,
     summary: str = "",
-    short: str = "",
     shown: str = "",
     metadata: Mapping[str, Any] | None = None,
 ) -> None:
     """Run the plan, show the result, and exit with its code. See `run_plan` and `finish` for the parameters."""
-    finish(app, run_plan(app, plan, summary=summary or short, metadata=metadata), output, done, shown=shown)
+    finish(app, run_plan(app, plan, summary=summary, metadata=metadata), output, done, shown=shown)
 
 
-def run_plan(
-    app: App, plan: Plan, *, summary: str = "", short: str = "", metadata: Mapping[str, Any] | None = None
-) -> RunOutcome:
+def run_plan(app: App, plan: Plan, *, summary: str = "", metadata: Mapping[str, Any] | None = None) -> RunOutcome:
     """Show the plan, ask for confirmation if it needs one, and run it.
 
     `summary` is shown right before the question, instead of the steps. A dry run lists the steps, and -v shows both.
     `metadata` is stored with the run.
     """
-    summary = summary or short
     return app.perform(
         plan,
         on_preview=lambda previews: _show_steps(app, previews, summarized=bool(summary)),
