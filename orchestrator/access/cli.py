@@ -70,7 +70,7 @@ def check(parallel: Parallel = 32, *, selection: NodeSelection, common: Common) 
         findings = () if without_cluster else ssh_hosts.readiness(pool, usable, app.read_only.nodes())
     table = report.checked(checks, wide=common.wide)
     if findings:
-        table += f"\n\n{findings_text(findings, ())}"
+        table += f"\n\n{findings_text(findings, (), can_accept=False)}"
     show(common.output, report.host_list(checks, finding_list(findings, ())), table)
     if any(check.error for check in checks):
         raise typer.Exit(UNREACHED)
