@@ -101,7 +101,7 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
     unreachable.
     """
     reader = app.reader
-    say("reading the cluster")
+    say("Reading the cluster")
     if app.settings.dry_run is DryRun.NONE:
         app.check_not_locked()
     nodes = reader.nodes()  # workers are upgraded in this order
@@ -127,7 +127,7 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
     reboots = options.hosts is not None and options.hosts.policy is not RebootPolicy.NEVER
     # First, because other work on the hosts would change what the checks read.
     ready = check_hosts(app, selected, options.accept, say, rebooting=selected if reboots else (), all_answer=False)
-    say(f"checking {count(len(nodes), 'host')}")
+    say(f"Checking {count(len(nodes), 'host')}")
     survey = survey_hosts(app, nodes)
     found = services.recognise(app, survey, with_files=bool(options.files))
     if options.skipped:
@@ -182,7 +182,7 @@ def _prepare_kubeadm(
     workers = sum(1 for name in state.selected if name not in state.control_planes)
     options, why = resolve_strategy(options, nodes, workers)
     replaces, at_once = options.strategy == "replace", options.strategy == "all-at-once"
-    say("reading --files" if options.files else "checking the package repositories")
+    say("Reading --files" if options.files else "Checking the package repositories")
     wanted = parse_target(options.to, state.current)
     if wanted.line < state.current.line:
         raise downgrade(state.current, wanted)
@@ -207,7 +207,7 @@ def _prepare_kubeadm(
     if replaces:
         options = replace(options, replacements=_replacements(app, options, state, path, files) if path else ())
         state = replace(state, selected=tuple(name for name in state.selected if name in state.control_planes))
-    say("running kubeadm's preflight checks")
+    say("Running kubeadm's preflight checks")
     # Unreachable hosts are already a finding.
     hosts = [node for node in nodes if node.name in state.selected and node.name in state.hosts]
     leaders = leading_nodes(state.etcd)

@@ -56,7 +56,7 @@ def _actions(tools: Tools) -> Actions:
 FEATURE = Feature(
     commands=(
         Command("upgrade", "Upgrade Kubernetes", group=True),
-        Command("upgrade plan", "Run the preflight checks and show what an upgrade would do", "upgrade.cli:plan"),
+        Command("upgrade plan", "Run the preflight checks and show the plan", "upgrade.cli:plan"),
         Command("upgrade apply", "Upgrade the control plane, then the workers", "upgrade.cli:apply"),
         Command("upgrade finish", "End a trial and complete the upgrade", "upgrade.cli:finish"),
         Command("upgrade rollback", "Roll back a trial or a control plane node", "upgrade.cli:rollback"),

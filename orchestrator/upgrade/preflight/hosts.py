@@ -165,8 +165,8 @@ def installed(situation: Situation) -> Iterator[Finding]:
         if missing and host.source != "files":
             text = f"not installed from a package: {' and '.join(missing)}"
             remedy = (
-                f"install the running version with {'dnf' if host.source == 'dnf' else 'apt-get'} and remove the other "
-                "binaries, or disable the Kubernetes repository and use --files"
+                f"run `{'dnf' if host.source == 'dnf' else 'apt-get'} install {' '.join(missing)}` for the running "
+                "version and remove the other binaries, or disable the Kubernetes repository and use --files"
             )
             yield Finding("NotPackaged", Severity.ERROR, host.node, text, remedy)
         if host.read_only:

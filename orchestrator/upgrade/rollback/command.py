@@ -70,7 +70,7 @@ def prepare(
     """Check that a node can be rolled back, and build the plan. Without a `node`, roll back the whole trial."""
     # If the only API server is down, host addresses come from an earlier run on this machine.
     reader = app.reader
-    say("reading the cluster")
+    say("Reading the cluster")
     try:
         if app.settings.dry_run is DryRun.NONE:
             app.check_not_locked()
