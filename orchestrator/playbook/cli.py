@@ -249,8 +249,10 @@ def _dry_run_steps(path: Path, playbook: Playbook, commands: Mapping[int, Comman
                     env = {**os.environ, STEP_PLACE: f"{path}:{task.line + 1}"}
                     code = child_process.run(argv, env=env, **output).returncode
                     if code not in _FINE:
-                        raise CommandFailed(f"{task.name}: its dry run exited with code {code}", remedy="")
+                        raise CommandFailed(f"{task.name}: its dry run exited with code {code}", remedy="", rc=code)
             except CommandFailed as err:
                 wrong.append(str(err))
+                if err.rc == ApiError.exit_code:  # each later step would wait for the API again
+                    break
     if wrong:
         raise Refused("\n".join(wrong), remedy="see the output above; nothing was changed")

@@ -7,6 +7,7 @@ import signal
 import pytest
 
 from tests.fakes import wire
+from tests.fakes.server import said
 
 NIGHT = """\
 name: Night
@@ -54,6 +55,16 @@ def test_what_one_step_would_refuse_is_known_before_the_first_one_starts(desk):
     assert done.code == 20
     assert '"n3"' in done.err
     assert desk.cordoned() == []
+
+
+def test_dry_runs_stop_at_the_first_api_error(desk, api):
+    (desk.path / "night.yaml").write_text("steps:\n  - cordon: n1\n  - cordon: n2\n")
+    api.on("GET", "/api/v1/nodes/*", said(401, "Unauthorized"))
+
+    done = desk.run("play", "night.yaml", "--yes")
+
+    assert done.code == 20
+    assert re.findall(r"step (\d) of 2", done.err) == ["1"]
 
 
 def test_a_wait_without_a_unit_is_named_with_its_line_before_the_first_step_starts(desk):
