@@ -44,6 +44,8 @@ _ACTIVITIES = {
 }
 #: Actions that concern the whole cluster, whichever node runs them.
 _CLUSTER_ACTIVITIES = {"etcd.snapshot": "Back up etcd", "run.pause": "Pause until you resume the run"}
+#: The outline lists new and old machines separately, although the plan alternates between them.
+_STRATEGY_NOTES = {"replace": "each worker is drained once its new one is up"}
 #: Rough durations of the slow steps, for a cluster that has not been upgraded from this machine before. Those of
 #: kubeadm and the kubelet are rounded up from docs/reference/measurements.md. The others are guesses.
 _TYPICAL_S = {
@@ -138,7 +140,8 @@ def _overview(upgrade: PreparedUpgrade, took: Durations, cluster: str) -> list[s
     lines += wrapped(f"{_title(upgrade, cluster)} ({estimated_duration(upgrade.plan, took)})", 2)
     lines += [*outline(upgrade.plan), *services.etcd_line(upgrade.services, upgrade.etcd)]
     if upgrade.why or upgrade.strategy != "rolling":
-        lines += _labelled("Strategy", f"{upgrade.strategy} ({upgrade.why})" if upgrade.why else upgrade.strategy)
+        note = upgrade.why or _STRATEGY_NOTES.get(upgrade.strategy, "")
+        lines += _labelled("Strategy", f"{upgrade.strategy} ({note})" if note else upgrade.strategy)
     lines += _labelled("API downtime", _api_downtime(upgrade))
     lines += _labelled("Workload downtime", _workload_downtime(upgrade.findings))
     if upgrade.phase is TrialPhase.BEGIN and upgrade.hops:
@@ -207,11 +210,13 @@ def _api_downtime(upgrade: PreparedUpgrade) -> str:
     outages = []
     if restarts and (single := by_check.get("SingleControlPlane")):
         each = " for each version" if len(upgrade.hops) > 1 else ""
-        outages.append(f"15-45s{each} while {single.where} is upgraded; pods keep running")
+        outages.append(f"15-45s{each} while {single.where} is upgraded")
     elif restarts and "EtcdQuorum" in by_check:
         outages.append("up to a minute each time an etcd member restarts")
     if upgrade.work.outages:
         outages.append(f"while {names(list(upgrade.work.outages), _MAX_NAMES)} reboots")
+    if len(outages) == 1 and not upgrade.work.outages:
+        return f"{outages[0]}; pods keep running"
     return ", and ".join(outages) or "none expected"
 
 

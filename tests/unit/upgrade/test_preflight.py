@@ -91,6 +91,12 @@ def test_errors_may_be_accepted_by_name_and_what_is_forbidden_may_not():
     assert [f.check for f in all_checks.unaccepted(known, ("A", "B", "all", "*"))] == ["A", "C"]
 
 
+def test_accept_normalizes_our_names_and_leaves_workloads_to_the_drain():
+    values = ["disk-space, Port-6443", "ApplicationsAtRisk", "ApplicationsAtRisk=shop/db"]
+
+    assert all_checks.accepted_checks(values) == ("DiskSpace", "Port-6443")
+
+
 def test_every_finding_has_evidence_and_a_remedy():
     made = situation(
         plane(swap=True, unfinished="x", cgroup="v1"),
