@@ -54,7 +54,7 @@ _ERRORS = re.compile(
 )
 _NOT_OBJECTS = {
     "a table printed by kubectl": re.compile(r"\s*(?:NAMESPACE|NAME)[ \t]+[A-Z]"),
-    "the output of kubectl describe": re.compile(r"\s*Name: {2,}\S"),
+    "a description printed by kubectl": re.compile(r"\s*Name: {2,}\S"),
 }
 
 

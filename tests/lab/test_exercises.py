@@ -83,7 +83,7 @@ class TestOneCluster:
     def test_1_look_around(self, site):
         [worker] = site.workers
 
-        status = site.command("status").stdout
+        status = site.command("status", "-v").stdout
         etcd = site.command("etcd", "status").stdout
 
         assert {name: node["takesWorkloads"] for name, node in nodes(site).items()} == dict.fromkeys(site.nodes, True)
