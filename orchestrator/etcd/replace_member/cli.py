@@ -10,13 +10,13 @@ from orchestrator import suggest
 from orchestrator.cli import perform
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
-from orchestrator.cli.options import PATIENCE_S, Common
-from orchestrator.cli.output import say
+from orchestrator.cli.options import PATIENCE_S, Common, DryRunChoice
+from orchestrator.cli.output import say, warn
 from orchestrator.errors import BadUsage
 from orchestrator.etcd.replace_member import command as replacements
 from orchestrator.etcd.replace_member import plan as planner
 from orchestrator.etcd.replace_member.output import result_text
-from orchestrator.etcd.restore.cli import announce, delete_old_data
+from orchestrator.etcd.restore import cleanup as cleanups
 
 
 @command(
@@ -56,10 +56,16 @@ def replace_member(
             problem, remedy=f"pass the node of the lost member. To find it: {suggest.orchestrator('etcd status')}"
         )
     if confirm:
-        delete_old_data(app, confirm, common.output, kinds=[planner.KIND])
+        plan = cleanups.cleanup_plan(app, confirm, [planner.KIND])
+        outcome = perform.run_plan(app, plan, summary=cleanups.summary(plan, app.cluster_label))
+        text = "" if outcome.exit_code else cleanups.result_text(plan, has_run=bool(outcome.run))
+        perform.finish(app, outcome, common.output, "confirmed", shown="cleaned up", table=text)
         return
     prepared = replacements.prepare(app, node.removeprefix("node/").removeprefix("nodes/"), tuple(accept or ()), say)
-    announce(app, prepared)
+    for warning in prepared.warnings:
+        warn(f"warning: {warning}")
+    if common.dry_run is not DryRunChoice.NONE:  # a dry run asks for no confirmation, which would show the summary
+        say(prepared.summary_for(app.cluster_label))
     outcome = perform.run_plan(app, prepared.plan, summary=prepared.summary_for(app.cluster_label))
     text = result_text(prepared.plan, outcome.run, outcome.took_s) if outcome.run else ""
     perform.finish(app, outcome, common.output, "cared for", shown="repaired", table=text)

@@ -46,3 +46,10 @@ def summary(plan: Plan, cluster: str) -> str:
     if any(plan.steps_of(ForgetParams)):
         lines.append("Afterwards, the restore can no longer be undone.")
     return "\n".join([*lines, ""])
+
+
+def result_text(plan: Plan, *, has_run: bool) -> str:
+    """Return the last line of a cleanup."""
+    if not has_run:
+        return "There is no old etcd data to delete."
+    return f"Deleted the old etcd data on {', '.join(plan.nodes())}."

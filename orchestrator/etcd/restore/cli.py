@@ -136,7 +136,7 @@ def restore(
         problem = "a snapshot cannot be combined with --confirm" if confirm else "no snapshot was given"
         raise BadUsage(problem, remedy=f"pass `last`, a file, or a name from `{suggest.orchestrator('etcd list')}`")
     if confirm:
-        delete_old_data(app, confirm, common.output, kinds=[planner.KIND])
+        _delete_old_data(app, confirm, common.output, kinds=[planner.KIND])
         return
     if data_dir and mode is DataDirMode.SWAP:
         raise BadUsage(
@@ -161,7 +161,7 @@ def restore(
         target=(data_dir or restores.NEW_PATH) if mode is DataDirMode.NEW_PATH else "",
     )
     prepared = restores.prepare(app, library, options, say, drill=common.dry_run is DryRunChoice.NONE)
-    announce(app, prepared)
+    _announce(app, prepared)
     outcome = perform.run_plan_or_clean_up(
         app,
         prepared.plan,
@@ -173,7 +173,7 @@ def restore(
     perform.finish(app, outcome, common.output, "restored", more=more, table=text)
 
 
-def announce(app: App, prepared: restores.PreparedPlan) -> None:
+def _announce(app: App, prepared: restores.PreparedPlan) -> None:
     """Print the warnings. A dry run, which asks for no confirmation, also gets the summary here."""
     for warning in prepared.warnings:
         warn(f"warning: {warning}")
@@ -193,23 +193,22 @@ def cleanup(run: RunId, *, common: Common) -> None:
     Run this once you have checked the cluster. Afterwards, the restore can no longer be undone. Snapshots are not
     deleted.
     """
-    delete_old_data(application(common, patience_s=PATIENCE_S), run, common.output, kinds=cleanups.KINDS)
+    _delete_old_data(application(common, patience_s=PATIENCE_S), run, common.output, kinds=cleanups.KINDS)
 
 
-def delete_old_data(app: App, run: str, output: Output, *, kinds: Collection[str]) -> None:
+def _delete_old_data(app: App, run: str, output: Output, *, kinds: Collection[str]) -> None:
     """Delete the old data of a run of one of these kinds, show the result, and exit with its code."""
     plan = cleanups.cleanup_plan(app, run, kinds)
     outcome = perform.run_plan(app, plan, summary=cleanups.summary(plan, app.cluster_label))
     if app.settings.dry_run is DryRun.NONE:
         verify.forget(app, plan)
-    deleted = f"Deleted the old etcd data on {', '.join(plan.nodes())}."
-    nothing = "" if outcome.exit_code else "There is no old etcd data to delete."
-    perform.finish(app, outcome, output, "confirmed", shown="cleaned up", table=deleted if outcome.run else nothing)
+    text = "" if outcome.exit_code else cleanups.result_text(plan, has_run=bool(outcome.run))
+    perform.finish(app, outcome, output, "confirmed", shown="cleaned up", table=text)
 
 
 def _rebuild(app: App, prepared: restores.PreparedPlan, output: Output) -> None:
     """Rebuild lost control plane nodes on new machines."""
-    announce(app, prepared)
+    _announce(app, prepared)
 
     def add_progress(err: OrchestratorError) -> None:
         for line in rebuilds.describe_progress(app, prepared.plan):

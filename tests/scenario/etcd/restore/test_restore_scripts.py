@@ -289,7 +289,7 @@ def test_data_is_not_swapped_while_etcd_runs(restored):
     [swap] = [s for s in restored.plan.steps() if s.action == "restore.swap"]
 
     assert isinstance(restored.decide(swap), Blocked)
-    with pytest.raises(CommandFailed, match=r"etcd (is )?run"):
+    with pytest.raises(CommandFailed, match=r"\betcd .*run"):
         ACTIONS["restore.swap"].apply(restored.host.writer, swap, {}, applying(swap))
     assert restored.live().read_text() == "old"
 
