@@ -15,7 +15,7 @@ LEFT_OUT = frozenset(
     {"before-node", "after-node", "hooks-on-node", "hook-timeout", "metrics-file", "os-packages", "patches",
      "pause-after", "reboot", "ssh", "window", "machines", "create-machine", "destroy-machine"}
 )  # fmt: skip
-#: Flags of `etcd` commands that name where snapshots are.
+#: Flags that take a backup destination in `etcd`, `resources` and `cluster` commands.
 _DESTINATIONS = ("to", "from")
 _WORD = re.compile(r"[\w.-]+")
 
@@ -48,6 +48,8 @@ def rehearsed(
         }
         if task.command.startswith("etcd "):
             flags |= {flag: [backups] for flag in _DESTINATIONS if f"--{flag}" in options(task.command)}
+        elif task.command.startswith(("resources ", "cluster ")):
+            flags |= {flag: [backups] for flag in _DESTINATIONS if flag in flags}
         steps.append({"name": task.name, task.command: flags, "when": task.when})
     return steps, left_out
 
@@ -62,6 +64,13 @@ def _beyond_copy(task: Task) -> str:
         return "all nodes of the copy run"
     if task.command in ("os-upgrade", "reboot"):
         return "the nodes of the copy are containers, without your hosts' packages"
+    return _uses_real_backup(task)
+
+
+def _uses_real_backup(task: Task) -> str:
+    """Return how a step would use a backup of the real cluster, or ""."""
+    if task.command == "resources export" and task.flags.get(""):
+        return "it would overwrite an export of the real cluster"
     # The copy would have the real nodes with their addresses, and the real applications with their Secrets.
     snapshots = [value.text for value in task.flags.get("", ())]
     if task.command == "etcd restore" and (snapshots != ["last"] or "onto" in task.flags):

@@ -37,6 +37,22 @@ def test_what_reaches_other_machines_is_left_out_and_named(flag):
     assert left_out == [f"`{name}` of `upgrade apply`", "step `./mail.sh`: it runs a line of the shell"]
 
 
+@pytest.mark.parametrize(
+    ("command", "flag", "argument"),
+    [("resources export", "to", ""), ("cluster stop", "to", ""), ("resources restore", "from", "export: last, ")],
+)
+def test_other_commands_do_not_use_the_real_backup_destination(command, flag, argument):
+    [step], _ = steps_of(f"steps:\n- {command}: {{{argument}{flag}: 's3://prod'}}\n")
+
+    assert step[command][flag] == ["/copy"]
+
+
+def test_export_into_a_real_directory_is_left_out():
+    steps, left_out = steps_of("steps:\n- resources export: /srv/gitops\n")
+
+    assert (steps, len(left_out)) == ([], 1)
+
+
 def test_the_place_of_files_stays_as_it_is_also_if_it_has_the_name_of_a_node():
     steps, _ = steps_of("steps:\n- upgrade apply: {files: /srv/w1/release, nodes: w1}\n", w1="rehearsal-worker")
     assert steps[0]["upgrade apply"] == {"files": ["/srv/w1/release"], "nodes": ["rehearsal-worker"]}
