@@ -60,7 +60,7 @@ class ChildProcess(subprocess.Popen[AnyStr]):
             )  # else `subprocess` raises its error
             super().__init__([*start, *argv], pass_fds=(reading,), **how)
             self.args = argv
-            self._tell_watcher(b"%d\n" % self.pid)
+            self._notify_watcher(b"%d\n" % self.pid)
             os.write(writing, b"start\n")
         except BaseException:
             self._watcher.communicate()
@@ -69,7 +69,7 @@ class ChildProcess(subprocess.Popen[AnyStr]):
             os.close(reading)
             os.close(writing)
 
-    def _tell_watcher(self, line: bytes) -> None:
+    def _notify_watcher(self, line: bytes) -> None:
         assert self._watcher.stdin is not None  # noqa: S101  it is a pipe
         with contextlib.suppress(BrokenPipeError):  # someone killed the shell
             if not self._watcher.stdin.closed:
@@ -97,7 +97,7 @@ class ChildProcess(subprocess.Popen[AnyStr]):
 
     def _end_watcher(self) -> None:
         if self._watcher.returncode is None:
-            self._tell_watcher(b"ended\n")
+            self._notify_watcher(b"ended\n")
             self._watcher.communicate()
 
 

@@ -91,16 +91,16 @@ class Run(NamedTuple):
     maintenance: bool = False  # takes nodes out of service one after another, so workloads are watched
     undoes_hosts: bool = False  # undoing such maintenance also reverts what was installed on hosts
     knows_all_nodes: bool = False  # such a run recorded the hosts of all nodes
-    changes_authority: bool = False  # the run replaces the CA in the kubeconfig
+    changes_ca: bool = False  # the run replaces the CA in the kubeconfig
     shows_progress: bool = True  # False if its steps are commands, which show their own
-    look: str = ""  # (app, plan) -> decisions that can block the run before its first step; it also reports warnings
+    precheck: str = ""  # (app, plan) -> decisions that can block the run before its first step; reports warnings too
     question: str = ""  # follows the title in a confirmation that has no summary
-    way_back: str = ""  # (plan, previous, error) -> a hint on how to roll back a failed run, or ""
+    rollback_hint: str = ""  # (plan, previous, error) -> a hint on how to roll back a failed run, or ""
     resume: str = ""  # (app, run, resume) -> the outcome of `resume(run)`, plus the feature's own handling
     #: (app, outcome, shown) -> what a run adds to its result when it was resumed: as JSON, as text, and the exit code.
     #: `shown` is False if the result is not printed.
     result: str = ""
-    released: str = ""  # (app, outcome) -> the result of an undo: the JSON outcome, and the text
+    undo_result: str = ""  # (app, outcome) -> the result of an undo: the JSON outcome, and the text
 
     @property
     def keeps_versions(self) -> bool:

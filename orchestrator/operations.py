@@ -26,7 +26,7 @@ from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.protocols import EvictionAnswer
 from orchestrator.output.console import stopping_text
 from orchestrator.playbook.lock import PlaybookLock
-from orchestrator.steps.release import undo, undo_or_abandon, undoes_everything, would_undo
+from orchestrator.steps.undo import undo, undo_or_abandon, undoes_everything, would_undo
 
 DONE = 0
 WORK_NEEDED = 3
@@ -77,8 +77,8 @@ class App(Connection):
         dry = self.settings.dry_run is not DryRun.NONE
         previews = preview(plan, self.reader, self.actions)
         on_preview(previews)
-        look = run_kind(plan.kind).look
-        _refuse_blocked([*(p.decision for p in previews), *(load(look)(self, plan) if look else ())])
+        precheck = run_kind(plan.kind).precheck
+        _refuse_blocked([*(p.decision for p in previews), *(load(precheck)(self, plan) if precheck else ())])
         needed = any(not isinstance(p.decision, Done) for p in previews)
         if dry:
             return RunOutcome(WORK_NEEDED if needed else DONE, plan, "", previews)
@@ -100,7 +100,7 @@ class App(Connection):
             "owner": self.owner,
             "command": self._command,
             "server": self.session.server,
-            runs.AUTHORITY: self.session.authority,
+            runs.CA_SHA256: self.session.ca_sha256,
             "context": self.session.choice.context,
             "kubeconfig": [str(p.absolute()) for p in self.session.choice.files],
             "ssh": self.settings.ssh,
@@ -123,7 +123,7 @@ class App(Connection):
         from orchestrator.drain.steps import server_dry_run  # noqa: PLC0415
 
         needed = [p.step for p in previews if not isinstance(p.decision, Done)]
-        return server_dry_run(self.rehearsal, needed, self.clock.wall(), timeout_s=self.settings.patience_s)
+        return server_dry_run(self.server_dry_runner, needed, self.clock.wall(), timeout_s=self.settings.patience_s)
 
     def resume(self, name: str) -> RunOutcome:
         """Continue a run where it stopped."""
@@ -141,7 +141,7 @@ class App(Connection):
                     journal.mark("released")
         return RunOutcome(DONE, known.plan, known.run, (), took_s=self.clock.now() - began)
 
-    def release(
+    def undo(
         self,
         name: str,
         *,
@@ -203,7 +203,7 @@ class App(Connection):
                         cluster=self.cluster_label,
                     )
             except OrchestratorError as err:
-                rollback_hint = run_kind(plan.kind).way_back
+                rollback_hint = run_kind(plan.kind).rollback_hint
                 if rollback_hint and (hint := load(rollback_hint)(plan, journal.previous, err)):
                     err.remedy = f"{err.remedy}\n{hint}"
                 raise

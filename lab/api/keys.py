@@ -29,7 +29,7 @@ class Pair:
     key: Path
 
 
-class Authority:
+class CertificateAuthority:
     """A certificate authority. The one whose files are in the directory, or else a new one."""
 
     def __init__(self, directory: Path, name: str = "orchestrator-lab") -> None:

@@ -125,9 +125,9 @@ class ControlPlane:
         return self.directory / "ca.crt"
 
     @property
-    def clients(self) -> keys.Authority:
+    def clients(self) -> keys.CertificateAuthority:
         """Signs certificates of users."""
-        return keys.Authority(self.directory / "clients")
+        return keys.CertificateAuthority(self.directory / "clients")
 
     @property
     def daemons(self) -> tuple[Daemon, ...]:
@@ -329,10 +329,10 @@ def create(directory: Path, *, version: str = versions.API_TIER, tied: bool, rea
         )
     directory.mkdir(mode=0o700)
     made = ControlPlane(directory, Ports.free(), version, tied, ready_made)
-    authority = keys.Authority(directory)
+    authority = keys.CertificateAuthority(directory)
     authority.server("server", (ADDRESS,))
     (directory / "clients").mkdir()
-    keys.Authority(directory / "clients")
+    keys.CertificateAuthority(directory / "clients")
     keys.service_account_keys(directory)
     tokens = {user: secrets.token_hex(16) for user in ADMINS}
     _write_private(directory / "tokens.csv", "".join(f'{t},{u},{u},"system:masters"\n' for u, t in tokens.items()))

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from lab.scratch import host
 
 if TYPE_CHECKING:
-    from lab.api.keys import Authority
+    from lab.api.keys import CertificateAuthority
     from lab.state import Cluster, Node
 
 KUBESPRAY_CERTIFICATES = "/etc/ssl/etcd/ssl"
@@ -20,14 +20,14 @@ def endpoints(cluster: Cluster) -> list[str]:
     return [f"https://{member.address}:2379" for member in cluster.etcd_hosts()]
 
 
-def script(cluster: Cluster, node: Node, authority: Authority) -> str:
+def script(cluster: Cluster, node: Node, authority: CertificateAuthority) -> str:
     """Return the script that installs a member. The members of a cluster differ, unless kubeadm makes the rest."""
     place = cluster.etcd_hosts().index(node)
     style = _with_variables if cluster.by_kubeadm else (_with_variables, _with_flags, _with_file)[place % 3]
     return style(cluster, node, authority)
 
 
-def _with_variables(cluster: Cluster, node: Node, authority: Authority) -> str:
+def _with_variables(cluster: Cluster, node: Node, authority: CertificateAuthority) -> str:
     """Source: Kubespray, roles/etcd/templates/etcd.env.j2 and etcd-host.service.j2; members are etcd1, etcd2, …."""
     member, admin = (f"{KUBESPRAY_CERTIFICATES}/{use}-{node.name}" for use in ("member", "admin"))
     paths = (f"{KUBESPRAY_CERTIFICATES}/ca.pem", f"{member}.pem", f"{member}-key.pem")
@@ -48,7 +48,7 @@ def _with_variables(cluster: Cluster, node: Node, authority: Authority) -> str:
     return _USER + host.write(files) + owner
 
 
-def _with_flags(cluster: Cluster, node: Node, authority: Authority) -> str:
+def _with_flags(cluster: Cluster, node: Node, authority: CertificateAuthority) -> str:
     """Source: Kubernetes the Hard Way, units/etcd.service: root, and a space between a flag and its value."""
     paths = ("/etc/etcd/ca.crt", "/etc/etcd/etcd.crt", "/etc/etcd/etcd.key")
     settings = _settings(cluster, node, "/var/lib/etcd", paths)
@@ -57,7 +57,7 @@ def _with_flags(cluster: Cluster, node: Node, authority: Authority) -> str:
     return host.write(_certificates(node, authority, paths) | {_UNIT: unit}) + "install -d -m 700 /var/lib/etcd\n"
 
 
-def _with_file(cluster: Cluster, node: Node, authority: Authority) -> str:
+def _with_file(cluster: Cluster, node: Node, authority: CertificateAuthority) -> str:
     """Source: etcd 3.5, etcd.conf.yml.sample: with `--config-file`, etcd ignores flags and variables."""
     paths = ("/etc/etcd/pki/ca.pem", "/etc/etcd/pki/etcd.pem", "/etc/etcd/pki/etcd-key.pem")
     settings = _settings(cluster, node, "/var/lib/etcd/default.etcd", paths)
@@ -90,7 +90,7 @@ def _settings(cluster: Cluster, node: Node, data: str, paths: tuple[str, str, st
     }
 
 
-def _certificates(node: Node, authority: Authority, paths: tuple[str, str, str]) -> dict[str, str]:
+def _certificates(node: Node, authority: CertificateAuthority, paths: tuple[str, str, str]) -> dict[str, str]:
     pair = authority.peer(f"etcd-member-{node.name}", [node.name, "localhost"], [node.address, "127.0.0.1"])
     texts = (file.read_text() for file in (authority.certificate, pair.certificate, pair.key))
     return dict(zip(paths, texts, strict=True))

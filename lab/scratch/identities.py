@@ -25,8 +25,8 @@ class Identities:
         self._cluster = cluster
         directory = cluster.directory / "pki"
         (directory / "etcd").mkdir(parents=True)
-        self.kubernetes = keys.Authority(directory, "kubernetes-ca")
-        self.etcd = keys.Authority(directory / "etcd", "etcd-ca")
+        self.kubernetes = keys.CertificateAuthority(directory, "kubernetes-ca")
+        self.etcd = keys.CertificateAuthority(directory / "etcd", "etcd-ca")
         self.service_accounts = keys.service_account_keys(directory)
         self.encryption_key = base64.b64encode(secrets.token_bytes(32)).decode()
 

@@ -29,8 +29,8 @@ from orchestrator.system.readiness import READINESS, host_findings
 from orchestrator.upgrade.preflight.facts import Finding
 
 #: The timeout of one command on a host.
-LOOK_S = 20.0
-_LOOK = "id -un; if [ -d /run/systemd/system ]; then echo yes; else echo no; fi"
+CHECK_TIMEOUT_S = 20.0
+_WHO_AND_WHAT = "id -un; if [ -d /run/systemd/system ]; then echo yes; else echo no; fi"
 
 
 def places(
@@ -84,9 +84,11 @@ def _via(hosts: HostPool, where: Location) -> str:
 
 def _reached(hosts: HostPool, where: Location) -> HostCheck:
     host = hosts.host(where)
-    looked = check_result(host, host.run(["sh", "-c", _LOOK], timeout_s=LOOK_S, sudo=False, repeatable=True))
-    user, systemd = looked.text.split()[-2:]  # a login shell may have printed something before
-    latency_s = host.run(["true"], timeout_s=LOOK_S, sudo=False, repeatable=True).took_s
+    answer = check_result(
+        host, host.run(["sh", "-c", _WHO_AND_WHAT], timeout_s=CHECK_TIMEOUT_S, sudo=False, repeatable=True)
+    )
+    user, systemd = answer.text.split()[-2:]  # a login shell may have printed something before
+    latency_s = host.run(["true"], timeout_s=CHECK_TIMEOUT_S, sudo=False, repeatable=True).took_s
     result = HostCheck(_name(where), host.transport.place, user, "", systemd == "yes", latency_s)
     try:
         how = host.sudo()

@@ -32,7 +32,7 @@ from orchestrator.cli.declare import command
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.node_selection import NodeSelection, known_nodes
 from orchestrator.cli.options import NODES, PATIENCE_S, UNREACHED, Common, complete_nodes
-from orchestrator.cli.output import OutputFailed, discard, say, show, tell, warn
+from orchestrator.cli.output import OutputFailed, discard, say, show, warn, write_stderr
 from orchestrator.cluster.connection import DryRun
 from orchestrator.cluster.inventory import save_nodes
 from orchestrator.cluster.unfinished.check import refuse_unfinished
@@ -348,14 +348,14 @@ def _awaits_other_nodes(outcome: RunOutcome) -> bool:
 def _run(app: App, prepared: commands.PreparedRun, accepted: Sequence[str], metadata: dict[str, Any]) -> RunOutcome:
     def show_plan(steps: tuple[Preview, ...]) -> None:
         if steps and (app.settings.verbose or app.settings.dry_run is not DryRun.NONE):
-            tell(previews.text(steps))
+            write_stderr(previews.text(steps))
         for warning in prepared.warnings:
             warn(f"warning: {warning}")
         if prepared.summary:
             title = prepared.plan.title
             lines = [*prepared.summary, *([f"Accepted: {', '.join(map(shown_name, accepted))}"] if accepted else [])]
             say(f"{title[0].upper()}{title[1:]} in cluster {app.cluster_label}")
-            tell("".join(f"  {line}\n" for line in lines))
+            write_stderr("".join(f"  {line}\n" for line in lines))
 
     return app.perform(
         prepared.plan, on_preview=show_plan, metadata={**metadata, _NOT_RESTARTED: prepared.not_restarted}

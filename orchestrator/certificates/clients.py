@@ -14,7 +14,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import Query, Sections, sections
 from orchestrator.errors import Refused
 from orchestrator.forecast.lookup import application
-from orchestrator.forecast.replacements import DoubtKind
+from orchestrator.forecast.replacements import RiskKind
 from orchestrator.forecast.survey import survey_replacements
 from orchestrator.kube.cluster import ApiReader
 from orchestrator.kube.infrastructure import find_infrastructure, find_webhook_services
@@ -66,16 +66,16 @@ def plan_pod_restarts(
     replaced = [pod for pod in everything if _name_of(application(pod)) in workloads]
     forecast = survey_replacements(api, replaced, app.clock.wall(), rollout=True)
     if delete_emptydir_data:
-        forecast = forecast.accepting(DoubtKind.EMPTY_DIR)
-    doubts = {_name_of(workload): doubt for workload, doubt in forecast.by_application().items()}
-    in_doubt = {name: doubts[name] for name in unaware.controllers if name in doubts}
-    left = {name: doubt.why for name, doubt in in_doubt.items()} | dict.fromkeys(unaware.others, _NO_ROLLOUT)
+        forecast = forecast.accepting(RiskKind.EMPTY_DIR)
+    risks = {_name_of(workload): risk for workload, risk in forecast.by_application().items()}
+    at_risk = {name: risks[name] for name in unaware.controllers if name in risks}
+    left = {name: risk.why for name, risk in at_risk.items()} | dict.fromkeys(unaware.others, _NO_ROLLOUT)
     needed = _find_infrastructure(api, everything) if left else set()
     return PodRestarts(
-        rollouts=tuple(name for name in stale.controllers if name not in doubts),
+        rollouts=tuple(name for name in stale.controllers if name not in risks),
         left=left,
         infrastructure=tuple(name for name in left if name in needed),
-        with_empty_dir=tuple(name for name, doubt in in_doubt.items() if doubt.kind is DoubtKind.EMPTY_DIR),
+        with_empty_dir=tuple(name for name, risk in at_risk.items() if risk.kind is RiskKind.EMPTY_DIR),
         warnings=(*warnings, *forecast.notes),
     )
 

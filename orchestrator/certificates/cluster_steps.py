@@ -13,7 +13,7 @@ from orchestrator.certificates.pods import cutoff_of, find_stale_pods, parse_tok
 from orchestrator.certificates.steps import CertificateParams, read_replacement, run_script, superseded
 from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Past, Step
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import ApiError, GoalNotReached
 from orchestrator.kube.causes import why_short
@@ -78,7 +78,7 @@ class AwaitHeartbeats:
             "unready": [node for node in nodes if ready[node] != "True"],
         }
 
-    def decide(self, facts: Facts, step: Step[AwaitHeartbeatsParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[AwaitHeartbeatsParams], previous: Previous) -> Decision:
         """Done when each has renewed its lease, and the nodes are Ready."""
         if not facts:
             return Needed("until the nodes are Ready")
@@ -109,7 +109,7 @@ class PublishCas:
         answer = sections(reader.ask(step.node, queries.PUBLISHED))
         return {"broken": answer.text("broken"), "old": sorted(set(answer.text("unpublished").split()))}
 
-    def decide(self, facts: Facts, step: Step[PublishCasParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[PublishCasParams], previous: Previous) -> Decision:
         """Done when the ConfigMaps match the files."""
         everything = "cluster-info, extension-apiserver-authentication, kube-root-ca.crt"
         if not previous:
@@ -150,7 +150,7 @@ class RenewTokens:
             "empty": [name for name, words in tokens.items() if "filled" not in words],
         }
 
-    def decide(self, facts: Facts, step: Step[RenewTokensParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RenewTokensParams], previous: Previous) -> Decision:
         """Done when each Secret has a token signed with the new key."""
         if facts["broken"]:
             return _silent(facts, step) if previous else Needed("the tokens in Secrets")
@@ -204,7 +204,7 @@ class RestartPods:
             "rereading": bool(staying) and age_s < REREAD_S,
         }
 
-    def decide(self, facts: Facts, step: Step[RestartPodsParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RestartPodsParams], previous: Previous) -> Decision:
         """Done when no rollout is left, and the remaining pods have had time to reload their tokens."""
         if "broken" in facts:
             return _silent(facts, step) if previous else Needed("those with a service account token")

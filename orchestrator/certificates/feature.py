@@ -43,6 +43,6 @@ FEATURE = Feature(
     actions=_actions,
     runs={
         "certificates-renew": Run(undo="", result=_RESULT, resume="certificates.cli:resume_renewal"),
-        "certificates-replace-ca": Run(undo="", result=_RESULT, changes_authority=True),
+        "certificates-replace-ca": Run(undo="", result=_RESULT, changes_ca=True),
     },
 )

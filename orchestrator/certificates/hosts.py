@@ -146,7 +146,7 @@ def _refuse_other_cluster(app: Connection, found: Survey) -> None:
     known: tuple[PemCertificate, ...] = ()
     whose = f"context {app.session.choice.context}"
     with contextlib.suppress(ApiError):
-        known = parse_certificates(app.session.identities.authority.decode(errors="replace"))
+        known = parse_certificates(app.session.identities.ca_pem.decode(errors="replace"))
     for first in found.control_planes[:1]:
         if not known and (file := first.file(first.in_pki(CaKind.CLUSTER.public))):
             known, whose = file.chain, first.node

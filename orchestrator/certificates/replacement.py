@@ -88,7 +88,7 @@ def prepare_replacement(app: Connection, found: Survey, options: ReplacementOpti
     else:
         if CaKind.CLUSTER in cas:
             rollout = _with_own_kubeconfig(app, rollout, source, notes, wanted=options.kubeconfig)
-        pods = _look_at_clients(app, source, cas, options, notes)
+        pods = _check_clients(app, source, cas, options, notes)
     restarts = RestartPodsParams(restart=options.restart_pods, workloads=pods.rollouts)
     plan = planner.replace_cas(rollout, cas, phases, restarts, create=not staged.cas)
     preflight.check_restarts(app.reader, plan)
@@ -155,7 +155,7 @@ def _with_own_kubeconfig(
     return rollout
 
 
-def _look_at_clients(
+def _check_clients(
     app: Connection,
     source: HostCertificates,
     cas: Sequence[CaKind],

@@ -34,7 +34,7 @@ from orchestrator.certificates.own_kubeconfig import ADMIN, Credential, OwnKubec
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
 from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import HostError, Refused
 from orchestrator.etcd.quorum import wait_for_quorum_without
@@ -138,7 +138,7 @@ class BeginPhase:
         own, source = (read_replacement(reader, node) for node in (step.node, step.params.source))
         return {"began": sorted(own.began), "staged": bool(source.cas), "same": own.keys in ({}, source.keys)}
 
-    def decide(self, facts: Facts, step: Step[BeginPhaseParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[BeginPhaseParams], previous: Previous) -> Decision:
         """Done when the host has recorded the phase."""
         phase, create = step.params.phase or Phase.TRUST, step.params.create
         if not facts["same"]:
@@ -184,7 +184,8 @@ class Renewal(msgspec.Struct, frozen=True):
 
     path: str
     fingerprint: str  # of the old certificate
-    authority: str  # the path of the CA on the source node; "" if the kubelet creates the new certificate itself
+    #: The path of the CA on the source node; "" if the kubelet creates the new certificate itself.
+    ca_path: str = msgspec.field(name="authority")
 
 
 class WriteFilesParams(CertificateParams, frozen=True, kw_only=True):
@@ -207,7 +208,7 @@ class WriteFiles:
         changes = self._changes(reader, step, host)
         return {"files": changes and list(dict.fromkeys(host.short_path(change.path) for change in changes))}
 
-    def decide(self, facts: Facts, step: Step[WriteFilesParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[WriteFilesParams], previous: Previous) -> Decision:
         """Done when no file is left to change."""
         if facts["files"] is None:
             return superseded() if previous else Needed(_GOALS[step.params.phase or Phase.TRUST])
@@ -251,7 +252,7 @@ class WriteFiles:
             replacement = read_replacement(reader, step.params.source)
             return replacement_changes(host, replacement, phase) if _is_current(replacement, phase) else None
         return [
-            FileChange(file.path, Edit.ISSUE if renewal.authority else Edit.REMOVE, renewal.authority)
+            FileChange(file.path, Edit.ISSUE if renewal.ca_path else Edit.REMOVE, renewal.ca_path)
             for renewal in step.params.renewals
             if (file := host.file(renewal.path)) and file.first.fingerprint == renewal.fingerprint
         ]
@@ -279,7 +280,7 @@ class RestartReaders:
         pending = "pending" in sections(reader.ask(step.node, queries.PENDING))
         return {"pending": pending, "trace": reader.job_status(step.node, _job(step)).state if pending else ""}
 
-    def decide(self, facts: Facts, step: Step[RestartReadersParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RestartReadersParams], previous: Previous) -> Decision:
         """Done when the components have restarted since the last change."""
         what = "the static pods and the kubelet" if step.node in step.params.control_planes else "the kubelet"
         return Needed(what) if facts["pending"] or not previous else Done(what)
@@ -358,7 +359,7 @@ class UpdateKubeconfig:
             paths.append(own.certificate.path)
         return {"trust": trust, "login": login, "paths": [str(path) for path in dict.fromkeys(paths)]}
 
-    def decide(self, facts: Facts, step: Step[UpdateKubeconfigParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[UpdateKubeconfigParams], previous: Previous) -> Decision:
         """Done when the context has the CAs of the phase, and no longer the old certificate."""
         if facts["trust"] or facts["login"] or (step.params.phase and not previous):
             return Needed(f"{', '.join(facts['paths'])} on this machine; a backup is kept next to it")
@@ -405,7 +406,7 @@ class FinishReplacement:
     def probe(self, reader: ClusterReader, step: Step[FinishReplacementParams]) -> Facts:
         return {"began": sorted(read_replacement(reader, step.node).began)}
 
-    def decide(self, facts: Facts, step: Step[FinishReplacementParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[FinishReplacementParams], previous: Previous) -> Decision:
         """Done when the staging directory is gone."""
         if previous and facts["began"] and Phase.DROP not in facts["began"]:
             return superseded()

@@ -22,7 +22,7 @@ SUMMARY = "GITHUB_STEP_SUMMARY"
 MOST_BYTES = 1 << 20
 
 
-def tell_of_end(run: str, exit_code: int, error: str) -> None:
+def report_exit(run: str, exit_code: int, error: str) -> None:
     """Report the result of a command. `run` is "" if no run began, and `error` if nothing went wrong."""
     if error and exit_code not in (Interrupted.exit_code, Paused.exit_code):
         annotate(error)

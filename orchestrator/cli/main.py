@@ -15,7 +15,7 @@ from typer.main import get_command
 from orchestrator import __version__, suggest
 from orchestrator.cli import command_line
 from orchestrator.cli.commands import Group
-from orchestrator.cli.output import OutputClosed, OutputFailed, prepare, settle, tell
+from orchestrator.cli.output import OutputClosed, OutputFailed, prepare, settle, write_stderr
 from orchestrator.errors import ApiUnreachable, BadUsage, Interrupted, OrchestratorError, Paused, describe_error
 
 if TYPE_CHECKING:
@@ -76,11 +76,11 @@ def _report_exit(code: int, error: str) -> None:
     if os.environ.get("GITHUB_STEP_SUMMARY"):
         from orchestrator.cli import github  # noqa: PLC0415  only there
 
-        github.tell_of_end(run.run if run else "", code, error)
+        github.report_exit(run.run if run else "", code, error)
     if line and line.app and run:
         from orchestrator.cli import on_end  # noqa: PLC0415  not for commands without a run
 
-        on_end.tell_of_end(line.app, run, line.settings, code, error)
+        on_end.report_exit(line.app, run, line.settings, code, error)
 
 
 def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int, str]:
@@ -93,20 +93,20 @@ def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int
         code: int = command(args=words, prog_name=name, standalone_mode=False) or 0
     except typer.TyperException as err:
         mistake = _as_bad_usage(err, " ".join([name, *command_line.find_command(command, words)[1]]))
-        tell(explain(mistake))
+        write_stderr(explain(mistake))
         return BadUsage.exit_code, str(mistake)
     except OrchestratorError as err:
         _explain_outage(err)
-        tell(explain(err))
+        write_stderr(explain(err))
         return err.exit_code, str(err)
     except OutputClosed:
         return READER_GONE, ""
     except OutputFailed as err:
         unwritten = f"cannot write the result: {err}"
-        tell(f"error: {unwritten}\nhint: free some disk space, or write it somewhere else\n")
+        write_stderr(f"error: {unwritten}\nhint: free some disk space, or write it somewhere else\n")
         return UNWRITTEN, unwritten
     if code == INTERRUPTED:
-        tell("interrupted\n")
+        write_stderr("interrupted\n")
         return code, "stopped"
     return code if arguments else BadUsage.exit_code, ""
 
@@ -171,13 +171,13 @@ def explain(err: OrchestratorError) -> str:
 
 def _next_lines(run: str, shown: Sequence[str]) -> list[str]:
     """Return the lines that resume and undo a run, unless a hint already begins with their command."""
-    from orchestrator.steps import release  # noqa: PLC0415  not for help
+    from orchestrator.steps import undo  # noqa: PLC0415  not for help
 
     def is_shown(command: str) -> bool:
         hint = f"hint: {command.partition('    #')[0]}"
         return any(line.startswith(hint) and " && " not in line for line in shown)
 
-    return release.aligned((label, command) for label, command in release.next_commands(run) if not is_shown(command))
+    return undo.aligned((label, command) for label, command in undo.next_commands(run) if not is_shown(command))
 
 
 def _remedy(err: OrchestratorError) -> list[str]:

@@ -26,7 +26,7 @@ _MOST_CHARACTERS = 4000
 _OUTCOMES = {0: "ok", 141: "ok", Paused.exit_code: "paused", Interrupted.exit_code: "stopped"}
 
 
-def tell_of_end(app: App, run: Journal, settings: Mapping[str, Any], exit_code: int, error: str) -> None:
+def report_exit(app: App, run: Journal, settings: Mapping[str, Any], exit_code: int, error: str) -> None:
     """Run the hook, if there is one, with the run's result in its environment.
 
     `settings` has the values of the settings file. The environment variable wins over them.

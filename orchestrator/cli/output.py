@@ -58,10 +58,10 @@ def settle() -> None:
 
 def say(text: str) -> None:
     """Write a line to stderr."""
-    tell(f"{text}\n")
+    write_stderr(f"{text}\n")
 
 
-def tell(text: str) -> None:
+def write_stderr(text: str) -> None:
     """Write text to stderr, wrapped for a terminal. A closed stderr is not an error."""
     with contextlib.suppress(OSError, ValueError):
         shown = folded(text, room(sys.stderr))
@@ -72,7 +72,7 @@ def tell(text: str) -> None:
 
 def warn(text: str) -> None:
     """Write a warning to stderr."""
-    tell(f"{in_colour(text, 'yellow', sys.stderr)}\n")
+    write_stderr(f"{in_colour(text, 'yellow', sys.stderr)}\n")
 
 
 def discard(text: str) -> None:

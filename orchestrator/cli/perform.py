@@ -11,7 +11,7 @@ import typer
 from orchestrator import suggest
 from orchestrator.cli.context import attended
 from orchestrator.cli.options import Output
-from orchestrator.cli.output import say, show, tell
+from orchestrator.cli.output import say, show, write_stderr
 from orchestrator.cluster.connection import DryRun
 from orchestrator.engine import journal, runs
 from orchestrator.engine.json_lines import JsonLines
@@ -23,7 +23,7 @@ from orchestrator.kube.protocols import Denied, EvictionAnswer
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output import previews as plans
 from orchestrator.output.text import count
-from orchestrator.steps.release import aligned, next_commands
+from orchestrator.steps.undo import aligned, next_commands
 from orchestrator.text import elapsed, names
 
 #: Results that read well after "would be", such as `drained`.
@@ -82,7 +82,7 @@ def run_plan_or_clean_up(
 
 def undo_run(app: App, run: str, output: Output, *, abandon: bool = False) -> None:
     """Undo a run, show the result, and exit with its code."""
-    outcome = app.release(
+    outcome = app.undo(
         run,
         on_preview=lambda previews: _show_steps(app, previews),
         on_ready=lambda plan: _introduce(app, plan),
@@ -96,8 +96,8 @@ def undo_run(app: App, run: str, output: Output, *, abandon: bool = False) -> No
         lines = [f"Nothing was undone: the changes of run {kept} cannot be reverted.", *aligned(commands)]
         finish(app, outcome, output, "not released", table="\n".join(lines))
         return
-    released = run_kind(runs.kind_of(outcome.plan.of_run)).released
-    done, table = load(released)(app, outcome) if released else ("as it was found", _undo_table(app, outcome))
+    undo_result = run_kind(runs.kind_of(outcome.plan.of_run)).undo_result
+    done, table = load(undo_result)(app, outcome) if undo_result else ("as it was found", _undo_table(app, outcome))
     finish(app, outcome, output, done, table=table)
 
 
@@ -140,7 +140,7 @@ def _show_steps(app: App, previews: tuple[Preview, ...], *, summarized: bool = F
     several_nodes = len({p.step.node for p in previews}) > 1
     wanted = app.settings.verbose or (several_nodes and not summarized and len(previews) <= _MOST_STEPS)
     if app.settings.dry_run is not DryRun.NONE or (wanted and not _hides_plan(app)):
-        tell(plans.text(previews))
+        write_stderr(plans.text(previews))
 
 
 def _introduce(app: App, plan: Plan, summary: str = "") -> None:
@@ -183,7 +183,7 @@ def finish(
     """
     answers = app.server_dry_run(outcome.previews) if app.settings.dry_run is DryRun.SERVER else ()
     if answers:
-        tell(plans.answers_text(answers))
+        write_stderr(plans.answers_text(answers))
         _refuse_denied(answers)
     if outcome.exit_code or not app.settings.quiet or not output.for_people:
         result = table or _table(app, outcome, shown or done)

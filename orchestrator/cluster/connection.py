@@ -136,7 +136,7 @@ class Connection:
         return self.writer if self.settings.dry_run is DryRun.NONE else self.read_only
 
     @cached_property
-    def rehearsal(self) -> ApiDryRun:
+    def server_dry_runner(self) -> ApiDryRun:
         """Sends changes with `dryRun`, so that the API server only checks them."""
         from orchestrator.kube.cluster import ApiDryRun  # noqa: PLC0415
 
@@ -251,7 +251,7 @@ class Connection:
             raise
         self.session.answered = True  # it did when the run started, so it is expected to come back
         server, here = run.meta.get("server"), self.session.server
-        if not is_of_cluster(run, self.session) and not (server == here and run_kind(run.plan.kind).changes_authority):
+        if not is_of_cluster(run, self.session) and not (server == here and run_kind(run.plan.kind).changes_ca):
             which = f"the cluster at {server}, but this context points to {here}"
             if server == here:
                 which = f"a different cluster at {server}: its CA differs from that of this context"

@@ -57,7 +57,7 @@ class SavedCluster(msgspec.Struct, frozen=True):
 
 def path_of(session: Session) -> Path:
     """Return a cluster's file. The cluster ID is derived from the server URL and the CA in the kubeconfig."""
-    identity = hashlib.sha256(f"{session.server}\n{session.authority}".encode()).hexdigest()
+    identity = hashlib.sha256(f"{session.server}\n{session.ca_sha256}".encode()).hexdigest()
     return runs.root().parent / "clusters" / f"{identity[:16]}.json"
 
 
@@ -108,7 +108,7 @@ def node_at(name: str, host: str, provider_id: str = "", *, control_plane: bool)
 
 def is_of_cluster(run: Contents, session: Session) -> bool:
     """Return whether a run belongs to this cluster, not to an earlier one at its URL. Old runs have only the URL."""
-    run_ca, session_ca = run.meta.get(runs.AUTHORITY), session.authority
+    run_ca, session_ca = run.meta.get(runs.CA_SHA256), session.ca_sha256
     same_ca = not run_ca or not session_ca or run_ca == session_ca
     return run.meta.get("server") == session.server and same_ca
 
@@ -157,7 +157,7 @@ def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Ca
     the API server is not down.
     """
     from orchestrator.cluster.facts import queries  # noqa: PLC0415  slow to import, and each command saves its nodes
-    from orchestrator.cluster.facts.host import parse_api, parse_look  # noqa: PLC0415
+    from orchestrator.cluster.facts.host import parse_api, parse_host  # noqa: PLC0415
 
     run = _run_that_knows(node, runs_on(app.session))
     nodes, source = saved_nodes(app.session), SAVED
@@ -180,7 +180,7 @@ def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Ca
     say("no node will be drained, cordoned or uncordoned")
 
     def kubelet_version(one: Node) -> str:
-        host = parse_look(one.name, app.reader.ask(one.name, queries.LOOK))
+        host = parse_host(one.name, app.reader.ask(one.name, queries.LOOK))
         return str(max((v for v in (host.running, host.kubelet) if v), default=""))
 
     answers = attempt_all([n for n in nodes if n.name != node], kubelet_version)

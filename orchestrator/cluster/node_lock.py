@@ -23,7 +23,7 @@ from orchestrator.shell import script
 #: For one command, like a request to an API server.
 TIMEOUT_S = 4.0
 #: Between two reads of a watch.
-LOOK_S = 1.0
+POLL_S = 1.0
 #: Exit codes of the script.
 _CONFLICT, _MISSING = 41, 44
 
@@ -80,7 +80,7 @@ class NodeLock:
             if record != last:
                 last = record
                 yield record
-            self._clock.sleep(LOOK_S)
+            self._clock.sleep(POLL_S)
 
     def _run(self, action: str, version: str, text: str) -> str:
         words = [action, version, text, *([self._directory] if self._directory else [])]

@@ -28,8 +28,8 @@ def recognize(app: Connection, host: Machine, boot_id: str) -> None:
     answer = host.run(ASK_IDENTITY, timeout_s=ASK_S, sudo=False, repeatable=True).text
     name, _, digests = answer.partition("\n")
     # A host may have files of an earlier installation, too.
-    authorities, expected = {line.partition(" ")[0] for line in digests.splitlines()} - {""}, app.session.authority
-    if name.lower() == host.name and expected in authorities:
+    ca_digests, expected = {line.partition(" ")[0] for line in digests.splitlines()} - {""}, app.session.ca_sha256
+    if name.lower() == host.name and expected in ca_digests:
         return  # without a request to an API server that may have gone down with this host
     try:
         nodes, api_answers = app.read_only.nodes(), True
@@ -39,7 +39,7 @@ def recognize(app: Connection, host: Machine, boot_id: str) -> None:
     if node and node.boot_id == boot_id:
         return
     # If one of them is unknown, the kubelet's report decides. While the API is down, only the host's name is left.
-    ours = expected in authorities if authorities and expected else not api_answers and name.lower() == host.name
+    ours = expected in ca_digests if ca_digests and expected else not api_answers and name.lower() == host.name
     actual = find_node(nodes, name.lower(), boot_id, ours=ours)
     if not ours or actual not in ("", host.name):
         unless = f"if the cluster's CA was replaced: rm {path_of(app.session)}"

@@ -74,7 +74,7 @@ def find_services(
     hosts = {name: without_other_etcds(host, servers) for name, host in search.hosts.items()}
     # The settings file does not say which cluster it is for, and a saved host may have moved to another cluster.
     trusted = () if api else [host.name for host in saved]
-    ours = _of_cluster(hosts, addresses, app.session.authority, trusted)
+    ours = _of_cluster(hosts, addresses, app.session.ca_sha256, trusted)
     hosts = {name: host for name, host in hosts.items() if name in ours}
     known = {node.name: node for node in nodes} | search.places
     if api:
@@ -93,7 +93,7 @@ def _of_cluster(
         if host.node
         or name in trusted
         or any(_serves(host, a) for a in addresses)
-        or (ca_sha256 and host.authority == ca_sha256)
+        or (ca_sha256 and host.ca_sha256 == ca_sha256)
     }
     for _ in range(2):  # the first round finds etcd, the second its peers
         services = (hosts[name].of(ETCD) for name in ours)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from orchestrator import suggest
 from orchestrator.accepting import accept_flag
 from orchestrator.drain.conditions import UNCORDONED, DrainConditions
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.kube.model import CordonRecord, Node
 
 if TYPE_CHECKING:
@@ -71,7 +71,7 @@ class Cordon:
     def probe(self, reader: KubeReader, step: Step[CordonParams]) -> Facts:
         return _cordon_of(reader.node(step.node))
 
-    def decide(self, facts: Facts, step: Step[CordonParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[CordonParams], previous: Previous) -> Decision:
         """Return Done if the node is unschedulable, whoever cordoned it."""
         if facts["unschedulable"]:
             return Done(f"already {describe_cordon(facts)}")
@@ -96,7 +96,7 @@ class Uncordon(_UncordonStep):
 
     params = UncordonParams
 
-    def decide(self, facts: Facts, step: Step[UncordonParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[UncordonParams], previous: Previous) -> Decision:
         """Return Blocked if another owner cordoned the node. Like kubectl, undo a cordon without a recorded owner."""
         if not facts["unschedulable"]:
             if facts.get("drain_conditions"):
@@ -124,7 +124,7 @@ class RestoreScheduling(_UncordonStep):
 
     params = RestoreSchedulingParams
 
-    def decide(self, facts: Facts, step: Step[RestoreSchedulingParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RestoreSchedulingParams], previous: Previous) -> Decision:
         """Return Needed only if the run cordoned the node and the record still names the run."""
         if not facts["unschedulable"]:
             return Done("not cordoned")
@@ -150,7 +150,7 @@ class RestoreCordonState(_UncordonStep):
 
     params = RestoreCordonStateParams
 
-    def decide(self, facts: Facts, step: Step[RestoreCordonStateParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RestoreCordonStateParams], previous: Previous) -> Decision:
         """Leave a cordon that is older than the run, or that somebody took over since."""
         before = previous.get(step.params.cordon)
         if before is None and not facts["unschedulable"]:

@@ -7,7 +7,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from orchestrator.drain.waits import TURN, WAITING_FOR
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.errors import ApiError, describe_error
 from orchestrator.kube.protocols import Evicted, TryLater
 from orchestrator.output.text import count
@@ -170,7 +170,7 @@ class WithdrawRequests:
     def probe(self, reader: KubeReader, step: Step[WithdrawRequestsParams]) -> Facts:
         return {"requests": len(reader.eviction_requests(step.node) or ())}
 
-    def decide(self, facts: Facts, step: Step[WithdrawRequestsParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[WithdrawRequestsParams], previous: Previous) -> Decision:
         """Return Needed while a request for a pod of the node exists."""
         return Needed(count(facts["requests"], "EvictionRequest")) if facts["requests"] else Done("there are none")
 

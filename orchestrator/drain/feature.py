@@ -52,5 +52,5 @@ FEATURE = Feature(
     },
     quick=frozenset({"node.cordon", "node.uncordon", "node.restore_scheduling"}),
     actions=_actions,
-    runs={"cordon": Run(), "uncordon": Run(), "drain": Run(look="forecast.command:look")},
+    runs={"cordon": Run(), "uncordon": Run(), "drain": Run(precheck="forecast.command:precheck")},
 )

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from orchestrator import suggest
 from orchestrator.accepting import accept_flag
 from orchestrator.drain.params import AT_RISK
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.errors import GoalNotReached
 from orchestrator.output.text import ago, count
 from orchestrator.steps.poll import poll_until_clear
@@ -75,7 +75,7 @@ class AwaitJobs:
     def probe(self, reader: KubeReader, step: Step[AwaitJobsParams]) -> Facts:
         return {"unschedulable": reader.node(step.node).unschedulable, "jobs": self._read_jobs(reader, step)}
 
-    def decide(self, facts: Facts, step: Step[AwaitJobsParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[AwaitJobsParams], previous: Previous) -> Decision:
         """Return Needed while a Job runs; Blocked if new Jobs can start on the node."""
         if not facts["jobs"]:
             return Done("no Jobs are running")

@@ -12,7 +12,7 @@ from orchestrator.drain.eviction_requests import WithdrawRequestsParams
 from orchestrator.drain.jobs import AwaitJobsParams
 from orchestrator.drain.moves.steps import EndMovesParams
 from orchestrator.drain.params import DrainParams
-from orchestrator.engine.plan import Past, Plan, PlanBuilder, Step
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
 
 #: The timeout for changing one object: the server needs milliseconds, the rest is for retries.
 PATCH_TIMEOUT_S = 60.0
@@ -71,7 +71,7 @@ def wait_for_jobs(build: PlanBuilder, node: str, flags: DrainParams) -> Iterator
         yield build.step(node, params, flags.wait_for_jobs_s)
 
 
-def undo(run: str, plan: Plan, previous: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Undo what `run` did: end the moves that its drains began, and restore the scheduling that its cordons found."""
     build = PlanBuilder(of_run=run)
     end_moves(build, plan, previous)
@@ -87,7 +87,7 @@ def undo(run: str, plan: Plan, previous: Past) -> Plan:
     return build.plan("release", f"release {run}")
 
 
-def end_moves(build: PlanBuilder, plan: Plan, previous: Past) -> None:
+def end_moves(build: PlanBuilder, plan: Plan, previous: Previous) -> None:
     """Add waves that end what the drains of `plan` began, if there were any: eviction requests, then moves."""
     if asking := dict.fromkeys(s.node for s in plan.steps_of(DrainParams) if "requests" in previous.get(s.id, {})):
         build.wave(*([build.step(node, WithdrawRequestsParams(), END_MOVES_TIMEOUT_S)] for node in asking))

@@ -23,7 +23,7 @@ from orchestrator.drain.outcome import report_outcome
 from orchestrator.drain.params import DrainParams
 from orchestrator.drain.placement import ignores_cordon
 from orchestrator.engine.parallel import Workers
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Past, Plan, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Plan, Previous, Step
 from orchestrator.errors import ApiForbidden, GoalNotReached, Refused
 from orchestrator.forecast.survey import DrainSurvey, survey_node, survey_plan
 from orchestrator.kube.model import Budget, Pod, PodList
@@ -152,7 +152,7 @@ class Drain:
             **({"last": [len(group) for group in last]} if (last := groups(going, step.params.evict_last)[1:]) else {}),
         }
 
-    def decide(self, facts: Facts, step: Step[DrainParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DrainParams], previous: Previous) -> Decision:
         """Return Blocked if a pod must not be evicted, or if the node is schedulable."""
         # Problems that somebody can fix at any time only block the start: a run that has started waits.
         begun = step.params.cordon in previous

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from orchestrator.drain.filters import PodAction, Rules, judge
-from orchestrator.drain.moves.pods import way_back
+from orchestrator.drain.moves.pods import reattach_command
 from orchestrator.kube.model import Budget, Pod, Workload
 from orchestrator.kube.workloads import LISTED, Owners
 
@@ -102,7 +102,7 @@ def _kind(pod: Pod, owners: Owners) -> UnmanagedKind | None:
 def _why(kind: UnmanagedKind, pod: Pod) -> str:
     owner = pod.controller
     if pod.move and owner is None:
-        return f"left ReplicaSet {pod.move.replica_set} in run {pod.move.run}; to return it: {way_back(pod)}"
+        return f"left ReplicaSet {pod.move.replica_set} in run {pod.move.run}; to return it: {reattach_command(pod)}"
     if kind is UnmanagedKind.STATIC:
         return "static pod: its kubelet runs it from a file on the node"
     if owner is None:

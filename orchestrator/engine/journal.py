@@ -29,7 +29,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from orchestrator import child_process, suggest
-from orchestrator.engine.plan import Facts, Past, Plan
+from orchestrator.engine.plan import Facts, Plan, Previous
 from orchestrator.errors import BadUsage, FactUnreadable, Locked, OrchestratorError, Refused, describe_error
 from orchestrator.paths import fsync_directory, fsync_file
 
@@ -62,7 +62,7 @@ class Contents:
     #: Who started the run, on which cluster, with which options; `machine` is where it was started or resumed.
     meta: Mapping[str, Any]
     started: float  # the start of the run, in seconds since the epoch
-    previous: Past  # step id -> facts before this run first applied the step
+    previous: Previous  # step id -> facts before this run first applied the step
     done: frozenset[str]  # ids of the finished steps
     #: Step id -> seconds from start to end, of steps that changed something without an interruption.
     durations: Mapping[str, float]
@@ -245,7 +245,7 @@ class Journal:
         child_process.unlock(self._lock)
 
     @property
-    def previous(self) -> Past:
+    def previous(self) -> Previous:
         """Step id -> facts before this run first applied the step, as decoded from JSON."""
         with self._mutex:
             return dict(self._previous)

@@ -19,7 +19,7 @@ from orchestrator.errors import FactUnreadable
 #: What an action's `probe` read, as JSON values, so that the journal can store them.
 Facts = Mapping[str, Any]
 #: Step id -> the facts before this run first applied the step.
-Past = Mapping[str, Facts]
+Previous = Mapping[str, Facts]
 
 #: Version of the JSON form. Plans of other versions are refused.
 FORMAT = 1
@@ -61,7 +61,7 @@ class Params(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     #: Like `only_if`, but this step is skipped if `needed` is true.
     unless: str = ""
 
-    def skipped(self, previous: Past) -> bool:
+    def skipped(self, previous: Previous) -> bool:
         """Return whether the facts that an earlier step recorded make this step unnecessary."""
         if self.unless and previous.get(self.unless, {}).get("needed", False):
             return True

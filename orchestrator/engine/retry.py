@@ -44,7 +44,7 @@ SETTLE = Policy("settle", 0.2, 2, 5, math.inf)
 # A host that is up responds within seconds. Steps that reboot a host wait for it themselves.
 HOST_CONNECT = Policy("host-connect", 0.5, 2, 2, 30)
 # A detached command continues while the network is down, so wait until the command's deadline.
-HOST_AWAY = Policy("host-away", 0.5, 2, 5, math.inf)
+HOST_DOWN = Policy("host-away", 0.5, 2, 5, math.inf)
 
 #: Pauses are random between this fraction and their full length, so that clients do not retry in lockstep.
 LEAST_PART = 0.5

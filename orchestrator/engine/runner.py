@@ -27,7 +27,7 @@ from orchestrator.engine.events import Event, Sink, failure_fields
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.lease import Lease, LeaseStore, in_thread
 from orchestrator.engine.parallel import Workers, run_all
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Lane, Needed, Params, Past, Plan, Step, Wave
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Lane, Needed, Params, Plan, Previous, Step, Wave
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import GoalNotReached, Interrupted, OrchestratorError, Paused, Refused, describe_error
 from orchestrator.text import elapsed
@@ -102,7 +102,7 @@ class Action(Protocol[V_contra, H_contra]):
     def probe(self, reader: V_contra, step: Step[Any]) -> Facts:
         """Read the facts that `decide` needs."""
 
-    def decide(self, facts: Facts, step: Step[Any], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[Any], previous: Previous) -> Decision:
         """Compare the facts with the step's goal. Pure."""
 
     def apply(self, writer: H_contra, step: Step[Any], facts: Facts, run: StepContext) -> None:

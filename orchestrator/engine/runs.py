@@ -26,7 +26,7 @@ from orchestrator.text import names
 #: The machine that started or last resumed the run.
 MACHINE = "machine"
 #: SHA-256 of the CA certificates in the run's kubeconfig: a new cluster can reuse the URL of an old one.
-AUTHORITY = "authority"
+CA_SHA256 = "authority"
 #: Node -> its address and provider id.
 HOSTS = "hosts"
 #: The file with the run's metrics, if there is one.

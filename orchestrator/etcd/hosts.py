@@ -83,7 +83,7 @@ class EtcdHost:
     manifest: Manifest | None = None  # the static pod's manifest; None if there is none
     servers: str = ""  # `--etcd-servers` of this host's API server
     kubernetes: Version | None = None  # the version of the API server in its manifest; None if there is none
-    authority: str = ""  # SHA-256 of the cluster's CA certificate; "" if there is no such file
+    ca_sha256: str = ""  # SHA-256 of the cluster's CA certificate; "" if there is no such file
     tools: Mapping[str, str] = field(default_factory=dict)  # `etcdctl` and `etcdutl` -> path, if they exist
     place: Place | None = None  # the data directory; None if it does not exist
     status: MemberStatus | None = None  # the member's own status; None if it does not respond
@@ -97,7 +97,7 @@ class EtcdHost:
     defragmented: int = 0  # how often the member was defragmented since it started, by anybody
     #: Component and path of duplicate static pod manifests, which the kubelet also reads.
     copies: tuple[tuple[str, str], ...] = ()
-    certificate_end: float | None = None  # when etcd's server certificate expires; None if unknown
+    certificate_expires: float | None = None  # when etcd's server certificate expires; None if unknown
     addresses: tuple[str, ...] = ()  # all addresses of the host, with loopback; empty if unknown
     prefix: str = ""  # `--etcd-prefix` of this host's API server
     units: Mapping[str, str] = field(default_factory=dict)  # component -> unit, for components that systemd starts
@@ -198,7 +198,7 @@ class EtcdHost:
 
     def foreign(self, ours: Collection[str]) -> bool:
         """Whether the host belongs to a different cluster: its CA is not in `ours`. False if `ours` is empty."""
-        return bool(ours) and self.authority not in ("", *ours)
+        return bool(ours) and self.ca_sha256 not in ("", *ours)
 
     @property
     def external(self) -> bool:
@@ -227,7 +227,9 @@ class Etcd:
     def troubles(self) -> tuple[str, ...]:
         facts = self.facts
         hosts = tuple(f"{host.moved}: {OLD_ADDRESS}" for host in self.hosts.values() if host.moved)
-        expired = [n for n, host in self.hosts.items() if host.certificate_end and host.certificate_end <= self.at]
+        expired = [
+            n for n, host in self.hosts.items() if host.certificate_expires and host.certificate_expires <= self.at
+        ]
         if expired:
             hosts += (f"etcd's certificates on {', '.join(expired)} have expired: {self.hosts[expired[0]].renewal}",)
         for name, host in self.hosts.items():
@@ -273,12 +275,12 @@ def parse_host(node: str, answer: str) -> EtcdHost:
         manifest=manifest,
         servers=text("servers"),
         kubernetes=parse(text("apiserver").rpartition(":")[2] or text("release").rpartition(" ")[2]),
-        authority=(text("authority").split() or [""])[0],
+        ca_sha256=(text("authority").split() or [""])[0],
         place=_place(parts["data"][0]) if "data" in parts else None,
         health="not running",
         copies=tuple((section.words[0], section.words[1]) for section in parts.get("copy", ())),
         absent={section.words[0]: _moved_manifests(section) for section in parts.get("absent", ())},
-        certificate_end=of_certificate(text("certificate").encode()),
+        certificate_expires=of_certificate(text("certificate").encode()),
         certificate_names=_certificate_names(text("certificate")),
         trial=running_trial([Manifest("kube-apiserver", "", text("trial"))]),
         addresses=tuple(_OWN.findall(text("addresses"))),

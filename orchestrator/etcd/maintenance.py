@@ -8,7 +8,7 @@ from typing import Any
 from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.etcd.hosts import parse_hash, parse_host
 from orchestrator.etcd.members import CORRUPT, find_problems, serves
@@ -53,7 +53,7 @@ class Defragment:
             "troubles": [problem for problem in problems if not serves(problem) or CORRUPT in problem],
         }
 
-    def decide(self, facts: Facts, step: Step[DefragmentParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DefragmentParams], previous: Previous) -> Decision:
         """Block while another member is unhealthy, because this one will be unavailable for a while."""
         if facts["size"] is None:
             return _not_responding(step.node)
@@ -88,7 +88,7 @@ class Compact:
         known = parse_hash(reader.ask(step.node, ETCD_HASH, "0"))
         return {"compacted": known.compact_revision if known else None}
 
-    def decide(self, facts: Facts, step: Step[CompactParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[CompactParams], previous: Previous) -> Decision:
         if facts["compacted"] is None:
             return _not_responding(step.node)
         if facts["compacted"] >= step.params.revision:
@@ -115,7 +115,7 @@ class DisarmAlarms:
         facts = read_members(reader, step.params.members)
         return {"alarms": list(facts.alarms), "share": max((s.full for s in facts.statuses), default=0.0)}
 
-    def decide(self, facts: Facts, step: Step[DisarmParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DisarmParams], previous: Previous) -> Decision:
         """Block if etcd would raise the alarm again immediately."""
         if not facts["alarms"]:
             return Done("no alarm")

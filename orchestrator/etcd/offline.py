@@ -83,14 +83,14 @@ def _ask(cluster: Topology, record: Record | None, why: str, say: Callable[[str]
     say(f"{why}; using the control plane nodes from {cluster.source}: {', '.join(names)}")
     app.machines.add_nodes(list(topology.known_hosts(app).values()))  # a backup destination may be on any of them
     cluster.connect()
-    known_cas = {authority for authority in (record and record.authority, app.session.authority) if authority}
+    known_cas = {ca_sha256 for ca_sha256 in (record and record.ca_sha256, app.session.ca_sha256) if ca_sha256}
 
     def read(names: Sequence[str]) -> Etcd:
         hosts, unreached = etcds.read_hosts(app.reader, names, all_may_be_off=True)
         if cluster.source != topology.NAMED:
             hosts, unreached = etcds.add_service_hosts(cluster, hosts, unreached)
         # If no host has a known CA, the cluster's CA may have been replaced.
-        if any(host.authority in known_cas for host in hosts.values()):
+        if any(host.ca_sha256 in known_cas for host in hosts.values()):
             for name in [n for n, host in hosts.items() if n not in named and host.foreign(known_cas)]:
                 del hosts[name]
                 unreached[name] = f"{name}: it now belongs to a different cluster (its CA has changed)"
@@ -125,7 +125,7 @@ def ensure_address_known(
     except (ApiUnreachable, ApiUnauthorized) as err:
         cluster = topology.only_named(app, err, [node])
         sure = bool(record and records_of_this_cluster(app, [record]))
-        if record and not sure and app.session.authority and record.authority:
+        if record and not sure and app.session.ca_sha256 and record.ca_sha256:
             record = None  # it belongs to another cluster
         found = topology.find_host(app, node, replace(hosts_of_record(app, record), certain=sure) if record else None)
         if not found and not chosen:
@@ -134,7 +134,7 @@ def ensure_address_known(
         host, source = found or (cluster.named[0], "its name")
         say(f"{_describe_api_error(err)}: the address of {node} comes from {source}")
         app.machines.add_nodes([host])
-        _refuse_foreign(cluster, node, {app.session.authority, record.authority if record else ""} - {""}, say)
+        _refuse_foreign(cluster, node, {app.session.ca_sha256, record.ca_sha256 if record else ""} - {""}, say)
 
 
 def ensure_destination_known(app: Connection, node: str) -> None:
@@ -152,12 +152,12 @@ def _refuse_foreign(cluster: Topology, node: str, known: Collection[str], say: C
     """Raise if the host has none of these CAs. Warn if the CAs cannot be compared."""
     ca_file = f"{cluster.layout(node).pki}/ca.crt"
     done = cluster.app.host(node).run(["sha256sum", ca_file], timeout_s=30.0, repeatable=True)
-    authority = done.text.partition(" ")[0] if done.rc == 0 else ""
-    if not authority or not known:
+    ca_sha256 = done.text.partition(" ")[0] if done.rc == 0 else ""
+    if not ca_sha256 or not known:
         say(f"{node}: cannot determine which cluster it belongs to")
-    elif authority not in known:
+    elif ca_sha256 not in known:
         raise Refused(
-            f"{node} has an unknown CA ({authority[:16]}…): it belongs to a different cluster, or the CA was replaced",
+            f"{node} has an unknown CA ({ca_sha256[:16]}…): it belongs to a different cluster, or the CA was replaced",
             remedy="choose another host with --via HOST, or use this machine with --here",
         )
 
@@ -206,8 +206,8 @@ def _newest_record(app: Connection, repository: Repository, say: Callable[[str],
 
 def records_of_this_cluster(app: Connection, records: Iterable[Record]) -> list[Record]:
     """Return the records with the kubeconfig's CA, or else those from runs against this API server."""
-    records, authority = list(records), app.session.authority
-    if same := [record for record in records if authority and record.authority == authority]:
+    records, ca_sha256 = list(records), app.session.ca_sha256
+    if same := [record for record in records if ca_sha256 and record.ca_sha256 == ca_sha256]:
         return same
     known = {run.run for run in runs_on(app.session)} if records else set()
     return [record for record in records if record.run in known]

@@ -116,7 +116,7 @@ def _host(host: EtcdHost, at: float) -> Iterator[str]:
 
 
 def _expiry(host: EtcdHost, at: float) -> str:
-    end = host.certificate_end
+    end = host.certificate_expires
     if end is None:
         return ""
     return f"(expires {day(end)}, in {ago(end - at)})" if end > at else f"(EXPIRED {day(end)}, {ago(at - end)} ago)"
@@ -269,5 +269,5 @@ def _host_shape(host: EtcdHost) -> EtcdHostShape:
         tools=sorted(host.tools),
         latency_s=host.took_s,
         defragmented=iso(host.defragmented_at),
-        certificate_ends=iso(host.certificate_end),
+        certificate_ends=iso(host.certificate_expires),
     )

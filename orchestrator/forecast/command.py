@@ -32,14 +32,14 @@ def _read_and_forecast(app: Connection, plan: Plan) -> NodeForecast:
         return NodeForecast((), (), (f"cannot forecast the impact on workloads: {err}",))
 
 
-def look(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
+def precheck(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
     """Report the impact of a plan's drains on workloads, and return what blocks the command."""
     forecast = _read_and_forecast(app, plan)
     _report(app, forecast)
     return (output.blocked(forecast),) if any(each.stops for each in forecast.applications) else ()
 
 
-def look_at_loss(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
+def precheck_node_loss(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
     """Report the impact of fencing a node. This never blocks the command, because the node is already down."""
     try:
         facts = read_facts(app.reader, app.clock.wall(), drained=plan.nodes())
@@ -59,14 +59,19 @@ def _report(app: Connection, forecast: NodeForecast) -> None:
     ]
     for each in noticed[:SHOWN]:
         fate = each.fate
-        fields = {
-            "application": each.name,
-            "node": fate.node,
-            "verdict": fate.verdict.value,
-            "verdict_text": fate.verdict.shown,
-            "why": fate.why,
-        }
-        app.sink.emit(Event("forecast.application", fields, "warning"))
+        app.sink.emit(
+            Event(
+                "forecast.application",
+                {
+                    "application": each.name,
+                    "node": fate.node,
+                    "verdict": fate.verdict.value,
+                    "verdict_text": fate.verdict.shown,
+                    "why": fate.why,
+                },
+                "warning",
+            )
+        )
     notes = list(forecast.notes)
     if len(noticed) > SHOWN:
         notes.insert(

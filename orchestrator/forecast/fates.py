@@ -371,13 +371,13 @@ def agree(simulations: Sequence[Mapping[ApplicationKey, list[Fate]]]) -> dict[Ap
     found = {}
     for identity in simulations[0]:
         tried = [simulation[identity] for simulation in simulations]
-        telling = worst(map(worst, tried))
-        found[identity] = next(fates for fates in tried if telling in fates)
+        decisive = worst(map(worst, tried))
+        found[identity] = next(fates for fates in tried if decisive in fates)
         if identity in unsure and not all(trouble(fates)[0] for fates in tried):
-            stops = telling.stops if short else None
+            stops = decisive.stops if short else None
             why = _SHORT if stops else _DEPENDS if any(trouble(fates)[1] for fates in tried) else _MAY_MOVE_TWICE
             found[identity] = [
-                replace(fate, verdict=Verdict.UNKNOWN, why=why, remedy=telling.remedy, gap_s=None, stops=stops)
+                replace(fate, verdict=Verdict.UNKNOWN, why=why, remedy=decisive.remedy, gap_s=None, stops=stops)
                 for fate in found[identity]
             ]
     return found

@@ -20,11 +20,11 @@ from orchestrator.text import names, shorten
 
 K = TypeVar("K")
 
-#: The summary of the only doubt that a flag accepts: `--delete-emptydir-data`.
+#: The summary of the only risk that a flag accepts: `--delete-emptydir-data`.
 EMPTY_DIR_DATA = "emptyDir data"
 
 
-class DoubtKind(Enum):
+class RiskKind(Enum):
     """What may go wrong if a pod is replaced."""
 
     NO_OWNER = auto()  # no controller is known to recreate it
@@ -37,83 +37,83 @@ class DoubtKind(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Doubt:
+class Risk:
     """One reason not to replace a pod."""
 
     pod: Pod
-    kind: DoubtKind
+    kind: RiskKind
     summary: str  # a few words, for lists
     why: str  # a sentence about the pod
 
 
 @dataclass(frozen=True, slots=True)
 class ReplacementForecast:
-    """The doubts about some pods. A pod without one is expected to come back with its data."""
+    """The risks about some pods. A pod without one is expected to come back with its data."""
 
-    doubts: tuple[Doubt, ...] = ()
+    risks: tuple[Risk, ...] = ()
     notes: tuple[str, ...] = ()  # what could not be checked
     bound: frozenset[str] = frozenset()  # the keys of the pods whose replacements can only start on the same node
 
-    def accepting(self, *kinds: DoubtKind) -> ReplacementForecast:
-        """Return the forecast without the doubts that the user has accepted."""
-        return replace(self, doubts=tuple(doubt for doubt in self.doubts if doubt.kind not in kinds))
+    def accepting(self, *kinds: RiskKind) -> ReplacementForecast:
+        """Return the forecast without the risks that the user has accepted."""
+        return replace(self, risks=tuple(risk for risk in self.risks if risk.kind not in kinds))
 
-    def by_application(self) -> dict[ApplicationKey, Doubt]:
-        """Return one doubt for each workload that has any: the first in the order of `DoubtKind`."""
-        return self._first_by(lambda doubt: application(doubt.pod))
+    def by_application(self) -> dict[ApplicationKey, Risk]:
+        """Return one risk for each workload that has any: the first in the order of `RiskKind`."""
+        return self._first_by(lambda risk: application(risk.pod))
 
-    def by_pod(self) -> dict[str, Doubt]:
+    def by_pod(self) -> dict[str, Risk]:
         """Return the same for each pod, by its key."""
-        return self._first_by(lambda doubt: doubt.pod.key)
+        return self._first_by(lambda risk: risk.pod.key)
 
-    def _first_by(self, key: Callable[[Doubt], K]) -> dict[K, Doubt]:
-        found: dict[K, Doubt] = {}
-        for doubt in sorted(self.doubts, key=lambda each: each.kind.value):
-            found.setdefault(key(doubt), doubt)
+    def _first_by(self, key: Callable[[Risk], K]) -> dict[K, Risk]:
+        found: dict[K, Risk] = {}
+        for risk in sorted(self.risks, key=lambda each: each.kind.value):
+            found.setdefault(key(risk), risk)
         return found
 
 
 def forecast(facts: ClusterFacts, *, rollout: bool) -> ReplacementForecast:
     """Judge all pods in `facts`. They are replaced by a `rollout` of their workloads, or else all deleted together."""
     lookup, owners = Lookup(facts), Owners(facts.workloads)
-    doubts: list[Doubt] = []
+    risks: list[Risk] = []
     for pod in lookup.pods:
-        doubts += _of_owner(facts, owners, pod)
+        risks += _of_owner(facts, owners, pod)
         if not pod.node:  # it has no data yet, and serves nobody
             continue
-        doubts += _of_data(lookup, pod)
-        doubts += _of_admission(lookup, pod, rollout=rollout)
-        doubts += _of_placement(lookup, pod)
+        risks += _of_data(lookup, pod)
+        risks += _of_admission(lookup, pod, rollout=rollout)
+        risks += _of_placement(lookup, pod)
         if not rollout:
-            doubts += _of_order(lookup, pod)
+            risks += _of_order(lookup, pod)
     bound = frozenset(pod.key for pod in lookup.pods if pod.node and _returns_to_node(lookup, pod))
-    return ReplacementForecast(tuple(doubts), _notes(facts), bound)
+    return ReplacementForecast(tuple(risks), _notes(facts), bound)
 
 
-def _of_owner(facts: ClusterFacts, owners: Owners, pod: Pod) -> Iterator[Doubt]:
+def _of_owner(facts: ClusterFacts, owners: Owners, pod: Pod) -> Iterator[Risk]:
     owner = pod.controller
     if owner is None or ("workloads" not in facts.unread and owners.missing(owner)):
-        yield Doubt(pod, DoubtKind.NO_OWNER, "no controller", "no controller would recreate it")
+        yield Risk(pod, RiskKind.NO_OWNER, "no controller", "no controller would recreate it")
     elif replicated(pod) is None and not of_daemon_set(pod):
         why = f"{owner.kind} {owner.name} may not recreate it"
-        yield Doubt(pod, DoubtKind.NO_OWNER, f"run by a {owner.kind}", why)
+        yield Risk(pod, RiskKind.NO_OWNER, f"run by a {owner.kind}", why)
 
 
-def _of_data(lookup: Lookup, pod: Pod) -> Iterator[Doubt]:
+def _of_data(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
     paths = lookup.host_paths(pod)
     volumes_unknown = bool(pod.claims) and "volumes" in lookup.facts.unread
     if (paths or volumes_unknown) and not _returns_to_node(lookup, pod):
         for path in paths:
             why = f"its new pod may start on another node, and the data in {path} stays on {pod.node}"
-            yield Doubt(pod, DoubtKind.HOST_PATH, "hostPath data", why)
+            yield Risk(pod, RiskKind.HOST_PATH, "hostPath data", why)
         if volumes_unknown:
             why = f"its PersistentVolumes could not be read, and may be directories on {pod.node}"
-            yield Doubt(pod, DoubtKind.HOST_PATH, "unknown volumes", why)
+            yield Risk(pod, RiskKind.HOST_PATH, "unknown volumes", why)
     for name in pod.ephemeral_volumes:
         why = f"the data in its ephemeral volume {name} would be deleted"
-        yield Doubt(pod, DoubtKind.EPHEMERAL, "ephemeral volume", why)
+        yield Risk(pod, RiskKind.EPHEMERAL, "ephemeral volume", why)
     if pod.empty_dir:
-        yield Doubt(pod, DoubtKind.EMPTY_DIR, EMPTY_DIR_DATA, "the data in its emptyDir volumes would be deleted")
+        yield Risk(pod, RiskKind.EMPTY_DIR, EMPTY_DIR_DATA, "the data in its emptyDir volumes would be deleted")
 
 
 def _is_bound_to_node(lookup: Lookup, pod: Pod) -> bool:
@@ -137,16 +137,16 @@ def _may_run_on(lookup: Lookup, pod: Pod, node: str) -> bool:
     return mountable and lookup.selects(pod, node)
 
 
-def _of_placement(lookup: Lookup, pod: Pod) -> Iterator[Doubt]:
+def _of_placement(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
     # Source: "Assigning Pods to Nodes", `IgnoredDuringExecution`: a pod keeps running if its node loses a label.
     if pod.node not in lookup.nodes or _is_bound_to_node(lookup, pod) or _may_run_on(lookup, pod, pod.node):
         return
     if not any(_may_run_on(lookup, pod, node) for node in lookup.nodes):
         why = "no node matches the nodeSelector, node affinity and volumes of its new pod"
-        yield Doubt(pod, DoubtKind.NO_NODE, "no matching node", why)
+        yield Risk(pod, RiskKind.NO_NODE, "no matching node", why)
 
 
-def _of_admission(lookup: Lookup, pod: Pod, *, rollout: bool) -> Iterator[Doubt]:
+def _of_admission(lookup: Lookup, pod: Pod, *, rollout: bool) -> Iterator[Risk]:
     refusal = lookup.facts.refused_pods.get(application(pod))
     if refusal is None:
         return
@@ -156,10 +156,10 @@ def _of_admission(lookup: Lookup, pod: Pod, *, rollout: bool) -> Iterator[Doubt]
     )
     if refusal.outlasts_old_pod or (refusal.by is RefusedBy.QUOTA and needs_extra_pod):
         why = f"a dry run of its new pod was rejected: {shorten(refusal.message, SENTENCE)}"
-        yield Doubt(pod, DoubtKind.NOT_ADMITTED, "new pod refused", why)
+        yield Risk(pod, RiskKind.NOT_ADMITTED, "new pod refused", why)
 
 
-def _of_order(lookup: Lookup, pod: Pod) -> Iterator[Doubt]:
+def _of_order(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
     # Source: `pkg/controller/statefulset/stateful_set_control.go`, processReplica: with OrderedReady, a pod is created
     # only while all pods with lower ordinals are ready. Without a readiness probe, a pod is ready once it runs.
     workload = lookup.workload(pod)
@@ -167,7 +167,7 @@ def _of_order(lookup: Lookup, pod: Pod) -> Iterator[Doubt]:
         return
     if pod.readiness_probe or not pod.ready:
         why = "its StatefulSet creates a pod only when the previous one is ready, which may need a quorum of them"
-        yield Doubt(pod, DoubtKind.QUORUM, "may need a quorum", why)
+        yield Risk(pod, RiskKind.QUORUM, "may need a quorum", why)
 
 
 def _notes(facts: ClusterFacts) -> tuple[str, ...]:

@@ -54,7 +54,7 @@ class Identities:
         self._expires = math.inf
 
     @property
-    def authority(self) -> bytes:
+    def ca_pem(self) -> bytes:
         """The server's CA certificates; b"" to use the system's trust store."""
         return self.server.certificate_authority_data or self._file(self.server.certificate_authority)
 
@@ -140,7 +140,7 @@ class Identities:
     def _ask(self, plugin: Plugin) -> UserIdentity:
         """Run the plugin. A failure after a success may be temporary: no network, or an expired login."""
         try:
-            given = plugins.run(plugin, self.server, self.authority, self._choice.context)
+            given = plugins.run(plugin, self.server, self.ca_pem, self._choice.context)
         except ApiUnauthorized as err:
             if self._given:
                 raise ApiUnreachable(str(err), remedy=err.remedy) from err

@@ -43,7 +43,7 @@ class Credentials:
     """The kind of credentials, and when they expire."""
 
     kind: str  # `client certificate`, `token`, `password` or `none`
-    end: float | None  # when they expire; None if unknown
+    expires: float | None  # when they expire; None if unknown
     renews: bool = False  # they are renewed automatically
 
 
@@ -137,7 +137,7 @@ class ServerInfo:
         signs = _CHECK.findall(answer.body.decode(errors="replace")) if answer.status in (200, 500) else []
         return all(sign == "+" for sign in signs) if signs else None
 
-    def serving_certificate_end(self) -> float | None:
+    def serving_certificate_expiry(self) -> float | None:
         """Return when the certificate of the server expires; None if unknown.
 
         The certificate is read without verification, since an expired one cannot be verified. All other connections

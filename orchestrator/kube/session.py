@@ -118,11 +118,11 @@ class Session:
         self._client: ApiClient | None = None
 
     @property
-    def authority(self) -> str:
+    def ca_sha256(self) -> str:
         """The SHA-256 of the server's CA certificates, in hex; "" without any."""
         # Source: kubeadm writes the bytes of `/etc/kubernetes/pki/ca.crt` into its kubeconfigs.
         try:
-            certificates = self.identities.authority
+            certificates = self.identities.ca_pem
         except ApiUnauthorized:
             return ""
         return hashlib.sha256(certificates).hexdigest() if certificates else ""
@@ -285,7 +285,7 @@ class Session:
     def _connected(self, identity: UserIdentity) -> ApiClient:
         """Return the client for these credentials. Create a new one if a certificate has changed."""
         with self._lock:
-            proven = (identity.certificate, identity.key, self.identities.authority)
+            proven = (identity.certificate, identity.key, self.identities.ca_pem)
             if self._client is None or proven != self._proven:
                 try:
                     client = transport.client(self.identities.server, self.proxy, identity, proven[2])
@@ -328,7 +328,7 @@ def connect(path: str | None, context: str | None, clock: Clock | None = None) -
         otherwise = f"fix {', '.join(str(p) for p in choice.files)}, or get a new kubeconfig"
         raise BadUsage(f"context {choice.context}: {wrong}", remedy=remedy or otherwise)
     session = Session(choice, clock)
-    _ = session.identities.authority, session.identities.current()  # fail fast if they are unusable
+    _ = session.identities.ca_pem, session.identities.current()  # fail fast if they are unusable
     if choice.server and choice.server.insecure_skip_tls_verify:
         sys.stderr.write(f"warning: the certificate of {session.server} is not verified: insecure-skip-tls-verify\n")
     return session

@@ -14,7 +14,7 @@ from orchestrator.engine.events import Event
 from orchestrator.engine.stopping import Stop
 from orchestrator.features import features
 from orchestrator.output.pace import Pace
-from orchestrator.output.progress import API_DOWN, Progress, position
+from orchestrator.output.progress import API_DOWN, RunProgress, position
 from orchestrator.output.text import count, folded, in_colour, room
 from orchestrator.text import elapsed, shorten
 
@@ -118,8 +118,8 @@ LINES: Mapping[str, str | Callable[[Mapping[str, Any]], str]] = {
     "kubeadm.said": "{node}: kubeadm: {line}",
     "gate.waiting": "{node}: waiting: {why}",
     "etcd.waiting": "{node}: waiting: {why}",
-    "etcd.snapshot": "{node}: snapshot verified: {file} ({size_mb:.1f} MB, {keys} keys)",
-    "etcd.recovery": "{node}: encrypted recovery set: {file} ({size_mb:.1f} MB)",
+    "etcd.snapshot": "{node}: snapshot verified ({size_mb:.1f} MB, {keys} keys)",
+    "etcd.recovery": "{node}: recovery set encrypted ({size_mb:.1f} MB)",
     "etcd.drilled": lambda f: f"{f['node']}: {'' if f['ok'] else 'WARNING: the test restore failed: '}{f['result']}",
     "etcd.stored": "{node}: stored and verified: {file} at {destination} ({size_mb:.1f} MB)",
     "etcd.removed": "{node}: removed {snapshot} from {destination}: {why}",
@@ -144,7 +144,7 @@ def verb(action: str, step: str = "") -> str:
     if feature is None:
         return action
     mark = step.rpartition("/")[2].partition(":")[2] if action in feature.marked else ""
-    return f"{feature.steps[action]} {mark}".rstrip()
+    return f"{feature.steps[action]} {mark.replace(',', ', ')}".rstrip()
 
 
 def _ongoing(action: str) -> str:
@@ -185,7 +185,7 @@ class Narrator:
     """Follows a run and chooses the lines to print. Repeated lines are dropped, and long waits shown less often."""
 
     def __init__(self, clock: Clock, *, verbose: bool) -> None:
-        self.progress = Progress()
+        self.progress = RunProgress()
         self._clock = clock
         self._verbose = verbose
         self._pace = Pace(clock)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TextIO
 
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.output.console import Lines, Narrator, notice, progress_line, verb, waiting_lines
-from orchestrator.output.progress import API_DOWN, STEP_ENDS, Progress
+from orchestrator.output.progress import API_DOWN, STEP_ENDS, RunProgress
 from orchestrator.output.text import folded, room
 from orchestrator.text import elapsed, wrap
 
@@ -67,7 +67,7 @@ class LiveTable:
         """Remove the table and show the cursor. Later events are printed as plain lines."""
         atexit.unregister(self.close)
         live, self._live = self._live, None
-        self._narrator.progress = Progress()
+        self._narrator.progress = RunProgress()
         if live:
             with contextlib.suppress(OSError, ValueError):  # the terminal is closed
                 live.stop()
@@ -119,7 +119,7 @@ class LiveTable:
         return Text("\n".join([*folded(self._notice, width).splitlines(), *lines]))
 
 
-def screen(progress: Progress, now: float, width: int) -> list[str]:
+def screen(progress: RunProgress, now: float, width: int) -> list[str]:
     """Return the lines of the table: the headline, then a row for each node."""
     lines = []
     if progress.title:
@@ -136,19 +136,19 @@ def screen(progress: Progress, now: float, width: int) -> list[str]:
             continue
         start = "".join(f"{cell}  " for cell in (name, step.position.ljust(position_width)) if cell)
         text, *waits = _running_state(progress, node, now)
-        lines += wrap(start + text, width, indent=min(len(start), width // 3))
+        lines += wrap(start + text, width, indent=min(len(start), width // 2))
         lines += folded("\n".join(waits), width).splitlines()
     return lines
 
 
-def _idle_state(progress: Progress, node: str) -> str:
+def _idle_state(progress: RunProgress, node: str) -> str:
     total, left = progress.steps[node], progress.left[node]
     if not left:
         return "done"
     return "waiting" if left == total else f"waiting ({total - left} of {total} steps done)"
 
 
-def _running_state(progress: Progress, node: str, now: float) -> list[str]:
+def _running_state(progress: RunProgress, node: str, now: float) -> list[str]:
     """Return what the node's step is doing, then a line for each thing that a drain is waiting for."""
     step = progress.running[node]
     label = step.doing or verb(step.action, step.id)

@@ -36,7 +36,7 @@ class RunningStep:
     id: str
     position: str  # such as `step 6/14`; "" if the node has only one step
     since: float
-    node_number: int = 0  # see `Progress.node_number`
+    node_number: int = 0  # see `RunProgress.node_number`
     doing: str = ""  # shown instead of the step's label
     why: str = ""  # what the step is waiting for
     drain: Mapping[str, Any] | None = None  # the fields of the latest `drain.progress`
@@ -44,7 +44,7 @@ class RunningStep:
 
 
 @dataclass(frozen=True, slots=True)
-class Progress:
+class RunProgress:
     """Where a run is. Immutable, so the thread that draws the screen needs no lock."""
 
     title: str = ""
@@ -61,7 +61,7 @@ class Progress:
     outage_at: float | None = None  # when a request last failed during expected downtime
     lock_failing: bool = False  # the cluster's lock cannot be renewed. That is reported only once for each outage
 
-    def after(self, event: Event, now: float) -> Progress:
+    def after(self, event: Event, now: float) -> RunProgress:
         """Return the progress after an event."""
         fields = event.fields
         node = str(fields.get("node", ""))
@@ -77,7 +77,7 @@ class Progress:
             return self._with_ended(node, failed=event.name == "step.failed")
         return self._with_update(node, event, now) if node in self.running else self
 
-    def _with_update(self, node: str, event: Event, now: float) -> Progress:
+    def _with_update(self, node: str, event: Event, now: float) -> RunProgress:
         step, fields, restarting = self.running[node], event.fields, self.restarting_api
         if event.name in _WAITS:
             step = replace(step, why=str(fields.get("why", "")))
@@ -89,7 +89,7 @@ class Progress:
                 restarting = {**restarting, node: 2}
         return replace(self, running={**self.running, node: step}, restarting_api=restarting)
 
-    def _with_started(self, node: str, fields: Mapping[str, Any], now: float) -> Progress:
+    def _with_started(self, node: str, fields: Mapping[str, Any], now: float) -> RunProgress:
         step = RunningStep(
             fields["action"], fields.get("step", ""), position(fields), now, fields.get("node_number", 0)
         )
@@ -97,7 +97,7 @@ class Progress:
         number = max(each.node_number for each in running.values()) or self.node_number
         return replace(self, running=running, node_number=number)
 
-    def _with_ended(self, node: str, *, failed: bool) -> Progress:
+    def _with_ended(self, node: str, *, failed: bool) -> RunProgress:
         left = dict(self.left)
         if left.get(node) and not failed:
             left[node] -= 1
@@ -141,9 +141,9 @@ class Progress:
         return f"{total - sum(self.left.values())} of {total} steps done"
 
 
-def _started(fields: Mapping[str, Any], now: float) -> Progress:
+def _started(fields: Mapping[str, Any], now: float) -> RunProgress:
     steps = fields.get("steps", {})
-    return Progress(
+    return RunProgress(
         title=fields.get("title", ""),
         cluster=fields.get("cluster", ""),
         since=now,

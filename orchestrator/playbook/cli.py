@@ -165,7 +165,7 @@ def resume(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOu
         raise
 
 
-def released(app: App, outcome: RunOutcome) -> tuple[str, str]:
+def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
     """Return the result of undoing a playbook: the JSON outcome, and the text."""
     done = "as it was found"
     if not outcome.previews:

@@ -6,7 +6,7 @@ from orchestrator.features import Actions, Command, Feature, Run, Tools
 def _actions(tools: Tools) -> Actions:
     from orchestrator.playbook import steps
 
-    return steps.PlayCommand(quiet=tools.quiet), steps.RunShell(quiet=tools.quiet), steps.ReleaseCommand()
+    return steps.PlayCommand(quiet=tools.quiet), steps.RunShell(quiet=tools.quiet), steps.UndoCommand()
 
 
 FEATURE = Feature(
@@ -19,7 +19,7 @@ FEATURE = Feature(
             undo="playbook.plan:undo",
             shows_progress=False,
             resume="playbook.cli:resume",
-            released="playbook.cli:released",
+            undo_result="playbook.cli:undo_result",
         )
     },
 )

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from orchestrator.engine.plan import Past, Plan, PlanBuilder
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous
 from orchestrator.playbook.file import Playbook
-from orchestrator.playbook.steps import CommandParams, ReleaseParams, ShellParams
+from orchestrator.playbook.steps import CommandParams, ShellParams, UndoCommandParams
 
 KIND = "play"
 
@@ -25,11 +25,11 @@ def play(playbook: Playbook, commands: Mapping[int, CommandParams], *, name: str
     return build.plan(KIND, title)
 
 
-def undo(run: str, plan: Plan, previous: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Undo the command that was running."""
     build = PlanBuilder(of_run=run)
     begun = [step for step in plan.steps_of(CommandParams) if step.id in previous]
     if begun:
-        params = ReleaseParams(plan=begun[-1].params.plan, step=begun[-1].id)
+        params = UndoCommandParams(plan=begun[-1].params.plan, step=begun[-1].id)
         build.add(begun[-1].node, params, None)
     return build.plan("release", f"release {run}")

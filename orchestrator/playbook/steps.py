@@ -12,12 +12,12 @@ from orchestrator import suggest
 from orchestrator.child_process import SHELL_LINES, ChildProcess, own_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine import runs
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import CommandFailed, Interrupted, Paused
 from orchestrator.playbook.held_output import program_output
 from orchestrator.runs.saved import save
-from orchestrator.steps.release import would_stay_open
+from orchestrator.steps.undo import would_stay_open
 
 #: Seconds between two checks on a running command.
 _POLL_S = 0.2
@@ -75,7 +75,7 @@ class _Task:
         self._quiet = quiet
         self._finished: set[str] = set()
 
-    def decide(self, facts: Facts, step: Step[TaskParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[TaskParams], previous: Previous) -> Decision:
         """Done when the program succeeded, or when it is for failures only."""
         if step.params.when == "failed":
             return Done("nothing failed")
@@ -127,7 +127,7 @@ class RunShell(_Task):
         self._run_here([*SHELL_LINES, step.params.script], step, run, step.params.name)
 
 
-class ReleaseParams(Params, frozen=True):
+class UndoCommandParams(Params, frozen=True):
     """The step of a playbook whose command is undone."""
 
     ACTION = "playbook.release"
@@ -136,18 +136,18 @@ class ReleaseParams(Params, frozen=True):
     step: str
 
 
-class ReleaseCommand:
+class UndoCommand:
     """Undo what the run of a step changed, if that run is unfinished."""
 
-    params = ReleaseParams
+    params = UndoCommandParams
 
-    def probe(self, reader: ClusterReader, step: Step[ReleaseParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[UndoCommandParams]) -> Facts:
         child = run_of(step.params.plan, step.params.step)
         if child is None or not child.open:
             return {"open": ""}
         return {"open": child.id, "stays": would_stay_open(child.id)}
 
-    def decide(self, facts: Facts, step: Step[ReleaseParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[UndoCommandParams], previous: Previous) -> Decision:
         """Done when no run is open."""
         if facts.get("stays"):
             resume = suggest.orchestrator("resume", step.params.of_run)
@@ -158,7 +158,7 @@ class ReleaseCommand:
             )
         return Needed(f"undo {facts['open']}") if facts["open"] else Done("no command was running")
 
-    def apply(self, writer: ClusterWriter, step: Step[ReleaseParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[UndoCommandParams], facts: Facts, run: StepContext) -> None:
         run.guard()
         argv = own_command("undo", facts["open"], "--yes", "--abandon")  # even if somebody has undone it by hand
         code = _wait(argv, {**os.environ, ON_END: "", runs.PLAYBOOK_RUN: run.run}, run, {"stdout": sys.stderr})

@@ -13,7 +13,7 @@ from orchestrator.cluster.facts.services import CONTROLLER_MANAGER
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import attempt_all, run_all
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import ApiError, GoalNotReached, Refused
 from orchestrator.kube import permissions
@@ -88,7 +88,7 @@ class TaintNodes:
     def probe(self, reader: ClusterReader, step: Step[TaintNodesParams]) -> Facts:
         return {"open": [node.name for node in reader.nodes() if not _is_tainted(node)]}
 
-    def decide(self, facts: Facts, step: Step[TaintNodesParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[TaintNodesParams], previous: Previous) -> Decision:
         return Needed(str(STOPPED), again=True) if facts["open"] else Done("all are tainted")
 
     def apply(self, writer: ClusterWriter, step: Step[TaintNodesParams], facts: Facts, run: StepContext) -> None:
@@ -135,7 +135,7 @@ class DeletePods:
             "attached": [volume for node in nodes for volume in node.attached_volumes if volume in params.volumes],
         }
 
-    def decide(self, facts: Facts, step: Step[DeletePodsParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DeletePodsParams], previous: Previous) -> Decision:
         if facts["pods"]:
             return Needed(names(facts["pods"], 3), again=True)
         return Needed(f"still attached: {names(facts['attached'], 2)}") if facts["attached"] else Done("stopped")
@@ -180,7 +180,7 @@ class Resign:
     def probe(self, reader: ClusterReader, step: Step[ResignParams]) -> Facts:
         return {}
 
-    def decide(self, facts: Facts, step: Step[ResignParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ResignParams], previous: Previous) -> Decision:
         return Done("tried") if step.id in self._tried else Needed("for a faster start")
 
     def apply(self, writer: ClusterWriter, step: Step[ResignParams], facts: Facts, run: StepContext) -> None:
@@ -234,7 +234,7 @@ class AwaitNodes:
         late = [name for name, problem in problems.items() if problem]
         return {"problems": [problems[name] for name in late], "silent": False, "late": late}
 
-    def decide(self, facts: Facts, step: Step[AwaitNodesParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[AwaitNodesParams], previous: Previous) -> Decision:
         if not facts["problems"]:
             return Done("all are Ready")
         return Needed(_NO_API if facts["silent"] and not previous else names(facts["problems"], 2))
@@ -298,7 +298,7 @@ class AwaitApplications:
         cause = _first_cause(reader, short)
         return {"problem": "; ".join(filter(None, [names([*map(str, short)]), cause])), "silent": False}
 
-    def decide(self, facts: Facts, step: Step[Any], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[Any], previous: Previous) -> Decision:
         if not facts["problem"]:
             return Done("all are ready")
         return Needed(_NO_API if facts["silent"] and not previous else facts["problem"])
@@ -328,7 +328,7 @@ class Admit(AwaitApplications):
         super().__init__(api_probe)
         self._waited: set[str] = set()
 
-    def decide(self, facts: Facts, step: Step[AdmitParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[AdmitParams], previous: Previous) -> Decision:
         if facts["problem"] and step.id in self._waited:
             return Done(f"not yet ready: {facts['problem']}")
         return super().decide(facts, step, previous)
@@ -407,7 +407,7 @@ class UntaintNodes:
             return {"tainted": None}
         return {"tainted": [n.name for n in reader.nodes() if _is_tainted(n) and n.name not in step.params.absent]}
 
-    def decide(self, facts: Facts, step: Step[UntaintNodesParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[UntaintNodesParams], previous: Previous) -> Decision:
         if facts["tainted"] is None:
             return Needed(_NO_API, again=True)
         return Needed(str(STOPPED), again=True) if facts["tainted"] else Done("none is tainted")

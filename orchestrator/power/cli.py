@@ -12,7 +12,7 @@ from orchestrator.cli import perform
 from orchestrator.cli.context import application, split
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import NODES, Common, DryRunChoice, Recipient, complete_nodes
-from orchestrator.cli.output import say, tell, warn
+from orchestrator.cli.output import say, warn, write_stderr
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import Refused
@@ -158,7 +158,7 @@ def start(
 
 def _run(app: App, plan: Plan, text: str) -> RunOutcome:
     """Show the order, and run the plan. A line for each step would hide the order, so only `-o json` lists steps."""
-    return app.perform(plan, on_preview=lambda _: tell(text))
+    return app.perform(plan, on_preview=lambda _: write_stderr(text))
 
 
 def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:
@@ -172,7 +172,7 @@ def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[s
     return output.document([(each.application, each.ready) for each in states]), text, 0
 
 
-def released(app: App, outcome: RunOutcome) -> tuple[str, str]:
+def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
     """Return the result of undoing a stop: its JSON outcome, and its text."""
     return "as it was found", "" if outcome.exit_code else result(app, outcome)[1]
 

@@ -80,7 +80,7 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
         )
         applications = order.as_first_found(applications, found.record.applications if found.record else ())
         at = min(notes.clock for notes in found.notes.values())
-        record = StopRecord(name, app.owner, at, app.session.authority, found.hosts, applications)
+        record = StopRecord(name, app.owner, at, app.session.ca_sha256, found.hosts, applications)
         if app.reader.autoscaled():
             warn("warning: the Cluster Autoscaler may add nodes for the pending pods; scale it to 0 first")
         for text in _boot_warnings(app, [node for node in found.nodes if node.name not in options.without]):
@@ -130,10 +130,10 @@ def _boot_warnings(app: Connection, nodes: Sequence[Node]) -> Iterator[str]:
 
 def _first_certificate(found: PowerSurvey) -> tuple[float, str] | None:
     """Return when the first certificate expires, and which one that is."""
-    ends = (
+    expiries = (
         (end, f"{file} on {name}") for name, notes in found.notes.items() for file, end in notes.certificates.items()
     )
-    return min(ends, default=None)
+    return min(expiries, default=None)
 
 
 def _certificate_warnings(found: PowerSurvey, now: float) -> Iterator[str]:

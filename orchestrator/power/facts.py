@@ -79,7 +79,7 @@ class StopRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     plan: str  # the plan that wrote it last; an older run must not be resumed
     owner: str
     at: float  # when the cluster was stopped, by the slowest clock of its hosts
-    authority: str  # SHA-256 of the cluster's CA; "" if unknown
+    ca_sha256: str = msgspec.field(name="authority")  # SHA-256 of the cluster's CA; "" if unknown
     hosts: tuple[ClusterHost, ...]
     applications: tuple[StagedApplication, ...]
 
@@ -104,10 +104,10 @@ def parse_notes(host: str, answer: str) -> HostNotes:
             f"{host}: the record of the stop cannot be read: {err}",
             remedy=f"each control plane node has a copy, and a start works without one; on {host}: rm {RECORD_FILE}",
         ) from err
-    ends = {
+    expiries = {
         section.words[0]: end for section in parts.get("certificate", ()) if (end := of_bundle(section.text.encode()))
     }
-    return HostNotes(record, float(parts.text("clock")), ends, "powers-off" in parts)
+    return HostNotes(record, float(parts.text("clock")), expiries, "powers-off" in parts)
 
 
 @dataclass(frozen=True, slots=True)

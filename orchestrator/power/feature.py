@@ -88,7 +88,7 @@ FEATURE = Feature(
     ),
     actions=_actions,
     runs={
-        "cluster-stop": Run(undo="power.plan:undo", resume="power.cli:resume", released="power.cli:released"),
+        "cluster-stop": Run(undo="power.plan:undo", resume="power.cli:resume", undo_result="power.cli:undo_result"),
         "cluster-start": Run(undo="", resume="power.cli:resume", result="power.cli:result"),
     },
 )

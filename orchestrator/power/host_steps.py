@@ -13,7 +13,7 @@ from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import GoalNotReached, HostUnreachable
 from orchestrator.power.facts import (
@@ -93,7 +93,7 @@ class WriteRecord:
     def probe(self, reader: ClusterReader, step: Step[WriteRecordParams]) -> Facts:
         return {"stored": read_notes(reader, step.node).record == step.params.record}
 
-    def decide(self, facts: Facts, step: Step[WriteRecordParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[WriteRecordParams], previous: Previous) -> Decision:
         return Done("stored") if facts["stored"] else Needed(RECORD_FILE)
 
     def apply(self, writer: ClusterWriter, step: Step[WriteRecordParams], facts: Facts, run: StepContext) -> None:
@@ -114,7 +114,7 @@ class ForgetRecord:
     def probe(self, reader: ClusterReader, step: Step[ForgetRecordParams]) -> Facts:
         return {"stored": read_notes(reader, step.node).record is not None}
 
-    def decide(self, facts: Facts, step: Step[ForgetRecordParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ForgetRecordParams], previous: Previous) -> Decision:
         return Needed(RECORD_FILE) if facts["stored"] else Done("there is none")
 
     def apply(self, writer: ClusterWriter, step: Step[ForgetRecordParams], facts: Facts, run: StepContext) -> None:
@@ -151,7 +151,7 @@ class Halt:
             "runtime": bool(host.client),
         }
 
-    def decide(self, facts: Facts, step: Step[HaltParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[HaltParams], previous: Previous) -> Decision:
         """Done when none of it runs. A runtime that does not respond may still have containers."""
         if (step.params.pods or step.params.others) and not facts["runtime"]:
             return Blocked(
@@ -182,7 +182,7 @@ class Unmount:
     def probe(self, reader: ClusterReader, step: Step[UnmountParams]) -> Facts:
         return {"mounts": list(read_activity(reader, step.node).mounts)}
 
-    def decide(self, facts: Facts, step: Step[UnmountParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[UnmountParams], previous: Previous) -> Decision:
         return Needed(f"mounted: {len(facts['mounts'])}") if facts["mounts"] else Done("none is mounted")
 
     def apply(self, writer: ClusterWriter, step: Step[UnmountParams], facts: Facts, run: StepContext) -> None:
@@ -217,7 +217,7 @@ class Flush:
         except HostUnreachable as err:
             return {"leaves": False, "away": str(err)}
 
-    def decide(self, facts: Facts, step: Step[FlushParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[FlushParams], previous: Previous) -> Decision:
         if step.params.poweroff:
             if facts["away"] and step.id not in previous:
                 return Blocked(facts["away"], str(suggest.orchestrator("hosts check", step.node)))
@@ -248,7 +248,7 @@ class Wake:
         host = read_activity(reader, step.node, step.params.units)
         return {"down": [u for u, state in host.states.items() if u in host.held or state in ("inactive", "failed")]}
 
-    def decide(self, facts: Facts, step: Step[WakeParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[WakeParams], previous: Previous) -> Decision:
         if not facts["down"]:
             return Done("started")
         if step.id in previous:
@@ -276,7 +276,7 @@ class AwaitServer:
         problem = parse_api(reader.ask(step.node, queries.API, "0"))[0]
         return {"problem": problem and (failing_unit(reader, step.node, step.params.units) or problem)}
 
-    def decide(self, facts: Facts, step: Step[AwaitServerParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[AwaitServerParams], previous: Previous) -> Decision:
         if not facts["problem"]:
             return Done("ready")
         return Needed(facts["problem"] if previous else "until it is ready")

@@ -14,7 +14,7 @@ import msgspec
 
 from orchestrator import suggest
 from orchestrator.errors import BadUsage
-from orchestrator.forecast.replacements import Doubt, DoubtKind, ReplacementForecast
+from orchestrator.forecast.replacements import ReplacementForecast, Risk, RiskKind
 from orchestrator.kube.infrastructure import csi_namespaces, is_system, is_webhook
 from orchestrator.kube.model import CLUSTER_STOPPED, Node, Pod, Service, Taint, Workload
 from orchestrator.kube.workloads import LISTED, SYSTEM_NAMESPACE, ApplicationKey, Owners, of_daemon_set
@@ -28,7 +28,7 @@ STOPPED = Taint(CLUSTER_STOPPED, "", "NoSchedule")
 LEFT_OUT = Taint(CLUSTER_STOPPED, "left-out", "NoSchedule")
 #: The reason for pods that stay only because of their stage.
 NEEDED = "needed by others"
-_LOCAL_DATA = frozenset({DoubtKind.HOST_PATH, DoubtKind.EPHEMERAL, DoubtKind.EMPTY_DIR})
+_LOCAL_DATA = frozenset({RiskKind.HOST_PATH, RiskKind.EPHEMERAL, RiskKind.EMPTY_DIR})
 
 
 class StagedApplication(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -41,7 +41,8 @@ class StagedApplication(msgspec.Struct, frozen=True, omit_defaults=True):
     ready_on: tuple[str, ...] = ()  # the node of each ready pod
     stays: str = ""  # why its pods are not deleted; "" if they are
     ordered: bool = False  # its pods stop from the highest ordinal down, and start from the lowest
-    doubt: str = ""  # the forecast's explanation, if that is why its pods stay
+    #: The forecast's explanation, if that is why its pods stay.
+    risk: str = msgspec.field(default="", name="doubt")
     bound: bool = False  # each of its pods can only run on its current node
     data_on: tuple[str, ...] = ()  # the nodes with data that a new pod elsewhere would not have
 
@@ -111,9 +112,9 @@ def stage_applications(
             f"invalid --stage: no application with pods matches {names(unknown)}",
             remedy=f"to list the applications: {listing}",
         )
-    forecast = cluster.forecast.accepting(DoubtKind.EMPTY_DIR) if delete_emptydir_data else cluster.forecast
-    doubts = forecast.by_pod()
-    with_data = {doubt.pod.key for doubt in forecast.doubts if doubt.kind in _LOCAL_DATA}
+    forecast = cluster.forecast.accepting(RiskKind.EMPTY_DIR) if delete_emptydir_data else cluster.forecast
+    risks = forecast.by_pod()
+    with_data = {risk.pod.key for risk in forecast.risks if risk.kind in _LOCAL_DATA}
     nodes = {node.name: node for node in cluster.nodes}
     drivers = csi_namespaces(cluster.pods)
     ordered = {ApplicationKey(w.namespace, w.kind, w.name) for w in cluster.workloads if w.ordered}
@@ -121,7 +122,7 @@ def stage_applications(
     for key, pods in groups.items():
         stage = chosen.get(f"{key.namespace}/{key.name}") or chosen.get(key.namespace)
         stage = stage or _stage(key, pods, cluster.webhooks, drivers)
-        stays, doubt = (NEEDED, "") if stage in (STORAGE, SYSTEM) else _why_pods_stay(pods, doubts, nodes)
+        stays, risk = (NEEDED, "") if stage in (STORAGE, SYSTEM) else _why_pods_stay(pods, risks, nodes)
         found.append(
             StagedApplication(
                 key.namespace,
@@ -131,7 +132,7 @@ def stage_applications(
                 ready_on=tuple(pod.node for pod in pods if _serves(pod)),
                 stays=stays,
                 ordered=key in ordered,
-                doubt=doubt,
+                risk=risk,
                 bound=all(pod.key in forecast.bound for pod in pods),
                 data_on=tuple(sorted({pod.node for pod in pods if pod.key in with_data})),
             )
@@ -163,15 +164,15 @@ def _stage(key: ApplicationKey, pods: Sequence[Pod], webhooks: Sequence[Service]
     return DATABASES if key.kind == "StatefulSet" else CLIENTS
 
 
-def _why_pods_stay(pods: Sequence[Pod], doubts: Mapping[str, Doubt], nodes: Mapping[str, Node]) -> tuple[str, str]:
+def _why_pods_stay(pods: Sequence[Pod], risks: Mapping[str, Risk], nodes: Mapping[str, Node]) -> tuple[str, str]:
     """Return why an application's pods are not deleted, as a summary and in full; "" if they are deleted."""
-    doubt = min((doubts[pod.key] for pod in pods if pod.key in doubts), key=lambda each: each.kind.value, default=None)
+    risk = min((risks[pod.key] for pod in pods if pod.key in risks), key=lambda each: each.kind.value, default=None)
     reasons = (_why_taint_fails(pod, nodes.get(pod.node)) for pod in pods)
     reason = next(filter(None, reasons), "")
     # `--delete-emptydir-data` is suggested only if it would help.
-    if doubt is None or (reason and doubt.kind is DoubtKind.EMPTY_DIR):
+    if risk is None or (reason and risk.kind is RiskKind.EMPTY_DIR):
         return reason, ""
-    return doubt.summary, doubt.why
+    return risk.summary, risk.why
 
 
 def _why_taint_fails(pod: Pod, node: Node | None) -> str:

@@ -55,10 +55,10 @@ def stop_text(request: StopRequest, *, verbose: bool) -> str:
 
 
 def _stop_notes(applications: Sequence[StagedApplication], *, verbose: bool) -> Iterator[str]:
-    doubts = [f"  {each}: {each.doubt}" for each in applications if each.doubt]
-    if doubts and verbose:
+    risks = [f"  {each}: {each.risk}" for each in applications if each.risk]
+    if risks and verbose:
         yield "Stopped in place, because a deleted pod might not come back intact:"
-        yield from doubts
+        yield from risks
     if any(each.stays == EMPTY_DIR_DATA for each in applications):
         yield "Pods with emptyDir data stop after all deleted pods, unless you pass --delete-emptydir-data."
     if one_off := [str(each) for each in applications if each.kind in ("Job", "Pod")]:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import msgspec
 
 from orchestrator.cluster.facts.services import API_SERVER, CONTROLLER_MANAGER, ETCD, KUBELET, PROXY, SCHEDULER
-from orchestrator.engine.plan import Blocked, Params, Past, Plan, PlanBuilder
+from orchestrator.engine.plan import Blocked, Params, Plan, PlanBuilder, Previous
 from orchestrator.etcd.backup import plan as backups
 from orchestrator.kube.model import Pod
 from orchestrator.power import api_steps, host_steps
@@ -174,7 +174,7 @@ def start(request: StartRequest) -> Plan:
     return build.plan(START, "start the cluster")
 
 
-def undo(run: str, plan: Plan, previous: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Start what a stop has stopped. If it never got that far, clean up after its snapshot."""
     written = [step for step in plan.steps_of(host_steps.WriteRecordParams) if step.id in previous]
     if not written:

@@ -133,9 +133,9 @@ def _ask(app: Connection, hosts: Sequence[Node], notes: dict[str, HostNotes]) ->
 
 def _newest_record(app: Connection, notes: Mapping[str, HostNotes]) -> StopRecord | None:
     records = {name: each.record for name, each in notes.items() if each.record}
-    ours = app.session.authority
+    ours = app.session.ca_sha256
     for name, record in records.items():
-        if ours and record.authority not in ("", ours):
+        if ours and record.ca_sha256 not in ("", ours):
             raise Refused(
                 f"{name} belongs to a different cluster: its CA is not the CA of this context",
                 remedy="check --via, --kubeconfig and --context",

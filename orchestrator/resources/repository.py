@@ -172,7 +172,7 @@ def open_export(
         path = Path(source) if local else _fetch(app, source, destinations, identities, directory)
         if path.suffix == ".age":
             path, encrypted = directory / path.stem, path
-            encryption.unseal(encrypted, path, compressed=False, identities=identities)
+            encryption.unpack(encrypted, path, compressed=False, identities=identities)
         yield path
 
 
@@ -214,6 +214,6 @@ def prune(store: Store, new: ExportRecord, policy: retention.RetentionPolicy, no
 def _as_snapshot(record: ExportRecord) -> Record:
     """Return an export in the form that retention needs. All have the same cluster and options."""
     return Record(
-        name=record.name, at=record.at, data=record.data, reason="manual", cluster="", cluster_id="", authority="",
+        name=record.name, at=record.at, data=record.data, reason="manual", cluster="", cluster_id="", ca_sha256="",
         node="", etcd="", kubernetes="", revision=0, keys=0, size_bytes=0, sha256="", members=(),
     )  # fmt: skip

@@ -145,7 +145,7 @@ def _commands(run: RunDetails, host: str, label: str = "") -> Iterator[str]:
 
 
 def _command(run: RunDetails, ran: RunCommand, *, shown: bool = False) -> str:
-    when = f"{words.moment(run, ran.start_s)}, {words.command_end(ran)}"
+    when = f"{words.moment(run, ran.start_s)}, {words.command_outcome(ran)}"
     output = f'<pre tabindex="0">{escape(ran.output)}</pre>' if ran.output else "<p>no output was saved</p>"
     opened = " open" if shown else ""
     return (

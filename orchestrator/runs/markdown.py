@@ -48,7 +48,7 @@ def _lines(run: RunDetails, heading: str) -> Iterator[str]:
     for label, line in words.remedies(run):
         yield f"- {label}: {escaped(line)}"
     for ran in words.failed_commands(run):
-        ended = f"{words.command(ran)}: {words.command_end(ran)}"
+        ended = f"{words.command(ran)}: {words.command_outcome(ran)}"
         yield from ("", f"{escaped(ran.host)}: {escaped(ended)}", "", block(ran.output))
     yield from ("", *_table(("", ""), words.facts(run)), "")
     if run.availability:

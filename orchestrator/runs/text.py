@@ -25,7 +25,7 @@ def _lines(run: RunDetails, *, verbose: bool) -> Iterator[str]:
         yield from ("", *f"error: {run.error}".splitlines())
     yield from (f"{label}: {line}" for label, line in words.remedies(run))
     for ran in words.failed_commands(run):
-        yield from ("", f"{ran.host}: {words.command(ran)}: {words.command_end(ran)}")
+        yield from ("", f"{ran.host}: {words.command(ran)}: {words.command_outcome(ran)}")
         yield from (f"  {line}" for line in ran.output.splitlines()[-LINES:])
     if run.availability:
         rows, more = words.shortages(run.availability)
@@ -40,7 +40,7 @@ def _lines(run: RunDetails, *, verbose: bool) -> Iterator[str]:
 def _commands(run: RunDetails, *, verbose: bool) -> Iterator[str]:
     if verbose:
         for ran in run.commands:
-            yield from ("", f"{ran.host}: {words.command(ran)}: {words.command_end(ran)}")
+            yield from ("", f"{ran.host}: {words.command(ran)}: {words.command_outcome(ran)}")
             yield from (f"  {line}" for line in ran.output.splitlines())
     elif run.commands:
         yield from ("", f"{count(len(run.commands), 'command')} ran on hosts; -v shows them with their output")

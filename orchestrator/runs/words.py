@@ -10,7 +10,7 @@ from orchestrator.kube.replicas import BUDGET
 from orchestrator.output.console import verb
 from orchestrator.output.text import count
 from orchestrator.runs.schema import RunCommand, RunDetails, RunNode, RunShortage, RunStep, RunWait
-from orchestrator.steps.release import next_commands
+from orchestrator.steps.undo import next_commands
 from orchestrator.text import elapsed, names
 
 #: How many pods a line lists.
@@ -50,7 +50,7 @@ def facts(run: RunDetails) -> list[tuple[str, str]]:
         ("started", started),
         ("took", "" if run.took_s is None else span(run.took_s)),
         ("interrupted", "; ".join(f"{i.at[11:16]} to {i.resumed[11:16]}, {i.why}" for i in run.interruptions)),
-        ("available", available(run)),
+        ("workloads", available(run)),
         ("by", by),
         ("cluster", f"{run.server} (context {run.context})" if run.context else run.server),
     ]
@@ -159,7 +159,7 @@ def command(ran: RunCommand) -> str:
     return format_command(ran.words, COMMAND)
 
 
-def command_end(ran: RunCommand) -> str:
+def command_outcome(ran: RunCommand) -> str:
     """Describe how a command exited."""
     end = "did not exit" if ran.exit_code is None else f"exit code {ran.exit_code}"
     return f"{end}, {span(ran.took_s)}"

@@ -129,7 +129,7 @@ def install(
 
 @command(
     f"orchestrator schedule manifest night.yaml --at '{EXAMPLE}' --image IMAGE",
-    f"orchestrator schedule manifest nightly-etcd-backup --at '{EXAMPLE}' --image IMAGE --secret s3",
+    "orchestrator schedule manifest etcd.yaml --at 03:00 --image IMAGE --secret s3",
     exits={12: "The kubeconfig cannot be read", 20: "The playbook could evict its own pod, or is for another cluster"},
 )
 def manifest(

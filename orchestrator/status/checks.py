@@ -120,10 +120,10 @@ def credentials(found: Credentials, now: float, *, encrypted: bool = True, remed
         return CheckResult("credentials", Level.WARNING, "none: every request is anonymous", remedy)
     if found.renews:
         return CheckResult("credentials", Level.OK, f"{found.kind}, renewed automatically")
-    if found.kind == "token" and found.end is not None and now < found.end < now + SOON_S:
+    if found.kind == "token" and found.expires is not None and now < found.expires < now + SOON_S:
         # Tokens are short-lived on purpose: only an expired one is a problem.
-        return CheckResult("credentials", Level.OK, f"token expires in {_days(found.end - now)}")
-    return expiry("credentials", found.kind, found.end, now, remedy)
+        return CheckResult("credentials", Level.OK, f"token expires in {_days(found.expires - now)}")
+    return expiry("credentials", found.kind, found.expires, now, remedy)
 
 
 def permissions(commands: Mapping[str, Mapping[str, str]]) -> tuple[CheckResult, ...]:

@@ -44,7 +44,7 @@ def status(app: Connection) -> StatusReport:
         context=app.session.choice.context,
         at=app.clock.wall(),
         seen=_with_warnings(reader, seen),
-        server_expires=info.serving_certificate_end(),
+        server_expires=info.serving_certificate_expiry(),
         credentials=info.credentials(),
         backup=last_backup(app),
         stopped_runs=_stopped_runs({node.cordon.run for node in seen.nodes if node.cordon} - {""}),

@@ -151,7 +151,7 @@ def _expiry(app: Connection, version: str) -> Iterator[CheckResult]:
         credentials = info.credentials()
     except OrchestratorError:
         return  # already reported: without credentials there is no connection
-    server_expires = info.serving_certificate_end()
+    server_expires = info.serving_certificate_expiry()
     found = rancher.of_version(version)
     remedy = found.renewal if found else f"with kubeadm: {suggest.orchestrator('certificates renew')}"
     if not version:

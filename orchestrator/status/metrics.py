@@ -15,7 +15,7 @@ def render(status: StatusReport) -> str:
     So is the expiry of credentials that are renewed automatically.
     """
     cluster = {"context": status.context or "in-cluster"}
-    credentials_expire = None if status.credentials.renews else status.credentials.end
+    credentials_expire = None if status.credentials.renews else status.credentials.expires
     metrics = (
         ("timestamp_seconds", "When the cluster was read.", [(cluster, status.at)]),
         (

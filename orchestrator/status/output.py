@@ -9,7 +9,7 @@ from typing import TypeVar
 from orchestrator import suggest
 from orchestrator.cluster.facts.reboot import RebootNeed
 from orchestrator.cluster.unfinished.facts import Unfinished
-from orchestrator.drain.moves.pods import way_back
+from orchestrator.drain.moves.pods import reattach_command
 from orchestrator.drain.placement import OUT_OF_SERVICE, NodeCordon
 from orchestrator.drain.unmanaged import PodOutcome, Unmanaged, UnmanagedResult
 from orchestrator.kube.model import CLUSTER_STOPPED, Pod
@@ -173,7 +173,7 @@ def _credentials(credentials: Credentials, at: float) -> str:
     if credentials.kind == "none":
         return "you have no credentials"
     subject = "yours" if credentials.kind == "client certificate" else f"your {credentials.kind}"
-    return f"{subject}: {'renewed automatically' if credentials.renews else _expiry(credentials.end, at)}"
+    return f"{subject}: {'renewed automatically' if credentials.renews else _expiry(credentials.expires, at)}"
 
 
 def _attention(seen: Overview, stopped_runs: Mapping[str, str], at: float, rows: int | None) -> list[str]:
@@ -189,7 +189,7 @@ def _attention(seen: Overview, stopped_runs: Mapping[str, str], at: float, rows:
     ]
     left_behind = [
         f"pod {p.key} on {p.node} was detached from its ReplicaSet by the unfinished run {p.move.run}."
-        f" To reattach it: {way_back(p)}"
+        f" To reattach it: {reattach_command(p)}"
         for p in seen.left_behind
         if p.move
     ]
@@ -449,7 +449,7 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
         ),
         certificates=schema.CertificatesShape(
             iso(status.server_expires),
-            schema.CredentialsShape(credentials.kind, iso(credentials.end), credentials.renews),
+            schema.CredentialsShape(credentials.kind, iso(credentials.expires), credentials.renews),
         ),
         backup=schema.BackupShape(iso(status.backup.at), status.backup.name),
         trial=trials.document(status.trial),

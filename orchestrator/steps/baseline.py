@@ -9,7 +9,7 @@ from typing import Any
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_watches
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import FactUnreadable, HostError, OrchestratorError
 from orchestrator.kube.causes import why_short
@@ -87,7 +87,7 @@ class NoteBaseline:
             return []
         return sorted(absent.keys() - {step.node})
 
-    def decide(self, facts: Facts, step: Step[BaselineParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[BaselineParams], previous: Previous) -> Decision:
         """Done once the journal has it."""
         workloads = count(len(facts["owners"]), "workload")
         if step.id in self._recorded:

@@ -20,7 +20,7 @@ from orchestrator.cluster.facts.units import UNITS, parse_units
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import attempt_all, run_all
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import GoalNotReached, OrchestratorError
 from orchestrator.kube.model import LeaseRenewal
@@ -113,7 +113,7 @@ class HealthGate:
             well_s, waited_s = (now - since.get(step.id, now) for since in (self._healthy_since, self._waiting_since))
         return {"wrong": problems, **compared, "well_s": well_s, "waited_s": waited_s}
 
-    def decide(self, facts: Facts, step: Step[GateParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[GateParams], previous: Previous) -> Decision:
         """Done when nothing is wrong, nothing is worse than in the baseline, and it has lasted."""
         lasts_s = step.params.lasts_s
         if not previous:  # a preview: the cluster is not yet in the state that this step will check

@@ -6,7 +6,7 @@ import shlex
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import STATE, check_result
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import Paused
 from orchestrator.steps.packages import host_facts
@@ -34,7 +34,7 @@ class PauseRun:
     def probe(self, reader: ClusterReader, step: Step[PauseParams]) -> Facts:
         return {}
 
-    def decide(self, facts: Facts, step: Step[PauseParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[PauseParams], previous: Previous) -> Decision:
         """Done when an earlier process paused here."""
         if step.id in previous and step.id not in self._paused:
             return Done("resumed")
@@ -77,7 +77,7 @@ class RunHook:
         """Read nothing: only the command knows what it changes."""
         return {}
 
-    def decide(self, facts: Facts, step: Step[HookParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[HookParams], previous: Previous) -> Decision:
         """Done when the command succeeded in this process."""
         return Done("ran") if step.id in self._finished else Needed(" ".join(step.params.argv)[:120])
 
@@ -106,7 +106,7 @@ class TidyHost:
     def probe(self, reader: ClusterReader, step: Step[TidyParams]) -> Facts:
         return {"left": step.params.plan in host_facts(reader, step.node).job_plans}
 
-    def decide(self, facts: Facts, step: Step[TidyParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[TidyParams], previous: Previous) -> Decision:
         """Done when there are none. Before the run's first step there are none yet."""
         return Needed("temporary files to remove") if facts["left"] or not previous else Done("no temporary files")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Plan, PlanBuilder, Step, Wave
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Plan, PlanBuilder, Previous, Step, Wave
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import HostError
 from orchestrator.shell import script
@@ -35,7 +35,7 @@ class HoldPackages:
         except HostError as err:
             return {"held": [], "away": str(err)}
 
-    def decide(self, facts: Facts, step: Step[HoldParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[HoldParams], previous: Previous) -> Decision:
         lost = sorted(set(step.params.held) - set(facts["held"]))
         return Needed(facts["away"] or f"no longer held: {names(lost, 5)}") if lost else Done("held as before")
 
@@ -46,7 +46,7 @@ class HoldPackages:
         check_result(host, done, remedy=f"check `dpkg --audit` on {step.node}, then resume the run")
 
 
-def hold_again(run: str, plan: Plan, previous: Past) -> tuple[Wave, ...]:
+def hold_again(run: str, plan: Plan, previous: Previous) -> tuple[Wave, ...]:
     """Return the wave that restores the holds of nodes whose last step in `run` was an installation."""
     last = {step.node: step.read(Params) for step in plan.steps() if step.id in previous}
     # Only apt lifts holds.

@@ -7,10 +7,10 @@ from dataclasses import replace
 from typing import Any
 
 from orchestrator.cluster.facts import packages, queries
-from orchestrator.cluster.facts.host import HostFacts, parse_look
+from orchestrator.cluster.facts.host import HostFacts, parse_host
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId, JobStatus
 from orchestrator.engine.host import Completed, check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import CommandTimedOut, CommandVanished, FactUnreadable
 from orchestrator.kube.versions import Version, minor, parse
@@ -34,7 +34,7 @@ def wanted_version(step: Step[Any]) -> Version | None:
 
 def host_facts(reader: ClusterReader, node: str) -> HostFacts:
     """Read the versions and packages of a node's host."""
-    return parse_look(node, reader.ask(node, queries.LOOK))
+    return parse_host(node, reader.ask(node, queries.LOOK))
 
 
 def package_state(host: HostFacts, names: tuple[str, ...]) -> dict[str, Any]:
@@ -120,7 +120,7 @@ class PrefetchPackages:
         state = package_state(host_facts(reader, step.node), tuple(step.params.packages))
         return {**state, "fetched": job_status(reader, step).succeeded}
 
-    def decide(self, facts: Facts, step: Step[PrefetchParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[PrefetchParams], previous: Previous) -> Decision:
         version = target_version(step)
         if not package_problem(facts, tuple(step.params.packages), version, []):
             return Done(f"{version} is installed")
@@ -160,7 +160,7 @@ class SetPackageRepository:
         host = host_facts(reader, step.node)
         return {"source": host.source, "sources": {s.path: list(s.minors) for s in host.sources if s.used}}
 
-    def decide(self, facts: Facts, step: Step[RepositoryParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RepositoryParams], previous: Previous) -> Decision:
         """Done when the files refer only to this minor version, or none: then one repository has all of them."""
         if not facts["sources"]:
             return _no_repository(step.node)
@@ -197,7 +197,7 @@ class InstallPackages:
         state = package_state(host_facts(reader, step.node), tuple(step.params.packages))
         return {**state, "trace": job_status(reader, step).state}
 
-    def decide(self, facts: Facts, step: Step[InstallParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[InstallParams], previous: Previous) -> Decision:
         version, before = target_version(step), previous.get(step.id, facts)
         problem = package_problem(facts, tuple(step.params.packages), version, before["held"])
         return Needed(problem) if problem else Done(f"{version} is installed")

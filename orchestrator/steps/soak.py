@@ -7,7 +7,7 @@ from typing import Any
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.clock import Clock
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Past, Step
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.steps.health_gate import GateParams, HealthGate
 from orchestrator.text import elapsed
@@ -37,7 +37,7 @@ class Soak:
         """Read what the health check reads, and the time."""
         return {**self._gate.probe(reader, step), "at": self._clock.wall(), "began": self._began.get(step.id)}
 
-    def decide(self, facts: Facts, step: Step[Any], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[Any], previous: Previous) -> Decision:
         """Done when the checks pass, and have for the whole time."""
         if step.id not in previous:
             return Needed(f"the cluster must stay healthy for {elapsed(step.params.soak_s)}")

@@ -7,7 +7,7 @@ from pathlib import Path
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import Refused
 from orchestrator.programs.files.checksums import digest
@@ -45,7 +45,7 @@ class StageFiles:
             "images": sorted(name for archive in step.params.images for name in archive.names - there),
         }
 
-    def decide(self, facts: Facts, step: Step[StageFilesParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[StageFilesParams], previous: Previous) -> Decision:
         """Done when the host has the files with their checksums, and each binary reports the right version there."""
         missing = []
         for program, staged in zip(step.params.programs, facts["programs"], strict=True):

@@ -13,7 +13,7 @@ from typing import Any
 from orchestrator.cluster.facts.sections import Section, define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import FactUnreadable
 from orchestrator.shell import script
@@ -55,7 +55,7 @@ class HostStep:
     """A step that runs a script on one host, to change static pods or etcd's data."""
 
     shell: str  # the script; it needs etcd_data.sh
-    release = "; or undo the run, which puts everything back"  # the end of the hint if the script fails
+    undo_hint = "; or undo the run, which puts everything back"  # the end of the hint if the script fails
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
         answer = sections(reader.ask(step.node, RESTORE, *query_words(step.params)))
@@ -82,7 +82,7 @@ class HostStep:
         host = writer.host(step.node)
         argv = ["sh", "-c", shell, "sh", *self.places(step.params), *words]
         done = host.run(argv, timeout_s=step.timeout_s or 600.0, repeatable=True)
-        check_result(host, done, remedy=f"fix that on {step.node}, then resume{self.release}")
+        check_result(host, done, remedy=f"fix that on {step.node}, then resume{self.undo_hint}")
         writer.host(step.node)  # drops cached facts
 
 
@@ -142,7 +142,7 @@ class StopStaticPods(HostStep):
     params: type[Params] = StopParams
     shell = script(__file__, "stop_static_pods.sh")
 
-    def decide(self, facts: Facts, step: Step[StopParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[StopParams], previous: Previous) -> Decision:
         """Done when there is neither a manifest nor a process."""
         if step.params.back and not facts["before"]:
             return Done("the old data is in place, so nothing has to stop")
@@ -168,7 +168,7 @@ class StartStaticPods(HostStep):
     params: type[Params] = StartParams
     shell = script(__file__, "start_static_pods.sh")
 
-    def decide(self, facts: Facts, step: Step[StartParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[StartParams], previous: Previous) -> Decision:
         """Done when every component with a manifest is running."""
         if not previous:  # a preview: nothing is stopped yet
             return Needed(f"start {', '.join(step.params.names)}")

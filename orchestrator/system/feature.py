@@ -26,7 +26,7 @@ FEATURE = Feature(
     },
     actions=_actions,
     runs={
-        "os-upgrade": Run(undo="node.replace.plan:undo", maintenance=True, look="forecast.command:look"),
-        "reboot": Run(maintenance=True, look="forecast.command:look"),
+        "os-upgrade": Run(undo="node.replace.plan:undo", maintenance=True, precheck="forecast.command:precheck"),
+        "reboot": Run(maintenance=True, precheck="forecast.command:precheck"),
     },
 )

@@ -9,7 +9,7 @@ from typing import Any
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import Completed
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import CommandFailed
 from orchestrator.etcd.quorum import wait_for_quorum_without
@@ -65,7 +65,7 @@ class FetchUpdates:
         status = job_status(reader, step)
         return {**_state(reader, step), "fetched": status.succeeded, "trace": status.state}
 
-    def decide(self, facts: Facts, step: Step[FetchParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[FetchParams], previous: Previous) -> Decision:
         if not facts["missing"]:
             return Done("already installed")
         return Done("downloaded") if facts["fetched"] else Needed(f"to download: {names(facts['missing'], _NAMED)}")
@@ -97,7 +97,7 @@ class InstallUpdates:
     def probe(self, reader: ClusterReader, step: Step[InstallUpdatesParams]) -> Facts:
         return {**_state(reader, step), "trace": job_status(reader, step).state}
 
-    def decide(self, facts: Facts, step: Step[InstallUpdatesParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[InstallUpdatesParams], previous: Previous) -> Decision:
         """Done when the packages have these versions or newer ones, and are held and marked as before."""
         if facts["trace"] == "running":
             return Needed(STILL_INSTALLING)
@@ -150,7 +150,7 @@ class UpdateMachine:
         state = self._install.probe(reader, _installation(step, updates)) if updates else {}
         return {**state, "updates": updates, "trace": job_status(reader, step).state}
 
-    def decide(self, facts: Facts, step: Step[UpdateMachineParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[UpdateMachineParams], previous: Previous) -> Decision:
         if facts["trace"] == "running":
             return Needed(STILL_INSTALLING)
         return Needed(f"to install: {names(facts['updates'], _NAMED)}") if facts["updates"] else Done("up to date")

@@ -14,7 +14,7 @@ from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import HostConnectionLost, HostError, OrchestratorError, OtherMachine, Refused
 from orchestrator.etcd.quorum import wait_for_quorum_without
@@ -56,7 +56,7 @@ class CheckReboot:
         answer = parse_reboot(reader.ask(step.node, REBOOT))
         return {"needed": answer.required is True, "packages": list(answer.packages)}
 
-    def decide(self, facts: Facts, step: Step[CheckRebootParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[CheckRebootParams], previous: Previous) -> Decision:
         if step.id not in self._recorded:
             return Needed("check whether the host needs a reboot")
         return Done("a reboot is needed" if previous[step.id]["needed"] else "no reboot is needed")
@@ -115,7 +115,7 @@ class Reboot:
                 raise
             return f"the API server is unreachable: {err}", {}
 
-    def decide(self, facts: Facts, step: Step[RebootParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RebootParams], previous: Previous) -> Decision:
         """Done when the host has a new boot ID, and everything that ran before is running again."""
         before = previous.get(step.id)
         if before is None:

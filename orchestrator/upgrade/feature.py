@@ -100,7 +100,7 @@ FEATURE = Feature(
             undo="node.replace.plan:undo",
             maintenance=True,
             knows_all_nodes=True,
-            way_back="upgrade.rollback.plan:rollback_hint",
+            rollback_hint="upgrade.rollback.plan:rollback_hint",
             result="upgrade.cli:after_resume",
         ),
         "rollback": Run(
@@ -108,7 +108,7 @@ FEATURE = Feature(
             undoes_hosts=True,
             maintenance=True,
             knows_all_nodes=True,
-            look="forecast.command:look",
+            precheck="forecast.command:precheck",
             result="upgrade.cli:after_resume",
         ),
     },

@@ -11,7 +11,7 @@ from orchestrator.addresses import is_loopback_url
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.shell import script
 
@@ -42,7 +42,7 @@ class KeepProxyServer:
         """Read the URL; "" if the API server does not respond."""
         return {"server": sections(reader.ask(step.node, READ_PROXY_SERVER)).text("server")}
 
-    def decide(self, facts: Facts, step: Step[ProxyServerParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ProxyServerParams], previous: Previous) -> Decision:
         """Done when the ConfigMap has the URL."""
         if facts["server"] == step.params.server:
             return Done(f"kube-proxy uses {step.params.server}")

@@ -9,7 +9,7 @@ from functools import partial
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
-from orchestrator.cluster.facts.host import HostFacts, parse_api, parse_clock, parse_look
+from orchestrator.cluster.facts.host import HostFacts, parse_api, parse_clock, parse_host
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.drain.filters import PodAction
@@ -41,7 +41,7 @@ def survey_hosts(app: Connection, nodes: tuple[Node, ...]) -> HostSurvey:
     """Collect facts from the hosts of all nodes."""
 
     def read(node: Node) -> tuple[HostFacts, float]:
-        host = parse_look(node.name, app.reader.ask(node.name, queries.EXAMINE))
+        host = parse_host(node.name, app.reader.ask(node.name, queries.EXAMINE))
         return replace(host, layout=app.reader.layout(node.name)), read_clock(app, node.name)
 
     outcomes = attempt_all(nodes, read)

@@ -15,7 +15,7 @@ from orchestrator.drain.placement import ignores_cordon
 from orchestrator.drain.steps import judge_pods
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.host import Completed
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, HostError, Refused
 from orchestrator.etcd.quorum import wait_for_quorum_without
@@ -72,7 +72,7 @@ class UpgradeWithKubeadm:
             **({} if step.params.emulated is None else {"emulated": emulated_versions(host.manifests)}),
         }
 
-    def decide(self, facts: Facts, step: Step[KubeadmParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[KubeadmParams], previous: Previous) -> Decision:
         """Blocked without the right kubeadm, or if the version skew policy does not allow the upgrade."""
         version = packages.target_version(step)
         succeeded = facts["trace"] == "ended" and facts["rc"] == 0
@@ -307,7 +307,7 @@ class UpgradeKubelet:
             "left": [verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)],
         }
 
-    def decide(self, facts: Facts, step: Step[KubeletParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[KubeletParams], previous: Previous) -> Decision:
         """Blocked if the kubelet would be newer than an API server, or the node is not drained."""
         version, before = packages.target_version(step), previous.get(step.id, facts)
         problem = packages.package_problem(facts, tuple(step.params.packages), version, before["held"])

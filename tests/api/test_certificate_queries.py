@@ -16,7 +16,7 @@ from orchestrator.certificates.host_api import HostSession, read_through
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.engine.clock import SystemClock
 from orchestrator.errors import ApiError
-from orchestrator.forecast.replacements import DoubtKind
+from orchestrator.forecast.replacements import RiskKind
 from orchestrator.forecast.survey import survey_replacements
 from tests.fakes.kubeadm_pki import Pair, kubeconfig_text
 
@@ -81,13 +81,13 @@ def test_a_pod_that_admission_would_refuse_is_found_through_the_host(world, host
 
     world.client.patch(NAMESPACE, {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}})
     try:
-        world.until("the refusal", lambda: survey_replacements(api, pods, 0, rollout=True).doubts)
-        [doubt] = survey_replacements(api, pods, 0, rollout=True).doubts
+        world.until("the refusal", lambda: survey_replacements(api, pods, 0, rollout=True).risks)
+        [risk] = survey_replacements(api, pods, 0, rollout=True).risks
     finally:
         world.client.patch(NAMESPACE, {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": None}}})
 
-    assert (admitted.doubts, doubt.kind, len(world.pods())) == ((), DoubtKind.NOT_ADMITTED, 1)
-    assert "PodSecurity" in doubt.why
+    assert (admitted.risks, risk.kind, len(world.pods())) == ((), RiskKind.NOT_ADMITTED, 1)
+    assert "PodSecurity" in risk.why
 
 
 def test_failures_keep_their_status_and_nothing_but_a_dry_run_is_posted(host):

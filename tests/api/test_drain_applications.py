@@ -55,7 +55,7 @@ def denials(world, tmp_path):
         rule = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods/eviction"]}
         client = {
             "url": f"https://127.0.0.1:{server.server_port}/",
-            "caBundle": b64encode(certificates.authority.read_bytes()).decode(),
+            "caBundle": b64encode(certificates.ca_file.read_bytes()).decode(),
         }
         hook = {
             "name": "say.example.com",

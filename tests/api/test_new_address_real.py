@@ -19,7 +19,7 @@ def test_single_member_is_healthy_and_with_a_second_one_the_cause_is_quoted(tmp_
     binaries, ports, certificates = gobuild.etcd(version), Ports.free(), Certificates(tmp_path)
     certificate, key = certificates.issue("127.0.0.1")
     old, new = (f"https://{address}:{ports.etcd}" for address in ("127.0.0.1", "127.0.0.2"))
-    client = f"{binaries}/etcdctl --endpoints={old} --cacert={certificates.authority} --command-timeout=2s -w json"
+    client = f"{binaries}/etcdctl --endpoints={old} --cacert={certificates.ca_file} --command-timeout=2s -w json"
     prelude = f'{scripts.whole("cluster/facts/frame.sh")}etcdctl() {{ {client} "$@"; }}\n'
 
     def run(script):

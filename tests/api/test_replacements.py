@@ -3,7 +3,7 @@
 import pytest
 
 from lab.api import objects
-from orchestrator.forecast.replacements import DoubtKind
+from orchestrator.forecast.replacements import RiskKind
 from orchestrator.forecast.survey import survey_replacements
 from tests.api.harness import real
 
@@ -16,26 +16,26 @@ def harness(request):
         yield made
 
 
-def doubts(harness, *, rollout=False):
-    """Workload name -> its doubt."""
+def risks(harness, *, rollout=False):
+    """Workload name -> its risk."""
     reader = harness.reader
     pods = [pod for pod in reader.pods() if pod.namespace == harness.namespace]
     found = survey_replacements(reader, pods, 0.0, rollout=rollout).by_application()
-    return {key.name: doubt.kind for key, doubt in found.items()}
+    return {key.name: risk.kind for key, risk in found.items()}
 
 
-def test_pods_of_each_controller_are_in_doubt_once_pod_security_refuses_them(harness):
+def test_pods_of_each_controller_are_at_risk_once_pod_security_refuses_them(harness):
     node = harness.node()
     kinds = ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet")
     for kind in kinds:
         harness.controller(kind, kind.lower(), 1, node)
-    before = doubts(harness)
+    before = risks(harness)
 
     harness.restrict_pods()
-    harness.until("the refusals", lambda: len(doubts(harness)) == len(kinds))
+    harness.until("the refusals", lambda: len(risks(harness)) == len(kinds))
 
     assert before == {}
-    assert set(doubts(harness).values()) == {DoubtKind.NOT_ADMITTED}
+    assert set(risks(harness).values()) == {RiskKind.NOT_ADMITTED}
 
 
 def test_next_pod_of_a_stateful_set_gets_the_volumes_of_its_claim_templates(harness, load):
@@ -52,15 +52,15 @@ def test_next_pod_of_a_stateful_set_gets_the_volumes_of_its_claim_templates(harn
     assert harness.until("the refusal", lambda: harness.reader.check_new_pod(harness.namespace, "db", "StatefulSet"))
 
 
-@pytest.mark.parametrize(("limit", "when_deleted"), [(2, {}), (1, {"web": DoubtKind.NOT_ADMITTED})])
+@pytest.mark.parametrize(("limit", "when_deleted"), [(2, {}), (1, {"web": RiskKind.NOT_ADMITTED})])
 def test_full_quota_blocks_a_rollout_and_an_exceeded_one_any_replacement(harness, limit, when_deleted):
     harness.deployment("web", 2, harness.node(), max_surge=1)
 
     harness.set_quota(limit)
     harness.until("the quota to apply", lambda: "exceeded" in str(harness.reader.check_new_pod(*replica_set(harness))))
 
-    assert doubts(harness) == when_deleted
-    assert doubts(harness, rollout=True) == {"web": DoubtKind.NOT_ADMITTED}
+    assert risks(harness) == when_deleted
+    assert risks(harness, rollout=True) == {"web": RiskKind.NOT_ADMITTED}
 
 
 def replica_set(harness):

@@ -15,7 +15,7 @@ import pytest
 
 from orchestrator.cluster.client import FRESH_S
 from orchestrator.cluster.facts import queries
-from orchestrator.cluster.facts.host import parse_connections, parse_look
+from orchestrator.cluster.facts.host import parse_connections, parse_host
 from orchestrator.cluster.protocols import JobId, JobStatus
 from orchestrator.errors import BadUsage, CommandTimedOut, HostFileMissing, Refused, StoreError
 from orchestrator.etcd.backup.destinations.url import open_store
@@ -41,7 +41,7 @@ def test_only_defined_queries_are_run(place):
 
 
 def test_answer_uses_the_section_format(place):
-    assert parse_look("node-1", place.writer.ask("node-1", queries.LOOK)).boot
+    assert parse_host("node-1", place.writer.ask("node-1", queries.LOOK)).boot
 
 
 def test_fresh_answer_is_reused(place):
@@ -83,7 +83,7 @@ def test_command_invalidates_earlier_answers(place):
     place.writer.ask("node-1", queries.LOOK)
     finish(place)
 
-    assert STEP.plan in parse_look("node-1", place.writer.ask("node-1", queries.LOOK)).job_plans
+    assert STEP.plan in parse_host("node-1", place.writer.ask("node-1", queries.LOOK)).job_plans
     assert place.looks() == 2
 
 

@@ -22,7 +22,7 @@ class SiteApp(App):
         super().__init__(*args, **kwargs)
         self.asks = asks
         self.clock = site.clock
-        self.session = SimpleNamespace(server=SERVER, authority=site.authority, choice=None)
+        self.session = SimpleNamespace(server=SERVER, ca_sha256=site.ca_sha256, choice=None)
         self.read_only = self.writer = site.reader()
         self.machines = self.read_only.machines
 

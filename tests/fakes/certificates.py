@@ -1,4 +1,4 @@
-"""An authority, and certificates from it."""
+"""A CA, and certificates from it."""
 
 import ssl
 from datetime import UTC, datetime, timedelta
@@ -9,25 +9,25 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 DAY_S = 86400.0
-AUTHORITY = "stub authority"
+CA_NAME = "stub authority"
 
 
 class Certificates:
-    """An authority, and the certificate of a server on 127.0.0.1.
+    """A CA, and the certificate of a server on 127.0.0.1.
 
     Args:
         directory: Where the files go.
         valid_s: How long the server's certificate is valid from now; negative: it has ended.
 
     Attributes:
-        authority: Path of the authority's certificate.
+        ca_file: Path of the CA's certificate.
     """
 
     def __init__(self, directory, *, valid_s=DAY_S):
         self._directory = directory
         self._key = ec.generate_private_key(ec.SECP256R1())
-        self.authority = directory / "authority.pem"
-        self.authority.write_bytes(_pem(self._signed(AUTHORITY, self._key, DAY_S)))
+        self.ca_file = directory / "authority.pem"
+        self.ca_file.write_bytes(_pem(self._signed(CA_NAME, self._key, DAY_S)))
         self._of_server = self.issue("127.0.0.1", valid_s=valid_s)
 
     def issue(self, name, *, valid_s=DAY_S):
@@ -49,21 +49,21 @@ class Certificates:
         return found
 
     def _signed(self, name, key, valid_s):
-        authority, now = name == AUTHORITY, datetime.now(UTC)
+        ca_file, now = name == CA_NAME, datetime.now(UTC)
         mine, signer = key.public_key(), self._key.public_key()
         builder = (
             x509.CertificateBuilder()
             .subject_name(_named(name))
-            .issuer_name(_named(AUTHORITY))
+            .issuer_name(_named(CA_NAME))
             .public_key(mine)
             .serial_number(x509.random_serial_number())
             .not_valid_before(now - timedelta(days=30))
             .not_valid_after(now + timedelta(seconds=valid_s))
-            .add_extension(x509.BasicConstraints(ca=authority, path_length=None), critical=True)
+            .add_extension(x509.BasicConstraints(ca=ca_file, path_length=None), critical=True)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(mine), critical=False)
             .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(signer), critical=False)
         )
-        if authority:
+        if ca_file:
             others = ("content_commitment", "key_encipherment", "data_encipherment", "key_agreement")
             flags = dict.fromkeys((*others, "encipher_only", "decipher_only"), False)
             usage = x509.KeyUsage(digital_signature=True, key_cert_sign=True, crl_sign=True, **flags)

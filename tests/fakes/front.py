@@ -35,7 +35,7 @@ class Front:
         self._server.tls = None
         if certificates:
             self._server.tls = certificates.context()
-            self._server.tls.load_verify_locations(certificates.authority)
+            self._server.tls.load_verify_locations(certificates.ca_file)
             self._server.tls.verify_mode = ssl.CERT_OPTIONAL
         self.port = self._server.server_address[1]
 

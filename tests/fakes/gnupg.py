@@ -25,9 +25,9 @@ class Gpg:
         argv = ["gpg", *options, "--pinentry-mode=loopback", "--passphrase=", *words]
         return subprocess.run(argv, input=stdin, capture_output=True, check=True).stdout
 
-    def make(self, name, algorithm="ed25519", ends="2021-06-01"):
+    def make(self, name, algorithm="ed25519", expires="2021-06-01"):
         """Make a key, and return it."""
-        self("--quick-generate-key", name, algorithm, "sign", ends)
+        self("--quick-generate-key", name, algorithm, "sign", expires)
         return self.export(name)
 
     def fingerprint(self, name):
@@ -37,8 +37,8 @@ class Gpg:
     def export(self, *names, armored=False):
         return self(*["--armor"] * armored, "--export", *(f"={name}" for name in names))
 
-    def extend(self, name, ends):
-        self("--quick-set-expire", self.fingerprint(name), ends)
+    def extend(self, name, expires):
+        self("--quick-set-expire", self.fingerprint(name), expires)
 
     def certify(self, name, by):
         self("--local-user", f"={by}", "--quick-sign-key", self.fingerprint(name))
@@ -49,7 +49,7 @@ class Gpg:
         (directory / "InRelease").write_bytes(signed)
         (directory / "Release.key").write_bytes(self.export(by, armored=True))
 
-    def ends(self, keyring):
+    def expires(self, keyring):
         """Fingerprint -> the year in which gpg says that it ends."""
         lines = [line.split(":") for line in self("--with-colons", "--show-keys", stdin=keyring).decode().splitlines()]
         return {

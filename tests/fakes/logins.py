@@ -113,7 +113,7 @@ def write(login, directory, certificates, front, proxy):
     for name, text in login.files.items():
         (directory / name).write_text(text)
     address = f"{'http' if login.http else 'https'}://127.0.0.1:{front.port}"
-    cluster = {"server": address, "certificate-authority": str(certificates.authority), **login.cluster}
+    cluster = {"server": address, "certificate-authority": str(certificates.ca_file), **login.cluster}
     content = {
         "apiVersion": "v1",
         "kind": "Config",

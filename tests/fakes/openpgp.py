@@ -29,10 +29,10 @@ class Signer:
         self.framed = b"\x99" + len(self.body).to_bytes(2) + self.body
         self.fingerprint = hashlib.sha1(self.framed, usedforsecurity=False).hexdigest().upper()
 
-    def key(self, ends=None, *, signed_by=(), revoked=False, signed=CREATED + 1):
+    def key(self, expires=None, *, signed_by=(), revoked=False, signed=CREATED + 1):
         """The public key, which ends then."""
         named = self.framed + b"\xb4" + len(self.name).to_bytes(4) + self.name
-        lifetime = b"\x05\x09" + int(ends - CREATED).to_bytes(4) if ends else b""
+        lifetime = b"\x05\x09" + int(expires - CREATED).to_bytes(4) if expires else b""
         return b"".join([
             packet(6, self.body),
             self._sign(0x20, self.framed) if revoked else b"",

@@ -261,7 +261,7 @@ class PowerApp(App):
         super().__init__(*args, **kwargs)
         self.clock, self._cluster = cluster.clock, cluster
         choice = SimpleNamespace(context="prod", files=())
-        self.session = SimpleNamespace(server="https://cp-1:6443", authority="ca-of-prod", choice=choice)
+        self.session = SimpleNamespace(server="https://cp-1:6443", ca_sha256="ca-of-prod", choice=choice)
         self.read_only = self.writer = PowerWriter(cluster, life or Life(), self.session)
         self.machines = SimpleNamespace(add_nodes=lambda _: None, places=dict)
         self.settings = replace(self.settings, owner="ann@laptop")

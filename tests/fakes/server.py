@@ -240,7 +240,7 @@ class ApiServer:
         """Writes a kubeconfig for this server and gives its path. `user` has the user's fields."""
         cluster = {"server": self.url}
         if self._tls:
-            cluster["certificate-authority"] = str(self._tls.authority)
+            cluster["certificate-authority"] = str(self._tls.ca_file)
         path = directory / f"kubeconfig-{context}"
         path.write_text(
             json.dumps(

@@ -70,7 +70,7 @@ class FakeSite(FakeCluster):
         hook_rc: Their exit code.
         last_asked: When a host was last asked for its state.
         cluster_name: As kubeadm wrote it into manifests.
-        authority: SHA-256 of the cluster's CA certificate.
+        ca_sha256: SHA-256 of the cluster's CA certificate.
         revision: Of etcd.
         alarms: etcd's alarms, as etcdctl prints them.
         configured: kubeadm's configuration is in the cluster.
@@ -98,7 +98,7 @@ class FakeSite(FakeCluster):
             self._add(f"node-{number}", version, plane=False)
         self.leader, self.elects = "cp-1", True
         self.cluster_name = "kubernetes"
-        self.authority = hashlib.sha256(b"ca.crt").hexdigest()
+        self.ca_sha256 = hashlib.sha256(b"ca.crt").hexdigest()
         self.revision, self.alarms, self.configured = 1 + len(KEYS), [], True
         self.external, self.clients = "", ()
         self.full, self.silent = set(), set()

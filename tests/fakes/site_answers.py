@@ -335,8 +335,8 @@ def _etcd_host(machine):
         image = f"registry.k8s.io/kube-apiserver:v{machine.manifests['kube-apiserver']}"
         found += _section("apiserver", text=image)
     found += _section("servers", text=(site.external or local) if machine.plane else "")
-    authority = f"{machine.authority or site.authority}  /etc/kubernetes/pki/ca.crt"
-    found += _section("authority", text=authority if machine.plane else "")
+    ca_sha256 = f"{machine.ca_sha256 or site.ca_sha256}  /etc/kubernetes/pki/ca.crt"
+    found += _section("authority", text=ca_sha256 if machine.plane else "")
     if machine.up("etcd"):
         flags = {
             "name": machine.name,

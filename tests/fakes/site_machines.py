@@ -136,7 +136,7 @@ class FakeMachine:
         private: Commands that ran so that nothing of them is recorded.
         data_dir: Of its etcd. `written`: other directory -> when its data of etcd were last written.
         server_flags: Of its API server, more than the usual ones.
-        authority: Its CA, if that differs from the site's.
+        ca_sha256: Its CA, if that differs from the site's.
         taught: Command -> a generator like those here.
         answers: Query -> its answer on a host that kubeadm did not make. `suffix`: of its kubelet's version.
         started: How often each errand was started.
@@ -170,7 +170,7 @@ class FakeMachine:
         self.unfinished = ""
         self.files = {LIST: f"deb http://198.18.0.1:8089/core:/stable:/v{minor_of(version)}/deb/ /\n".encode()}
         self.modes = {}
-        self.server_flags, self.authority = (), ""
+        self.server_flags, self.ca_sha256 = (), ""
         self.data_dir, self.written = "/var/lib/etcd", {}
         self.manifests = {each: static_of(each, version) for each in STATIC} if plane else {}
         self.components = dict(self.manifests)
@@ -545,7 +545,7 @@ class FakeMachine:
                 self.left.discard(path.removeprefix(f"{LEFT}/"))
                 self.errands = {k: e for k, e in self.errands.items() if k[0] != path.removeprefix(f"{LEFT}/")}
             case ["sha256sum", "/etc/kubernetes/pki/ca.crt" as path]:
-                return 0, f"{self.authority or self.site.authority}  {path}\n".encode(), b""
+                return 0, f"{self.ca_sha256 or self.site.ca_sha256}  {path}\n".encode(), b""
             case _:
                 raise AssertionError(f"this host does not know how to run {argv}")
         return 0, b"", b""

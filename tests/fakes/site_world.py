@@ -24,7 +24,7 @@ from tests.fakes.lease import FakeLeases
 from tests.fakes.metrics_file import read_backups
 from tests.fakes.site import FakeSite
 from tests.fakes.site_machines import LIST, minor_of, snapshot_of
-from tests.fakes.time import FakeCrew
+from tests.fakes.time import FakeWorkers
 from tests.fakes.world import FLAGS, World
 
 
@@ -92,7 +92,7 @@ class SiteWorld(World):
         """The actions of one process. Some of them keep state."""
 
         def crew(size):
-            self.crews.append(FakeCrew(self.clock, self.cluster.next_at))
+            self.crews.append(FakeWorkers(self.clock, self.cluster.next_at))
             return self.crews[-1]
 
         return actions(self.clock, crew)
@@ -160,7 +160,7 @@ class SiteWorld(World):
             "reason": "scheduled",
             "cluster": cluster,
             "cluster_id": "1bb1b1d9c4e2e6d0",
-            "authority": self.site.authority,
+            "authority": self.site.ca_sha256,
             "node": "cp-1",
             "etcd": "3.6.8",
             "kubernetes": "v1.36.3",
@@ -265,7 +265,7 @@ class Desk:
         reader = self.site.reader()
         self.app = SimpleNamespace(
             settings=ConnectionSettings(context="lab"),
-            session=SimpleNamespace(server=SERVER, authority=""),
+            session=SimpleNamespace(server=SERVER, ca_sha256=""),
             reader=reader,
             machines=reader.machines,
             clock=self.clock,

@@ -29,7 +29,7 @@ OWNER = OwnerRef("ReplicaSet", "web-1", "apps/v1")
 
 @cache
 def captured(name):
-    found = hostfacts.parse_look(name, (FACTS / f"examine.{name}.txt").read_text())
+    found = hostfacts.parse_host(name, (FACTS / f"examine.{name}.txt").read_text())
     return replace(found, cgroup="v2")
 
 

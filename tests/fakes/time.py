@@ -39,7 +39,7 @@ class FakeClock:
         self._wall += seconds
 
 
-class FakeCrew:
+class FakeWorkers:
     """A crew that does one thing after another when something is taken, and lets time pass only when nothing is left.
 
     Args:

@@ -13,12 +13,12 @@ from orchestrator.engine import journal, runner
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import BadUsage, Refused
-from orchestrator.steps.release import undo as plan_release
+from orchestrator.steps.undo import undo as plan_undo
 from tests.fakes.cluster import FakeCluster
 from tests.fakes.crash import Life
 from tests.fakes.lease import FakeLeases, unkept
 from tests.fakes.sink import Recorder
-from tests.fakes.time import FakeClock, FakeCrew
+from tests.fakes.time import FakeClock, FakeWorkers
 
 FLAGS = DrainParams(
     force=False,
@@ -59,7 +59,7 @@ class World:
     @property
     def actions(self):
         def crew(size):
-            self.crews.append(FakeCrew(self.clock, self.cluster.next_at))
+            self.crews.append(FakeWorkers(self.clock, self.cluster.next_at))
             return self.crews[-1]
 
         every = (
@@ -108,12 +108,12 @@ class World:
             assert self.effects == []
             self.start(plan, run=f"run-{begun + 1}", life=life)
 
-    def release(self, run="run-1", *, life=None, by="release-1", **how):
-        """As `App.release`."""
+    def undo(self, run="run-1", *, life=None, by="release-1", **how):
+        """As `App.undo`."""
         life = life or Life()
         known = self.read(run)
         with Journal.open(self.place(run), self.clock.wall, life.write) as record:
-            plan = plan_release(run, known.plan, known.previous)
+            plan = plan_undo(run, known.plan, known.previous)
             if any(not isinstance(p.decision, runner.Done) for p in self.preview(plan)):
                 self.start(plan, run=by, life=life, **how)
             record.mark("released")

@@ -6,7 +6,7 @@ from threading import Thread
 import pytest
 
 from orchestrator.cluster.facts import queries
-from orchestrator.cluster.facts.host import parse_look
+from orchestrator.cluster.facts.host import parse_host
 from orchestrator.cluster.facts.kubeadm import parse_preflight
 from orchestrator.cluster.facts.packages import KUBERNETES, parse_available
 from orchestrator.kube.versions import parse
@@ -73,7 +73,7 @@ def installed(tmp_path, old):
 
 
 def look(host):
-    return parse_look("n", host.run(queries.LOOK.script).stdout)
+    return parse_host("n", host.run(queries.LOOK.script).stdout)
 
 
 def offered(host, minor):

@@ -44,7 +44,7 @@ def site(tmp_path_factory):
         Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         gpg.make("known", "rsa2048")
         for name in ("successor", "stranger", "docker"):
-            gpg.make(name, ends=LATER)
+            gpg.make(name, expires=LATER)
         ended = SimpleNamespace(binary=gpg.export("docker", "known"), text=gpg.export("docker", "known", armored=True))
         gpg.certify("successor", by="known")
         for name in ("stale", "known", "successor", "stranger"):
@@ -91,7 +91,7 @@ def keys_of(site, node, path):
     content = (node.machine.root / path[1:]).read_bytes()
     if path == STANZAS:
         content = b"\n".join(line.strip(b" .") for line in content.replace(b"Signed-By:", b"").split(b"\n"))
-    return site.gpg.ends(content)
+    return site.gpg.expires(content)
 
 
 @pytest.mark.parametrize(
@@ -174,4 +174,4 @@ def test_the_signatures_of_gpg_are_verified(site, algorithm):
 def test_gpg_accepts_the_keys_that_other_tests_make(site):
     signer = Signer("made in a test")
 
-    assert site.gpg.ends(signer.key(1_800_000_000)) == {signer.fingerprint: 2027}
+    assert site.gpg.expires(signer.key(1_800_000_000)) == {signer.fingerprint: 2027}

@@ -172,7 +172,7 @@ def s3_bucket(certificates, objects):
         server.socket = certificates.context().wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         try:
-            yield f"s3://backups?endpoint=https://127.0.0.1:{server.server_port}&ca={certificates.authority}"
+            yield f"s3://backups?endpoint=https://127.0.0.1:{server.server_port}&ca={certificates.ca_file}"
         finally:
             server.shutdown()
 

@@ -43,7 +43,7 @@ def uids(*places):
 
 
 class TestOneCluster:
-    def test_pods_in_doubt_stay_and_keep_their_data(self, site):
+    def test_pods_at_risk_stay_and_keep_their_data(self, site):
         wiki, hard, bus, shop = (namespace(site, name) for name in ("wiki", "hard", "bus", "shop"))
         in_pod = mounting(on_worker(site), "none") | {"volumes": [{"name": "data", "hostPath": {"path": "/var/tmp"}}]}
         wiki.create(

@@ -17,7 +17,7 @@ from lab.state import Shape
 from lab.upgrades.access import Access
 from tests.api.command import Command
 from tests.lab.real import Place, Real, deployment, serving, until
-from tests.lab.upgrading import join_anew
+from tests.lab.upgrading import join_again
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 VERSION, OFFERED = "1.33.4", ("1.33.4", "1.34.3")
@@ -428,7 +428,7 @@ def test_two_of_three_control_plane_nodes_are_rebuilt_and_the_third_joins_again(
         figures("two of three control planes", said)
         assert f"delete node {other}" in said.stderr
         site.real.kubectl("delete", "node", other)
-        join_anew(site.access, other, some[0])
+        join_again(site.access, other, some[0])
         site.works("after")
         found = site.command.json("etcd", "status", "--ssh")
         assert sorted(m["name"] for m in found["members"] if not m["health"]) == sorted(site.planes)

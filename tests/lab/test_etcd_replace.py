@@ -16,7 +16,7 @@ from lab.upgrades.askers import ApiClient
 from orchestrator.kube.lease import NAME, NAMESPACE
 from tests.api.command import PROGRAM, Command
 from tests.lab.real import Real, lab, until
-from tests.lab.upgrading import OLD, ended, join_anew, own_cluster, told_in, until_told
+from tests.lab.upgrading import OLD, ended, join_again, own_cluster, told_in, until_told
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 #: Of the API through the load balancer; each answer is waited for as long.
@@ -305,7 +305,7 @@ def test_documented_manual_replacement_of_a_machine_works(site):
     cluster.power(machine, site.access.cluster, "on")
     asked = "systemctl is-active containerd 2> /dev/null || true"
     until("it to boot", lambda: lab("ssh", node, "--", asked, code=None).stdout == b"active\n")
-    join_anew(site.access, node, other)
+    join_again(site.access, node, other)
 
     until("its member", lambda: site.well() and site.members()[node]["id"] != f"{number:x}")
     site.real.until_ready(node)

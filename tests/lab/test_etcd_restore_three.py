@@ -9,7 +9,7 @@ from lab import docker, progress
 from lab.state import Shape
 from tests.api.command import Command
 from tests.lab.real import lab, since, until
-from tests.lab.upgrading import join_anew, own_cluster
+from tests.lab.upgrading import join_again, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 LONG_S = 600
@@ -234,7 +234,7 @@ def test_skipping_a_dead_node_restores_a_cluster_of_two(site, orchestrator):
     until("its etcd to be turned away", lambda: site.real.ssh(dead, heard).strip(), 180)
     serves(site, orchestrator, {"kept"}, count=2)
 
-    join_anew(site.access, dead, site.planes[0])
+    join_again(site.access, dead, site.planes[0])
     site.real.until_ready(dead)
     serves(site, orchestrator, {"kept"})
     orchestrator("etcd", "backup", timeout_s=LONG_S)

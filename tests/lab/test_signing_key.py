@@ -57,7 +57,7 @@ def test_an_unknown_key_is_asked_about_and_a_later_copy_of_the_known_one_is_not(
         mirror(tmp_path / "mirror") as (address, places),
     ):
         ended = base64.b64encode(gpg.make("known", "rsa2048")).decode()
-        gpg.make("stranger", ends="2090-06-01")
+        gpg.make("stranger", expires="2090-06-01")
         site.access.ssh(
             site.plane,
             f"echo {ended} | base64 -d > {KEYRING}; sed -i 's#//[^/]*/#//{address}/#' {LIST}; rm /usr/bin/gpg",

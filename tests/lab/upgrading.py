@@ -169,7 +169,7 @@ class Site:
         return sum(f" {package}:" in line for line in moves)
 
 
-def join_anew(access, node, through):
+def join_again(access, node, through):
     """Rejoin a machine as a control plane node, as in docs/how-to/disaster-recovery.md."""
     key = access.ssh(through, "kubeadm init phase upload-certs --upload-certs").split()[-1]
     join = access.ssh(through, f"kubeadm token create --print-join-command --certificate-key {key}").strip()

@@ -177,7 +177,7 @@ def test_whatever_point_a_run_was_killed_at_its_undo_leaves_the_nodes_as_they_we
             assert world.effects == []
             continue
         world.clock.sleep(60)
-        world.release()
+        world.undo()
 
         assert settled(world)[0] == BEFORE, death
         assert world.read().state == "released", death
@@ -211,7 +211,7 @@ def test_an_undo_leaves_the_nodes_as_they_were_found(ended, root):
     ended(world)
     assert settled(world)[0] == DRAINED
 
-    world.release()
+    world.undo()
 
     assert settled(world)[0] == BEFORE
 
@@ -221,14 +221,14 @@ def test_an_undo_leaves_the_nodes_as_they_were_found(ended, root):
 def test_an_undo_killed_at_any_point_resumes_or_is_asked_for_again(ended, root):
     reference, life = a_world(root / "reference"), Life()
     ended(reference)
-    reference.release(life=life)
+    reference.undo(life=life)
 
     for number, death in enumerate(life.sampled()):
         for again in (resume_of_the_release, another_release):
             world = a_world(root / f"{number}-{again.__name__}")
             ended(world)
             world.effects.clear()
-            killed(lambda life, world=world: world.release(life=life), Life(death))
+            killed(lambda life, world=world: world.undo(life=life), Life(death))
             again(world)
 
             assert settled(world)[0] == BEFORE, (death, again)
@@ -246,4 +246,4 @@ def resume_of_the_release(world):
 def another_release(world):
     """By then the lease of the killed one has run out."""
     world.clock.sleep(60)
-    world.release(by="release-2")
+    world.undo(by="release-2")

@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from orchestrator.cluster.facts import queries
-from orchestrator.cluster.facts.host import parse_connections, parse_look
+from orchestrator.cluster.facts.host import parse_connections, parse_host
 from orchestrator.cluster.facts.kubeadm import OtherData, keep_data, parse_edited, parse_other_data, parse_preflight
 from orchestrator.cluster.facts.packages import parse_available
 from orchestrator.cluster.facts.reboot import RebootNeed, parse_reboot
@@ -115,7 +115,7 @@ def test_files_that_the_kubelet_reads_next_to_the_manifests_are_found(host):
     (host.manifests / "old").mkdir()
     (host.manifests / "old/etcd.yaml").write_text(copy)
 
-    found = parse_look("cp-1", host.ask(queries.EXAMINE.script)).second_manifests
+    found = parse_host("cp-1", host.ask(queries.EXAMINE.script)).second_manifests
 
     assert found == tuple(f"{host.manifests}/{name}" for name in ("etcd.json", "etcd.yaml.backup", "my copy"))
 
@@ -130,7 +130,7 @@ def test_only_the_clusters_own_static_pods_make_a_control_plane(host, tmp_path):
     argv = ["sh", "-c", table.within(queries.LOOK.script)]
     said = subprocess.run(argv, capture_output=True, text=True, check=True, env=path)
 
-    found = parse_look("node-1", said.stdout)
+    found = parse_host("node-1", said.stdout)
     assert (found.components, found.services) == ({"kube-scheduler": None}, {"etcd"})
     assert not found.control_plane
 
@@ -140,7 +140,7 @@ def test_nodes_that_are_machines_of_cluster_api_are_known_by_a_control_plane(hos
     host.program("kubeadm")
     host.program("kubectl", "printf 'cp-1 dev-cp-x7\\nnode-1 \\n'")
 
-    assert parse_look("cp-1", host.ask(queries.EXAMINE.script)).machines == {"cp-1": "dev-cp-x7"}
+    assert parse_host("cp-1", host.ask(queries.EXAMINE.script)).machines == {"cp-1": "dev-cp-x7"}
 
 
 def test_a_kubeadm_that_is_found_before_the_packages_is_known(host):
@@ -151,18 +151,18 @@ def test_a_kubeadm_that_is_found_before_the_packages_is_known(host):
     host.program("../kubeadm")
     script = queries.EXAMINE.script.replace("/usr/bin/kubeadm", str(own))
 
-    strangers = parse_look("cp-1", host.ask(script)).other_programs
+    strangers = parse_host("cp-1", host.ask(script)).other_programs
     own.unlink()
     own.symlink_to(host.root / "bin/kubeadm")
 
     assert strangers == {"kubeadm": f"{host.root}/bin/kubeadm"}
-    assert parse_look("cp-1", host.ask(script)).other_programs == {}
+    assert parse_host("cp-1", host.ask(script)).other_programs == {}
 
 
 @pytest.mark.parametrize("told", [True, False])
 def test_expiry_of_a_repository_key_is_read_from_its_file(host, tmp_path, told):
     key = tmp_path / "key.gpg"
-    key.write_bytes(Signer("mirror").key(ends=time.time() + 5 * 86400 if told else None))
+    key.write_bytes(Signer("mirror").key(expires=time.time() + 5 * 86400 if told else None))
     sources = host.root / "etc/apt/sources.list.d"
     sources.mkdir(parents=True)
     entry = f"deb [signed-by={key}] https://pkgs.k8s.io/core:/stable:/v1.36/deb/ /\n"

@@ -24,14 +24,14 @@ WORKER = inventory.node_at("node-1", "198.18.0.21", control_plane=False)
 @pytest.fixture
 def session(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    return SimpleNamespace(server=SERVER, authority="ab" * 32)
+    return SimpleNamespace(server=SERVER, ca_sha256="ab" * 32)
 
 
 @pytest.fixture
 def desk(tmp_path, session):
     """Three control plane nodes, whose API servers are down."""
     made = Desk(tmp_path, planes=3, workers=1)
-    made.app.session = SimpleNamespace(server=SERVER, authority=made.site.authority)
+    made.app.session = SimpleNamespace(server=SERVER, ca_sha256=made.site.ca_sha256)
     made.app.machines = made.app.reader.machines
     for machine in made.site.planes():
         machine.components.pop("kube-apiserver")
@@ -51,8 +51,8 @@ def test_the_saved_list_is_found_again_by_server_and_ca(session):
     inventory.save_nodes(session, [PLANE, WORKER])
 
     assert inventory.saved_nodes(session) == (PLANE, WORKER)
-    assert inventory.saved_nodes(SimpleNamespace(server=SERVER, authority="cd" * 32)) == ()
-    assert inventory.saved_nodes(SimpleNamespace(server="https://other:6443", authority=session.authority)) == ()
+    assert inventory.saved_nodes(SimpleNamespace(server=SERVER, ca_sha256="cd" * 32)) == ()
+    assert inventory.saved_nodes(SimpleNamespace(server="https://other:6443", ca_sha256=session.ca_sha256)) == ()
 
 
 def test_file_is_private_and_has_name_address_role_and_provider_id(session, tmp_path):
@@ -104,7 +104,7 @@ def test_damaged_file_is_ignored_and_replaced(session, content):
 
 
 def test_nothing_is_saved_without_a_kubeconfig(session):
-    assert inventory.saved_nodes(SimpleNamespace(server="", authority="")) == ()
+    assert inventory.saved_nodes(SimpleNamespace(server="", ca_sha256="")) == ()
 
 
 def test_each_reading_of_the_whole_node_list_saves_it(tmp_path, monkeypatch, clock):

@@ -70,10 +70,10 @@ def said(tmp_path, monkeypatch, capsys, front, certificates):
     files = {**GIVEN, "status": json.dumps({"token": SECRET}), "secret": f"{SECRET}\n"}
     for name, text in files.items():
         (tmp_path / name).write_text(text)
-    (tmp_path / "cert.pem").write_bytes((certificates.authority.parent / "127.0.0.1.pem").read_bytes())
+    (tmp_path / "cert.pem").write_bytes((certificates.ca_file.parent / "127.0.0.1.pem").read_bytes())
 
     def ran(user, cluster):
-        server = {"server": f"https://127.0.0.1:{front.port}", "certificate-authority": str(certificates.authority)}
+        server = {"server": f"https://127.0.0.1:{front.port}", "certificate-authority": str(certificates.ca_file)}
         content = {
             "current-context": "a",
             "clusters": [{"name": "east", "cluster": {**server, **cluster}}],

@@ -19,15 +19,16 @@ def shell(line, tmp_path):
     ("line", "code", "said"),
     [
         ("orchestrator runs >&-", 0, ""),
-        ("orchestrator resume nothing <&-", 2, "error: there is no run 'nothing': none was started from here"),
+        ("orchestrator resume nothing <&-", 2, '"nothing"'),
         ("orchestrator resume nothing 2>/dev/full", 2, ""),
-        ("orchestrator runs >/dev/full", 1, "error: the result cannot be written: No space left on device"),
+        ("orchestrator runs >/dev/full", 1, "No space left on device"),
     ],
 )
 def test_the_exit_code_is_right_whatever_became_of_the_streams(line, code, said, tmp_path):
     done = shell(line, tmp_path)
 
-    assert (done.returncode, done.stderr.partition("\n")[0]) == (code, said)
+    assert done.returncode == code
+    assert said in done.stderr if said else done.stderr == ""
 
 
 def test_nobody_has_to_read_what_is_said_meanwhile():

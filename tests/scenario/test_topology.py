@@ -34,7 +34,7 @@ def app(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     monkeypatch.setenv("MINIKUBE_HOME", str(tmp_path))
     made = Connection(ConnectionSettings(), Recorder())
-    made.session = SimpleNamespace(server=SERVER, authority="ab" * 32)
+    made.session = SimpleNamespace(server=SERVER, ca_sha256="ab" * 32)
     return made
 
 

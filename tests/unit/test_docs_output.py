@@ -30,6 +30,17 @@ KINDS = output_page.documents()
 HOW = ("static pod", "service", "process", "stopped")
 #: What `emit_step` and an action's `emit` add to an event.
 COMMON = {"run", "node", "step", "action"}
+POSITION = {"step_number", "step_count", "node_number"}
+#: Fields that are not written in the call that emits the event.
+ADDED_LATER = {
+    "step.started": POSITION,
+    "step.finished": POSITION,
+    "step.skipped": POSITION,
+    "step.waiting": {"api_down"},
+    "retry.scheduled": {"api_down"},
+}
+#: Values of fields, which the page quotes like the fields themselves.
+VALUES = {"finished", "changed", "skipped", "failed", "explain"}
 
 
 # ---- reading the document -------------------------------------------------------------------------------------
@@ -66,7 +77,7 @@ def events():
     """Event name -> its levels, and its own fields: what stands at the calls that emit it."""
     levels, fields = defaultdict(set), defaultdict(set)
     for path in sorted((ROOT / "orchestrator").rglob("*.py")):
-        if path.parent.name == "report":
+        if path.parent.name in ("report", "output"):
             continue  # it shows events, and emits none
         text = path.read_text()
         if not re.search(r"emit|Event\b", text):
@@ -167,7 +178,7 @@ def test_the_actions_of_steps_are_those_that_plans_are_made_of():
 
 
 def test_the_version_is_the_one_of_the_code():
-    assert f"apiVersion: {API_VERSION}" in SECTIONS["What the version promises"]
+    assert f"apiVersion: {API_VERSION}" in SECTIONS["Compatibility"]
 
 
 # ---- events ---------------------------------------------------------------------------------------------------
@@ -187,14 +198,17 @@ def test_an_event_has_the_levels_and_the_fields_of_the_code(row):
     documented = {word for word in quoted(row[2]) if re.fullmatch(r"[a-z_]+", word)}
     assert levels[name] == set(row[1].split(", "))
     assert fields[name] <= documented
-    assert documented <= fields[name] | COMMON | {"finished", "changed", "skipped", "failed", "explain"}
+    assert documented <= fields[name] | COMMON | ADDED_LATER.get(name, set()) | VALUES
 
 
 def test_what_is_waited_for_has_the_fields_of_the_code():
     tree = ast.parse((ROOT / "orchestrator" / "drain" / "eviction_loop.py").read_text())
     keys = [{k.value for k in n.keys if isinstance(k, ast.Constant)} for n in ast.walk(tree) if isinstance(n, ast.Dict)]
 
-    assert [k for k in keys if "for_s" in k] == [{quoted(row[0])[0] for row in rows(SECTIONS["Waiting"])}]
+    required = {quoted(row[0])[0] for row in rows(SECTIONS["Waiting"]) if not row[2].startswith("Optional")}
+    optional = {quoted(row[0])[0] for row in rows(SECTIONS["Waiting"])} - required
+    assert [k for k in keys if "for_s" in k] == [required]
+    assert optional <= set(constants(tree))
 
 
 def test_the_example_of_an_event_is_one_of_those_below():

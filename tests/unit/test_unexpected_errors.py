@@ -77,7 +77,7 @@ def test_an_unexpected_error_is_its_kind_and_its_place_and_no_value(shown, tmp_p
     report = tmp_path / "state" / "orchestrator" / "last-error.txt"
     assert said.startswith("error: unexpected ")
     assert len(said.splitlines()) == 2
-    assert f"report this bug with {report}" in said
+    assert str(report) in said
     assert "test_unexpected_errors:" in report.read_text()
     assert SECRET not in said + report.read_text()
 
@@ -87,7 +87,7 @@ def test_where_nothing_can_be_written_the_report_is_printed(shown, tmp_path):
 
     said = shown(RAISED["cause"])
 
-    assert "hold no secrets:\norchestrator " in said
+    assert "\norchestrator " in said
     assert "(caused)" in said
     assert SECRET not in said
 

@@ -103,7 +103,7 @@ class HostFacts:
         return min((v for v in versions if v), default=None)
 
 
-def parse_look(node: str, answer: str) -> HostFacts:
+def parse_host(node: str, answer: str) -> HostFacts:
     """Parse the answer of `queries.LOOK` or `queries.EXAMINE`."""
     parts = sections(answer)
 

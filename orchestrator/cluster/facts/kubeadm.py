@@ -218,8 +218,8 @@ class Certificate:
     """A certificate, or the certificate in a kubeconfig, of one control plane node."""
 
     name: str
-    ends: float | None  # seconds since the epoch, or None
-    authority: bool  # a CA, which an upgrade does not renew
+    expires: float | None  # seconds since the epoch, or None
+    is_ca: bool  # a CA, which an upgrade does not renew
     external: bool  # kubeadm does not have the CA's key, so it cannot renew the certificate
     missing: bool
 
@@ -245,13 +245,13 @@ def parse_certificates(stdout: str) -> tuple[Certificate, ...]:
             f"cannot parse the output of `kubeadm certs check-expiration`: {err}", remedy="run it manually on that host"
         ) from err
 
-    def certificate(wire: _WireCertificate, *, authority: bool) -> Certificate:
-        ends = wire.expiration_date.timestamp() if wire.expiration_date else None
-        return Certificate(wire.name, ends, authority, wire.externally_managed, wire.missing)
+    def certificate(wire: _WireCertificate, *, is_ca: bool) -> Certificate:
+        expires = wire.expiration_date.timestamp() if wire.expiration_date else None
+        return Certificate(wire.name, expires, is_ca, wire.externally_managed, wire.missing)
 
-    certificates = [certificate(wire, authority=False) for wire in read.certificates]
-    certificates += [certificate(wire, authority=True) for wire in read.certificate_authorities]
-    return tuple(sorted(certificates, key=lambda c: (math.inf if c.ends is None else c.ends, c.name)))
+    certificates = [certificate(wire, is_ca=False) for wire in read.certificates]
+    certificates += [certificate(wire, is_ca=True) for wire in read.certificate_authorities]
+    return tuple(sorted(certificates, key=lambda c: (math.inf if c.expires is None else c.expires, c.name)))
 
 
 # ---- progress of an upgrade ------------------------------------------------------------------------------------------

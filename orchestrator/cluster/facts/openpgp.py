@@ -71,7 +71,7 @@ class PgpKey:
         return max(own, key=lambda s: s.created, default=None)
 
     @property
-    def ends(self) -> float:
+    def expires(self) -> float:
         """When the key expires, in seconds since the epoch; infinite if never."""
         lifetime_s = self.newest.lifetime_s if self.newest else 0
         return int.from_bytes(self.body[1:5]) + lifetime_s if lifetime_s else math.inf
@@ -79,7 +79,7 @@ class PgpKey:
     def extends(self, copy: PgpKey) -> bool:
         """Return whether this copy of a key expires later than another, and is not older than it."""
         signed, before = (key.newest.created if key.newest else 0 for key in (self, copy))
-        return self.ends > copy.ends and signed >= before and not copy.revoked
+        return self.expires > copy.expires and signed >= before and not copy.revoked
 
 
 def parse_keys(content: bytes) -> tuple[PgpKey, ...]:

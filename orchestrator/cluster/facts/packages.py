@@ -152,16 +152,16 @@ def parse_available(answer: str) -> AvailablePackages:
     keyrings = {s.words[0]: parse_keys(base64.b64decode(s.text)) for s in parts.get("key", ())}
     published = parse_keys(base64.b64decode(parts.text("published")))
     missing = {version: names for version, names in lacking.items() if names}
-    return AvailablePackages(complete, error, absent, missing, key_ends(keyrings, published), keyrings, published)
+    return AvailablePackages(complete, error, absent, missing, key_expiries(keyrings, published), keyrings, published)
 
 
-def key_ends(keyrings: Mapping[str, Sequence[PgpKey]], published: Sequence[PgpKey]) -> dict[str, float]:
+def key_expiries(keyrings: Mapping[str, Sequence[PgpKey]], published: Sequence[PgpKey]) -> dict[str, float]:
     """Return when the repository's key expires in each file. Without the published key, any Signed-By key counts."""
-    fingerprints, ends = {key.fingerprint for key in published}, {}
+    fingerprints, expiries = {key.fingerprint for key in published}, {}
     for path, keys in keyrings.items():
         own = [key for key in keys if key.fingerprint in fingerprints] or (() if path.startswith(TRUSTED) else keys)
-        ends[path] = max((key.ends for key in own), default=math.inf)
-    return {path: at for path, at in ends.items() if at < math.inf}
+        expiries[path] = max((key.expires for key in own), default=math.inf)
+    return {path: at for path, at in expiries.items() if at < math.inf}
 
 
 def _why_nothing(source: RepositoryFile, line: str) -> str:

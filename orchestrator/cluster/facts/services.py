@@ -88,7 +88,7 @@ class HostServices:
     addresses: tuple[str, ...] = ()
     machine: str = ""  # equal for two names of one machine
     architecture: str = ""  # as Go names it
-    authority: str = ""  # SHA-256 of `--client-ca-file` of the API server's service; "" without one
+    ca_sha256: str = ""  # SHA-256 of `--client-ca-file` of the API server's service; "" without one
     node: bool = True  # the host is a Node of the cluster
 
     def of(self, component: str) -> SystemdService | None:
@@ -142,7 +142,7 @@ def parse_services(name: str, answer: str) -> HostServices:
         addresses=tuple(_OWN_ADDRESS.findall(addresses) or addresses.split()),
         machine=" ".join((parts.text("hostname"), *parts.text("machine").split())),
         architecture=_ARCHITECTURES.get(architecture, architecture),
-        authority=parts.text("authority").partition(" ")[0],
+        ca_sha256=parts.text("authority").partition(" ")[0],
     )
     server = host.of(API_SERVER)
     in_manifest = tuple(url for url in parts.text("servers").split(",") if url)

@@ -79,7 +79,7 @@ def record_of_move(pod: Pod, serving: int, run: str, now: float) -> MoveRecord:
     return MoveRecord(replica_set_of(pod), labels, serving, run, now)
 
 
-def way_back(pod: Pod) -> str:
+def reattach_command(pod: Pod) -> str:
     """Return the command that returns a pod to its ReplicaSet; "" if it has not left it."""
     if pod.move is None:
         return ""

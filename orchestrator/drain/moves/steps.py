@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from orchestrator.drain.moves.give_back import give_back, moving_pods
 from orchestrator.drain.params import DrainParams
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.errors import ApiError, FactUnreadable
 from orchestrator.forecast.survey import survey_node
 
@@ -41,7 +41,7 @@ class EndMoves:
     def probe(self, reader: KubeReader, step: Step[EndMovesParams]) -> Facts:
         return {"moving": [pod.key for pod in moving_pods(reader, step.node)]}
 
-    def decide(self, facts: Facts, step: Step[EndMovesParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[EndMovesParams], previous: Previous) -> Decision:
         """Return Needed while a pod is without its ReplicaSet."""
         count = len(facts["moving"])
         if not count:

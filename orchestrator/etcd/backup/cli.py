@@ -49,7 +49,7 @@ To = Annotated[
     typer.Option(
         "--to", metavar="DEST", envvar="ORCHESTRATOR_BACKUP_TO", show_default="your state directory",
         help="Where to store the snapshot: DIR or FILE.db on this machine, NODE:/DIR, NODE:/FILE.db, sftp://HOST/DIR, "
-        "s3://BUCKET/PREFIX, gs://... or az://.... Can be repeated.",
+        "s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. Can be repeated.",
     ),
 ]  # fmt: skip
 RecoverySet = Annotated[

@@ -153,6 +153,8 @@ def _warnings(etcd: Etcd, node: str, wanted: BackupRequest) -> Iterator[str]:
         yield f"warning: {url} will not be encrypted: --recipient does not apply to a FILE.db destination"
     if wanted.recovery and _from_scratch(etcd):
         yield "warning: no recovery set, because this is not a kubeadm cluster: back up its keys yourself"
+    elif wanted.recovery and wanted.destinations and all(parse_destination(url).file for url in wanted.destinations):
+        yield "note: a FILE.db does not contain the cluster's keys and certificates"
     elif wanted.recovery and not wanted.recipients:
         yield "note: without --recipient, the cluster's keys and certificates are not backed up"
 

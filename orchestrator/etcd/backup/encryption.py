@@ -29,7 +29,7 @@ _DOWNLOAD_AGAIN = "download the file again; if the error persists, use another s
 _IDENTITY_HINT = "pass the private key of one of its recipients with --identity FILE"
 
 
-def seal(
+def pack(
     source: Path, target: Path, *, level: int | None, recipients: Sequence[str], sha256: str | None = None
 ) -> Part:
     """Compress and then encrypt `source`, and write the result to `target`, which must not exist.
@@ -76,7 +76,7 @@ def decryptor(source: Path, identities: Sequence[Path]) -> Callable[[bytes], byt
     return decrypt
 
 
-def unseal(
+def unpack(
     source: Path,
     target: Path | IO[bytes],
     *,
@@ -108,7 +108,7 @@ def decrypt_to_memory(source: Path, identities: Sequence[Path], limit_bytes: int
     memory = memory_file()
     try:
         compressed = ".zst" in source.suffixes[-2:]
-        unseal(source, memory, compressed=compressed, identities=identities, limit_bytes=limit_bytes)
+        unpack(source, memory, compressed=compressed, identities=identities, limit_bytes=limit_bytes)
     except BaseException:
         memory.close()
         raise

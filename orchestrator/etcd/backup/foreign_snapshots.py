@@ -55,10 +55,10 @@ def unpack(path: Path, directory: Path, identities: Sequence[Path] = ()) -> Path
     if first.startswith(ENCRYPTED):
         if not identities:
             raise BadUsage(f"{path} is encrypted", remedy="pass the private key with --identity FILE")
-        encryption.unseal(path, plain, compressed=False, identities=identities, limit_bytes=LIMIT_BYTES)
+        encryption.unpack(path, plain, compressed=False, identities=identities, limit_bytes=LIMIT_BYTES)
         return unpack(plain, directory)
     if first.startswith(_ZSTD):
-        encryption.unseal(path, plain, compressed=True, identities=(), limit_bytes=LIMIT_BYTES)
+        encryption.unpack(path, plain, compressed=True, identities=(), limit_bytes=LIMIT_BYTES)
         return plain
     for start, tool in _ARCHIVES.items():
         if first.startswith(start):

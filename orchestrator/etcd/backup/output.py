@@ -153,7 +153,7 @@ def format_list(
     newest_first = [row for _, row in sorted(rows, key=lambda row: -row[0])]
     searched = f" in {', '.join(c.url for c in catalogues)}" if catalogues else ""
     optional = ["ETCD", "PIN", "VERIFIED", "DRILL", "ENCRYPTED", "REASON", "SIZE"]
-    if len({record.authority for record, _ in snapshots}) < 2:  # otherwise the CA distinguishes the clusters
+    if len({record.ca_sha256 for record, _ in snapshots}) < 2:  # otherwise the CA distinguishes the clusters
         optional.insert(0, "CA")
     lines = columns(_HEAD, newest_first, optional=optional, wide=wide) if rows else [f"No snapshots found{searched}."]
     lines += ["", *(f"DEST {number}: {url}" for url, number in numbers.items())] if numbers else []
@@ -179,7 +179,7 @@ def _row(
     return (
         record.name,
         ago(now - record.at),
-        record.authority[:_CA] or "-",
+        record.ca_sha256[:_CA] or "-",
         size(record.size_bytes),
         record.etcd,
         record.reason,
@@ -222,6 +222,7 @@ def _snapshot(record: Record, copies: Mapping[str, StoredSnapshot]) -> SnapshotS
     return build(
         SnapshotShape,
         record,
+        authority=record.ca_sha256,
         at=iso(record.at) or "",
         run=record.run or None,
         etcd_version=record.etcd,

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from orchestrator.engine.plan import Past, Plan, PlanBuilder, Step
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
 from orchestrator.etcd.backup import steps
 from orchestrator.etcd.backup.records import RecordedHost
 from orchestrator.etcd.backup.take_snapshot import SnapshotParams
@@ -84,7 +84,7 @@ def backup(request: BackupRequest) -> Plan:
     return build.plan(KIND, f"back up etcd from {request.node}")
 
 
-def undo(run: str, plan: Plan, previous: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     lock = next((s.params.lock for s in plan.steps_of(SnapshotParams)), "")
     build = PlanBuilder(of_run=run, without_api=bool(lock), lock=lock)
     leftovers: list[Step[Any]] = [*plan.steps_of(steps.UnstageParams), *plan.steps_of(TidyParams)]

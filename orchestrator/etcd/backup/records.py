@@ -76,7 +76,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     reason: str  # one of `REASONS`
     cluster: str  # the cluster's name in kubeadm's configuration
     cluster_id: str  # etcd's id of the cluster, in hex
-    authority: str  # SHA-256 of the cluster's CA certificate, in hex
+    ca_sha256: str = msgspec.field(name="authority")  # SHA-256 of the cluster's CA certificate, in hex
     node: str  # the node where it was taken
     etcd: str  # the version of the member
     kubernetes: str  # the version of the API server on that node

@@ -286,7 +286,7 @@ def _fetch_plain(repository: Repository, copy: StoredSnapshot, directory: Path) 
     compressed = ".zst" in record.data.file.partition(records.DATA)[2]
     if not record.encrypted and not compressed:
         return stored
-    part = encryption.unseal(stored, plain, compressed=compressed, identities=identities, limit_bytes=record.size_bytes)
+    part = encryption.unpack(stored, plain, compressed=compressed, identities=identities, limit_bytes=record.size_bytes)
     stored.unlink()
     if part.sha256 != record.sha256:
         raise SnapshotInvalid(f"{copy.url}: {record.name} does not match its record", remedy="use another snapshot")

@@ -96,13 +96,13 @@ def evaluate(
     newest_first = sorted(records, key=_age_order, reverse=True)
     groups: dict[tuple[str, str], list[Record]] = {}
     for record in newest_first:
-        groups.setdefault((record.cluster, record.authority), []).append(record)
+        groups.setdefault((record.cluster, record.ca_sha256), []).append(record)
     verdicts = {}
     for key, group in groups.items():
         sound = {r.name for r in group if (r.drill is None or r.drill.ok) and r.name in good}
         for name, verdict in _verdicts(group, policy, now, unfinished, sound).items():
             verdicts[*key, name] = verdict
-    return tuple(RetentionResult(r, *verdicts[r.cluster, r.authority, r.name]) for r in newest_first)
+    return tuple(RetentionResult(r, *verdicts[r.cluster, r.ca_sha256, r.name]) for r in newest_first)
 
 
 def _age_order(record: Record) -> tuple[float, int, str]:

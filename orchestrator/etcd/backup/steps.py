@@ -14,13 +14,13 @@ import msgspec
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import ApiError, BackupError, FactUnreadable, OrchestratorError, Refused, StoreError
 from orchestrator.etcd.backup import catalogue, records, retention
 from orchestrator.etcd.backup import recovery_archive as recovery
 from orchestrator.etcd.backup.destinations.url import missing_directory, open_store, parse_destination
-from orchestrator.etcd.backup.encryption import measure, memory_file, seal
+from orchestrator.etcd.backup.encryption import measure, memory_file, pack
 from orchestrator.etcd.backup.records import Part, Record
 from orchestrator.etcd.backup.recovery_set import kubelet_files, referenced_files
 from orchestrator.etcd.backup.snapshot.contents import kubeadm_configuration
@@ -60,7 +60,7 @@ class StoreRecoverySet:
     def probe(self, reader: ClusterReader, step: Step[RecoverySetParams]) -> Facts:
         return {"there": reader.local_file(step.params.file) is not None}
 
-    def decide(self, facts: Facts, step: Step[RecoverySetParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RecoverySetParams], previous: Previous) -> Decision:
         return (
             Done("collected") if facts["there"] else Needed("collect certificates, keys, manifests and configuration")
         )
@@ -94,7 +94,7 @@ class StoreRecoverySet:
             part = target.with_name(f".{target.name}.part")
             for old in (target, part, _problem_file(target)):
                 old.unlink(missing_ok=True)
-            seal(Path(f"/dev/fd/{memory.fileno()}"), part, level=3, recipients=step.params.recipients)
+            pack(Path(f"/dev/fd/{memory.fileno()}"), part, level=3, recipients=step.params.recipients)
             if problem:
                 save_problem(target, str(problem), problem.remedy)
             part.replace(target)
@@ -118,7 +118,7 @@ class CheckComplete:
         file = _problem_file(reader.local_path(step.params.file))
         return json.loads(file.read_text()) if file.is_file() else {}
 
-    def decide(self, facts: Facts, step: Step[CheckCompleteParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[CheckCompleteParams], previous: Previous) -> Decision:
         """Done when the file is complete, or its problem was reported before. Needed before there is a file."""
         if facts or not previous:
             return Needed(facts.get("why", "check that the backup is complete"))
@@ -133,7 +133,7 @@ class CheckComplete:
             raise BackupError(f"the snapshot is stored, but {facts['why']}", remedy=remedy)
 
 
-def known_problem(step: Step[Any], previous: Past) -> str:
+def known_problem(step: Step[Any], previous: Previous) -> str:
     """Return what was wrong with the file when `CheckComplete` began; "" if it was complete, or not checked."""
     return str(previous.get(step.id, {}).get("why", ""))
 
@@ -184,7 +184,7 @@ class StoreSnapshot:
     params = StoreParams
 
     def __init__(self) -> None:
-        self._sealed: dict[str, tuple[Path, Part]] = {}
+        self._packed: dict[str, tuple[Path, Part]] = {}
 
     def probe(self, reader: ClusterReader, step: Step[StoreParams]) -> Facts:
         record = read_record(reader.local_file(step.params.file))
@@ -192,7 +192,7 @@ class StoreSnapshot:
             return {"stored": {}}
         return {"stored": {url: _is_stored(reader, step, url, record) for url in step.params.destinations}}
 
-    def decide(self, facts: Facts, step: Step[StoreParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[StoreParams], previous: Previous) -> Decision:
         missing = [url for url in step.params.destinations if facts["stored"].get(url) is not True]
         return Needed(f"to {', '.join(missing)}") if missing else Done("at every destination")
 
@@ -231,7 +231,7 @@ class StoreSnapshot:
         if destination.file:
             data = msgspec.structs.replace(record.data, file=destination.file)
         else:
-            path, data = self._seal(step, path, record)
+            path, data = self._pack(step, path, record)
             part = None
             if step.params.recovery and (staged := writer.local_file(step.params.recovery)):
                 part = msgspec.structs.replace(measure(staged), file=f"{record.name}{records.RECOVERY}.zst.age")
@@ -243,18 +243,18 @@ class StoreSnapshot:
         store.put_bytes(records.encode(record), name + records.RECORD)
         run.emit("etcd.stored", destination=store.url, file=data.file, size_bytes=data.size_bytes)
 
-    def _seal(self, step: Step[StoreParams], path: Path, record: Record) -> tuple[Path, Part]:
+    def _pack(self, step: Step[StoreParams], path: Path, record: Record) -> tuple[Path, Part]:
         """Compress and encrypt the snapshot, once per process. An earlier process may have left half a file."""
-        if step.id not in self._sealed:
+        if step.id not in self._packed:
             level, recipients = step.params.level, step.params.recipients
             target = path.with_name(path.name + (".zst" if level is not None else "") + (".age" if recipients else ""))
             part = record.data
             if target != path:
                 target.unlink(missing_ok=True)
-                part = seal(path, target, level=level, recipients=recipients, sha256=record.sha256)
+                part = pack(path, target, level=level, recipients=recipients, sha256=record.sha256)
             file = f"{record.name}{records.DATA}{target.name.partition(records.DATA)[2]}"
-            self._sealed[step.id] = target, msgspec.structs.replace(part, file=file)
-        return self._sealed[step.id]
+            self._packed[step.id] = target, msgspec.structs.replace(part, file=file)
+        return self._packed[step.id]
 
 
 def _is_stored(reader: ClusterReader, step: Step[Any], url: str, record: Record) -> bool | str:
@@ -306,7 +306,7 @@ class ApplyRetention:
         urls = (url for url in step.params.destinations if not parse_destination(url).file)
         return {"going": {url: self._expired(reader, step, url, record) for url in urls}}
 
-    def decide(self, facts: Facts, step: Step[RetentionParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RetentionParams], previous: Previous) -> Decision:
         if facts["going"] is None:
             return Needed(f"apply the retention policy {step.params.keep}")
         names = [name for expired in facts["going"].values() for name in expired]
@@ -328,7 +328,7 @@ class ApplyRetention:
 
     def _expired(self, reader: ClusterReader, step: Step[RetentionParams], url: str, new: Record) -> dict[str, str]:
         stored = catalogue.read(reader.read_store(url, step.node, open_store)).snapshots
-        ours = [s for s in stored if (s.record.cluster, s.record.authority) == (new.cluster, new.authority)]
+        ours = [s for s in stored if (s.record.cluster, s.record.ca_sha256) == (new.cluster, new.ca_sha256)]
         results = retention.evaluate(
             [s.record for s in ours],
             retention.parse(step.params.keep),
@@ -369,7 +369,7 @@ class SupersedeBackups(_StagedFilesStep):
         files = (path for plan in step.params.plans for path in staged_files(reader.local_path(STAGING), plan))
         return {"left": sorted(path.name for path in files)}
 
-    def decide(self, facts: Facts, step: Step[SupersedeParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[SupersedeParams], previous: Previous) -> Decision:
         if facts["left"]:
             return Needed(f"temporary files from failed runs: {', '.join(step.params.plans)}")
         return Done("no temporary files from failed runs")
@@ -389,6 +389,6 @@ class UnstageFiles(_StagedFilesStep):
         staged = staged_files(reader.local_path(STAGING), step.params.plan)
         return {"left": sorted(path.name for path in staged if step.params.of_run or path.suffix != _PROBLEM)}
 
-    def decide(self, facts: Facts, step: Step[UnstageParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[UnstageParams], previous: Previous) -> Decision:
         """Done when there are none. Before the first step, files are still to come."""
         return Needed("the staged snapshot") if facts["left"] or not previous else Done("no temporary files")

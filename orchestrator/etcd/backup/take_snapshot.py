@@ -13,7 +13,7 @@ from orchestrator.cluster.facts.kubeadm import CLUSTER, cluster_name
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.host import STATE, check_result
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import ApiError, FactUnreadable, HostError, OrchestratorError, Refused
 from orchestrator.etcd.backup import records
@@ -95,7 +95,7 @@ class TakeSnapshot:
         )
         return {"path": str(path or ""), "intact": intact}
 
-    def decide(self, facts: Facts, step: Step[SnapshotParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[SnapshotParams], previous: Previous) -> Decision:
         return Done(f"verified: {facts['path']}") if facts["intact"] else Needed("save and verify a snapshot")
 
     def apply(self, writer: ClusterWriter, step: Step[SnapshotParams], facts: Facts, run: StepContext) -> None:
@@ -180,7 +180,7 @@ def _record(
         run=run,
         cluster=name,
         cluster_id=f"{cluster_id:x}",
-        authority=server.authority,
+        ca_sha256=server.ca_sha256,
         node=step.node,
         etcd=etcd.version or next((s.version for s in facts.statuses), ""),
         storage=snapshot.storage,

@@ -65,7 +65,7 @@ def drill(
     return replace(result, snapshot=record.name)
 
 
-def rehearse(app: Connection, path: Path, expected: Snapshot, node: str, *, trailer: bool) -> None:
+def try_restore(app: Connection, path: Path, expected: Snapshot, node: str, *, trailer: bool) -> None:
     copy = VerifiedSnapshot(path, str(path), expected, None, trailer=trailer)
     check(compare_keys(app.host(node), copy, server.ServerLocation(node)))
 

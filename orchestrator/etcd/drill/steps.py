@@ -7,7 +7,7 @@ import msgspec
 from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.clock import Clock
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import OrchestratorError
 from orchestrator.etcd.backup.records import Drill
@@ -42,7 +42,7 @@ class DrillSnapshot:
         record = read_record(path)
         return {"drilled": bool(path and record and (record.drill or has_problem(path)))}
 
-    def decide(self, facts: Facts, step: Step[DrillParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DrillParams], previous: Previous) -> Decision:
         return Done("already tested") if facts["drilled"] else Needed("restore it into a temporary etcd")
 
     def apply(self, writer: ClusterWriter, step: Step[DrillParams], facts: Facts, run: StepContext) -> None:

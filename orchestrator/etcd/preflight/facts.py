@@ -50,7 +50,7 @@ def host_obstacles(host: EtcdHost, answer: str, *, members: int, now: float) -> 
     has_static_pods = host.manifest is not None or (host.servers and "kube-apiserver" not in host.units)
     if has_static_pods:
         yield from _static_pod_obstacles(node, parts)
-    if host.certificate_end is not None and host.certificate_end <= now and host.how:
+    if host.certificate_expires is not None and host.certificate_expires <= now and host.how:
         yield PreflightFailure("ExpiredCertificate", f"etcd's certificate on {node} has expired", host.renewal)
     # A single member is reached on loopback.
     if host.certificate_mismatch and members > 1:

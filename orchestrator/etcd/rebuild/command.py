@@ -85,7 +85,7 @@ def prepare(
         ]
         _refuse_two_clusters(recovery, source.record)
         warnings = _warnings(source, recovery, members)
-        if app.session.authority not in ("", _ca_digest(recovery)):
+        if app.session.ca_sha256 not in ("", _ca_digest(recovery)):
             warnings += (_OTHER_CA,)
         if decryption.ACCEPT not in accept:
             with _opened(default_directory() / source.file, source.record, identities) as path:
@@ -226,9 +226,9 @@ def _ca_digest(recovery: RecoverySet) -> str:
 
 def _refuse_two_clusters(recovery: RecoverySet, record: Record | None) -> None:
     ca = _ca_digest(recovery)
-    if record and record.authority and record.authority != ca:
+    if record and record.ca_sha256 and record.ca_sha256 != ca:
         raise Refused(
-            f"the snapshot and the recovery set have different CAs: {record.authority[:16]}… and {ca[:16]}…",
+            f"the snapshot and the recovery set have different CAs: {record.ca_sha256[:16]}… and {ca[:16]}…",
             remedy="use the recovery set that is stored next to the snapshot",
         )
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from orchestrator.engine.plan import Past, Plan, Step
+from orchestrator.engine.plan import Plan, Previous, Step
 from orchestrator.etcd.backup.steps import UnstageParams
 from orchestrator.etcd.rebuild import steps
 from orchestrator.etcd.restore.plan import FILE_S, ControlPlaneBuilder
@@ -50,7 +50,7 @@ def rebuild(
     return build.plan(KIND, f"rebuild {upload.cluster_name} from {snapshot} on new machines")
 
 
-def undo(run: str, plan: Plan, previous: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Remove what a rebuild installed. Data that etcd ran on is moved aside, because no backup has the later writes."""
     uploads = list(plan.steps_of(steps.BringParams))
     if not any(step.id in previous for step in uploads):

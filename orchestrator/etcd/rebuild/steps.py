@@ -13,7 +13,7 @@ from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.host import STATE
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import FactUnreadable
 from orchestrator.etcd.backup import recovery_archive
@@ -40,7 +40,7 @@ class MachineParams(HostParams, frozen=True):
 class MachineStep(HostStep):
     """A step that runs a script on one new machine; the script needs machine.sh."""
 
-    release = "; or undo the run, which removes what it installed"
+    undo_hint = "; or undo the run, which removes what it installed"
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
         host = parse_machine(step.node, reader.ask(step.node, REBUILD, step.params.plan, step.params.data))
@@ -74,7 +74,7 @@ class BringFiles(MachineStep):
         self._snapshots: dict[str, IO[bytes]] = {}
         self._mutex = threading.Lock()
 
-    def decide(self, facts: Facts, step: Step[BringParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[BringParams], previous: Previous) -> Decision:
         if facts["own"]:
             complete = (facts["set"] or facts["placed"]) and (facts["snapshot"] or facts["member"])
             return Done("sent") if complete else Needed("send the recovery set and the snapshot")
@@ -149,7 +149,7 @@ class PlaceFiles(MachineStep):
     params = PlaceParams
     shell = script(__file__, "install_files.sh")
 
-    def decide(self, facts: Facts, step: Step[PlaceParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[PlaceParams], previous: Previous) -> Decision:
         return Done("installed") if facts["placed"] else Needed("also creates new certificates and kubeconfigs")
 
     def words(self, step: Step[PlaceParams], facts: Facts) -> Sequence[str]:
@@ -167,7 +167,7 @@ class RestoreMemberData(MachineStep):
     params = MemberDataParams
     shell = script(__file__, "restore_data.sh")
 
-    def decide(self, facts: Facts, step: Step[MemberDataParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[MemberDataParams], previous: Previous) -> Decision:
         """Done when there is data, because the machine had none before."""
         return Done("restored") if facts["own"] and facts["member"] else Needed(f"restore into {step.params.data}")
 
@@ -185,7 +185,7 @@ class StartKubelet(MachineStep):
     params = StartKubeletParams
     shell = script(__file__, "start_kubelet.sh")
 
-    def decide(self, facts: Facts, step: Step[StartKubeletParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[StartKubeletParams], previous: Previous) -> Decision:
         """Done when its service is active: it was stopped before its settings were installed."""
         return Done("running") if facts["placed"] and facts["kubelet_runs"] else Needed("start the kubelet")
 
@@ -200,7 +200,7 @@ class FinishRebuild(MachineStep):
     params = FinishRebuildParams
     shell = script(__file__, "finish.sh")
 
-    def decide(self, facts: Facts, step: Step[FinishRebuildParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[FinishRebuildParams], previous: Previous) -> Decision:
         return Done("enabled") if facts["ended"] else Needed("switch to the certificate that the kubelet renews")
 
 
@@ -216,7 +216,7 @@ class UndoRebuild(MachineStep):
     params = UndoRebuildParams
     shell = script(__file__, "undo.sh")
 
-    def decide(self, facts: Facts, step: Step[UndoRebuildParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[UndoRebuildParams], previous: Previous) -> Decision:
         if not facts["own"]:
             return Done("nothing is left to remove")
         kept = f"; etcd's data is kept in {step.params.data}.rebuilt-…" if step.params.keep else ""
@@ -260,7 +260,7 @@ class WaitForNodes:
         workers = [name for name in silent if name not in planes]
         return {"wrong": wrong, "silent": workers, "heard": len(heartbeats) - len(silent)}
 
-    def decide(self, facts: Facts, step: Step[WaitForNodesParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[WaitForNodesParams], previous: Previous) -> Decision:
         if not previous:
             return Needed("including those of surviving workers")
         if facts["wrong"]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from orchestrator import suggest
-from orchestrator.engine.plan import P, Past, Plan, PlanBuilder, Step
+from orchestrator.engine.plan import P, Plan, PlanBuilder, Previous, Step
 from orchestrator.errors import Refused
 from orchestrator.etcd.backup.records import RecordedHost
 from orchestrator.etcd.backup.take_snapshot import SnapshotParams
@@ -82,7 +82,7 @@ def replace(
     return build.plan(KIND, f"replace the etcd member on {node}")
 
 
-def undo(run: str, plan: Plan, previous: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Start the old member again. Raise Refused if the journal shows that the list of members has changed.
 
     If the journal does not show it, the first step asks etcd.
@@ -106,7 +106,7 @@ def undo(run: str, plan: Plan, previous: Past) -> Plan:
     return build.plan("release", f"release {run}")
 
 
-def _has_changed_members(plan: Plan, previous: Past) -> bool:
+def _has_changed_members(plan: Plan, previous: Previous) -> bool:
     """Return whether a step has started that follows the removal of the old member, or the addition of the new one."""
     was_removed = any(step.id in previous and step.params.old for step in plan.steps_of(steps.AddLearnerParams))
     return was_removed or any(step.id in previous for step in plan.steps_of(steps.StartMemberParams))

@@ -13,7 +13,7 @@ from orchestrator import suggest
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import FactUnreadable, Refused
 from orchestrator.etcd.maintenance import ETCDCTL
@@ -35,7 +35,7 @@ _RETRY_LATER = ("unhealthy cluster", "not enough started members", "in sync with
 
 
 class MemberHostStep(static_pods.HostStep):
-    release = ""
+    undo_hint = ""
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
         answer = sections(reader.ask(step.node, MEMBER_HOST, *static_pods.query_words(step.params)))
@@ -106,7 +106,7 @@ class StopMemberParams(MemberParams, frozen=True):
 
 class StopMember(MemberHostStep, static_pods.StopStaticPods):
     params = StopMemberParams
-    release = static_pods.HostStep.release
+    undo_hint = static_pods.HostStep.undo_hint
 
 
 class SetDataAsideParams(MemberParams, frozen=True):
@@ -121,7 +121,7 @@ class SetDataAside(MemberHostStep):
     params = SetDataAsideParams
     shell = script(__file__, "set_data_aside.sh")
 
-    def decide(self, facts: Facts, step: Step[SetDataAsideParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[SetDataAsideParams], previous: Previous) -> Decision:
         if facts["there"] and not facts["member"] and (facts["before"] or previous):
             return Done("the old data was moved aside" if facts["before"] else "there is no old data")
         return static_pods.needed_unless_running(
@@ -144,7 +144,7 @@ class RemoveMember(MemberListStep):
         host = MemberHostStep().probe(reader, step)
         return {**super().probe(reader, step), "runs": "etcd" in host["processes"] or "etcd" in host["manifests"]}
 
-    def decide(self, facts: Facts, step: Step[RemoveMemberParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RemoveMemberParams], previous: Previous) -> Decision:
         """Blocked while another member is unhealthy, or the old one may run: it would continue as its own cluster."""
         if blocked := without_quorum(facts):
             return blocked
@@ -180,7 +180,7 @@ class AddLearner(MemberListStep):
 
     params = AddLearnerParams
 
-    def decide(self, facts: Facts, step: Step[AddLearnerParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[AddLearnerParams], previous: Previous) -> Decision:
         if blocked := without_quorum(facts):
             return blocked
         if facts["new"]:
@@ -212,7 +212,7 @@ class UpdateManifest(MemberHostStep):
     def probe(self, reader: ClusterReader, step: Step[UpdateManifestParams]) -> Facts:
         return {**super().probe(reader, step), **MemberListStep().probe(reader, step)}
 
-    def decide(self, facts: Facts, step: Step[UpdateManifestParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[UpdateManifestParams], previous: Previous) -> Decision:
         if blocked := without_quorum(facts):
             return blocked
         if not facts["manifest"]:
@@ -252,7 +252,7 @@ class JoinByUnit(MemberHostStep):
     def probe(self, reader: ClusterReader, step: Step[JoinByUnitParams]) -> Facts:
         return {**super().probe(reader, step), **MemberListStep().probe(reader, step)}
 
-    def decide(self, facts: Facts, step: Step[JoinByUnitParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[JoinByUnitParams], previous: Previous) -> Decision:
         if blocked := without_quorum(facts):
             return blocked
         then = "--initial-cluster with all members, --initial-cluster-state=existing"
@@ -275,7 +275,7 @@ class RemoveJoinFiles(MemberHostStep):
     params = RemoveJoinFilesParams
     shell = script(__file__, "remove_join_files.sh")
 
-    def decide(self, facts: Facts, step: Step[RemoveJoinFilesParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RemoveJoinFilesParams], previous: Previous) -> Decision:
         return Needed("the member no longer needs it") if facts["joins"] or not previous else Done("no drop-in is left")
 
 
@@ -289,7 +289,7 @@ class StartMemberParams(MemberParams, frozen=True):
 class StartMember(MemberHostStep, static_pods.StartStaticPods):
     params = StartMemberParams
 
-    def decide(self, facts: Facts, step: Step[Any], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[Any], previous: Previous) -> Decision:
         """Blocked if the new member would find data."""
         if previous and step.params.aside and facts["member"] and "etcd" not in facts["manifests"]:
             why = f"{step.node}: {step.params.data} contains data again, because somebody started etcd there"
@@ -309,7 +309,7 @@ class PromoteLearner(MemberListStep):
 
     params = PromoteLearnerParams
 
-    def decide(self, facts: Facts, step: Step[PromoteLearnerParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[PromoteLearnerParams], previous: Previous) -> Decision:
         if blocked := without_quorum(facts):
             return blocked
         if facts["votes"]:
@@ -345,7 +345,7 @@ class RequireListedMember(MemberListStep):
 
     params = ListedMemberParams
 
-    def decide(self, facts: Facts, step: Step[ListedMemberParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ListedMemberParams], previous: Previous) -> Decision:
         if blocked := without_quorum(facts):
             return blocked
         removed = [member for member in step.params.old if member not in facts["old"]]
@@ -369,7 +369,7 @@ class PutMemberDataBack(MemberHostStep):
     params = MemberDataBackParams
     shell = script(__file__, "put_data_back.sh")
 
-    def decide(self, facts: Facts, step: Step[MemberDataBackParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[MemberDataBackParams], previous: Previous) -> Decision:
         if not facts["before"]:
             return Done("the old data is in place")
         return static_pods.needed_unless_running(facts, step, "put the old data back", "etcd")
@@ -387,7 +387,7 @@ class ReturnStaticPods(MemberHostStep):
     params = ReturnStaticPodsParams
     shell = script(__file__, "return_static_pods.sh")
 
-    def decide(self, facts: Facts, step: Step[ReturnStaticPodsParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ReturnStaticPodsParams], previous: Previous) -> Decision:
         waiting = [name for name in step.params.names if name in facts["aside"]]
         returned = "no unit is kept stopped" if step.params.units else "the manifests are in place"
         if not waiting and facts["halted"]:
@@ -409,7 +409,7 @@ class ForgetMemberData(MemberHostStep):
     params = ForgetMemberDataParams
     shell = script(__file__, "delete_old_data.sh")
 
-    def decide(self, facts: Facts, step: Step[ForgetMemberDataParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ForgetMemberDataParams], previous: Previous) -> Decision:
         if not facts["before"]:
             return Done("there is no old data")
         if "etcd" not in facts["processes"]:

@@ -259,7 +259,7 @@ def undo_failed_restore(app: App, err: OrchestratorError) -> None:
         if restores.failed_early(err.run):
             say("The restore failed before etcd started on the restored data. Undoing it.")
             app.settings = replace(app.settings, yes=True)
-            app.release(err.run, on_preview=lambda _: None)
+            app.undo(err.run, on_preview=lambda _: None)
             err.run = ""
             err.add_note("the restore was undone: the cluster has its old data")
             if (resume := _RESUME.search(err.remedy)) is not None:

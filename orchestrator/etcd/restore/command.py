@@ -135,7 +135,7 @@ def prepare(
             warnings += require_decryption(app, verified, everyone, say, drill=drill)
         if drill:
             say(f"Testing the snapshot on {names[0]}")
-            drills.rehearse(app, default_directory() / file, snapshot, names[0], trailer=verified.trailer)
+            drills.try_restore(app, default_directory() / file, snapshot, names[0], trailer=verified.trailer)
 
         # Checked after the test restore: if an API server is down, the plan stops static pods differently.
         static = [name for name, host in everyone.items() if host.servers and SERVERS[0] not in host.units]

@@ -200,14 +200,14 @@ def _refuse_unknown_members(
 
 def refuse_hosts_of_other_cluster(app: Connection, hosts: Mapping[str, EtcdHost]) -> None:
     """Refuse hosts that do not belong to the kubeconfig's cluster. Without the API, they come from the snapshot."""
-    if not app.session.authority:
+    if not app.session.ca_sha256:
         return
     # Behind a proxy, the kubeconfig has the proxy's CA. Then the saved node list shows that a host is the right one.
     saved = {(node.name, network_address(node)) for node in topology.saved_hosts(app).values()}
     places = app.machines.places()
     for name, host in hosts.items():
         is_saved = name in places and (name, places[name][0]) in saved
-        if host.authority not in ("", app.session.authority) and not is_saved:
+        if host.ca_sha256 not in ("", app.session.ca_sha256) and not is_saved:
             raise Refused(
                 f"{name} would be restored, but its CA differs from the kubeconfig's CA for {app.session.server}",
                 remedy="check --context and the snapshot. If this is the right host, run:",

@@ -13,7 +13,7 @@ from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
 from orchestrator.cluster.facts.kubeadm import load_configuration, with_version
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Past, Step
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.etcd.hosts import EtcdHost
 from orchestrator.etcd.restore.kubeadm_config import read_configuration, require_configuration
@@ -78,7 +78,7 @@ class KeepKubeadmVersion:
         configuration = read_configuration(reader, step.node)
         return {"stale": configuration is None or step.params.differs_from(configuration)}
 
-    def decide(self, facts: Facts, step: Step[KubeadmVersionParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[KubeadmVersionParams], previous: Previous) -> Decision:
         is_preview = not previous  # a preview reads the current data, not the restored data
         if facts["stale"] or is_preview:
             return Needed(f"set the version in kubeadm-config to {step.params}")

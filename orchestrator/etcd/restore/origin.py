@@ -30,8 +30,8 @@ def refuse_other_cluster(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapsh
     remedy = f"to see the cluster of each snapshot: {suggest.orchestrator('etcd list')}\nto restore it anyway, run:"
     override = [accept_flag(OTHER_CLUSTER)]
     for name, host in hosts.items():
-        if record and host.authority and record.authority and host.authority != record.authority:
-            cas = f"its CA is {record.authority[:16]}…, but the CA on {name} is {host.authority[:16]}…"
+        if record and host.ca_sha256 and record.ca_sha256 and host.ca_sha256 != record.ca_sha256:
+            cas = f"its CA is {record.ca_sha256[:16]}…, but the CA on {name} is {host.ca_sha256[:16]}…"
             if not _shares_an_address(snapshot, hosts):
                 raise Refused(f"the snapshot belongs to a different cluster: {cas}", remedy=remedy, with_flags=override)
             raise Refused(
@@ -64,8 +64,8 @@ def origin_warnings(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, a
     warnings = []
     if verified.record is None:
         warnings.append(f"the file has no record (.json) next to it: {_evidence(verified.snapshot, hosts, accept)}")
-    current = {host.authority for host in hosts.values() if host.authority}
-    recorded = verified.record.authority if verified.record else _published_ca(verified)
+    current = {host.ca_sha256 for host in hosts.values() if host.ca_sha256}
+    recorded = verified.record.ca_sha256 if verified.record else _published_ca(verified)
     if current and recorded and recorded not in current:
         warnings.append(
             f"the snapshot has a different CA than the hosts. If it predates a CA replacement, {_OLD_CA}. "

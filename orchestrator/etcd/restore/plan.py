@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from orchestrator.cluster.facts.kubeadm import DATA
-from orchestrator.engine.plan import P, Params, Past, Plan, PlanBuilder, Step
+from orchestrator.engine.plan import P, Params, Plan, PlanBuilder, Previous, Step
 from orchestrator.etcd.backup.records import RecordedHost
 from orchestrator.etcd.backup.steps import UnstageParams
 from orchestrator.etcd.backup.take_snapshot import SnapshotParams
@@ -172,12 +172,12 @@ def initial_cluster(planes: Iterable[ControlPlane]) -> str:
     return ",".join(f"{plane.member}={plane.peer}" for plane in planes if "etcd" in plane.components)
 
 
-def begun(plan: Plan, previous: Past) -> bool:
+def begun(plan: Plan, previous: Previous) -> bool:
     """Return whether etcd was started on the restored data. Until then, a failed restore is undone automatically."""
     return any(step.id in previous for step in plan.steps_of(StartParams) if "etcd" in step.params.names)
 
 
-def undo(run: str, plan: Plan, previous: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Put the old data back, and start the control plane on it."""
     if not any(s.id in previous for s in plan.steps() if s.action.startswith("restore.")):
         return Plan("release", f"release {run}", ())

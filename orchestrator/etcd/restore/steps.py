@@ -11,7 +11,7 @@ from orchestrator.cluster.facts import kubeadm, pod_logs
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import STATE, check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import BackupError, FactUnreadable, HostError
 from orchestrator.etcd.backup.snapshot import diff
@@ -43,7 +43,7 @@ class CollectManifests(HostStep):
     params = CollectManifestsParams
     shell = script(__file__, "collect_manifests.sh")
 
-    def decide(self, facts: Facts, step: Step[CollectManifestsParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[CollectManifestsParams], previous: Previous) -> Decision:
         known = (*facts["manifests"], *facts["aside"])
         paths = [path for component, _, path in step.params.manifests if component not in known]
         return Needed(f"move {', '.join(paths)} back") if paths else Done("no manifest is missing")
@@ -79,7 +79,7 @@ class StageData(HostStep):
 
     params = StageParams
 
-    def decide(self, facts: Facts, step: Step[StageParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[StageParams], previous: Previous) -> Decision:
         if facts["staged"] or (facts["before"] and facts["member"]):
             return Done("the restored data is ready")
         return Needed(f"restore the snapshot next to {step.params.data}")
@@ -103,7 +103,7 @@ class RaiseRevision(HostStep):
 
     params = RaiseParams
 
-    def decide(self, facts: Facts, step: Step[RaiseParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[RaiseParams], previous: Previous) -> Decision:
         if facts["raised"] or not facts["before"]:
             return Done("the copy exists" if facts["raised"] else "there is no old data")
         return Needed(f"copy the old data with a higher revision, next to {step.params.data}")
@@ -139,7 +139,7 @@ class SwapData(HostStep):
     params = SwapParams
     shell = script(__file__, "swap_data.sh")
 
-    def decide(self, facts: Facts, step: Step[SwapParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[SwapParams], previous: Previous) -> Decision:
         if facts["before"] and not facts["staged"] and facts["member"] and facts["pointed"]:
             return Done(f"swapped; the old data ({size(facts['before_bytes'])}) is kept")
         why = "replace the old data with the restored data"
@@ -157,7 +157,7 @@ class ForgetOldData(HostStep):
     params = ForgetParams
     shell = script(__file__, "delete_old_data.sh")
 
-    def decide(self, facts: Facts, step: Step[ForgetParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ForgetParams], previous: Previous) -> Decision:
         if not facts["before"] and not facts["forgotten"]:
             return Done("there is no old data")
         if "etcd" not in facts["processes"] or not facts["pointed"]:
@@ -207,7 +207,7 @@ class WaitForQuorum:
         share = max((s.full for s in facts.statuses), default=0.0)
         return {"wrong": wrong, "alarms": list(facts.alarms), "share": share}
 
-    def decide(self, facts: Facts, step: Step[QuorumParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[QuorumParams], previous: Previous) -> Decision:
         if not previous:
             return Needed("until every member responds and has the same keys")
         if facts["wrong"]:
@@ -260,7 +260,7 @@ class CompareStates:
     def probe(self, reader: ClusterReader, step: Step[CompareParams]) -> Facts:
         return {"compared": comparison_path(reader, step.params.plan).is_file()}
 
-    def decide(self, facts: Facts, step: Step[CompareParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[CompareParams], previous: Previous) -> Decision:
         return Done("compared") if facts["compared"] else Needed("compare the old state with the restored one")
 
     def apply(self, writer: ClusterWriter, step: Step[CompareParams], facts: Facts, run: StepContext) -> None:
@@ -308,7 +308,7 @@ class UpdateKubeadmDataDir:
         configuration = read_configuration(reader, step.node)
         return {"path": None if configuration is None else kubeadm.data_dir(configuration)}
 
-    def decide(self, facts: Facts, step: Step[DataDirParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DataDirParams], previous: Previous) -> Decision:
         path = step.params.path
         if facts["path"] in ("", path):
             return Done(f"kubeadm-config has {path}" if facts["path"] else "kubeadm-config has no local etcd")
@@ -334,7 +334,7 @@ class RequireKeptData(HostStep):
 
     params = KeptParams
 
-    def decide(self, facts: Facts, step: Step[KeptParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[KeptParams], previous: Previous) -> Decision:
         if facts["before"] and not facts["forgotten"]:
             return Done("the old data exists")
         if facts["released"] and not facts["forgotten"]:
@@ -367,7 +367,7 @@ class FetchOldData(HostStep):
     def probe(self, reader: ClusterReader, step: Step[FetchOldDataParams]) -> Facts:
         return {**super().probe(reader, step), "here": reader.local_file(step.params.file) is not None}
 
-    def decide(self, facts: Facts, step: Step[FetchOldDataParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[FetchOldDataParams], previous: Previous) -> Decision:
         done = facts["here"] or not facts["before"]
         return Done("the old database was downloaded") if done else Needed("needed to raise its revision")
 
@@ -390,7 +390,7 @@ class PutOldDataBack(HostStep):
     params = PutOldDataBackParams
     shell = script(__file__, "put_old_data_back.sh")
 
-    def decide(self, facts: Facts, step: Step[PutOldDataBackParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[PutOldDataBackParams], previous: Previous) -> Decision:
         if not facts["before"] and not facts["beside"]:
             return Done("the old data is in place")
         if not facts["before"]:

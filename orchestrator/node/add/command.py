@@ -48,7 +48,7 @@ from orchestrator.steps.stage_files import StageFilesParams
 from orchestrator.steps.static_pods import find_misplaced_data
 from orchestrator.text import elapsed
 from orchestrator.upgrade.preflight.facts import Severity
-from orchestrator.upgrade.preflight.hosts import CLOCK_ERROR_S, ending_keys, unusable_repository
+from orchestrator.upgrade.preflight.hosts import CLOCK_ERROR_S, expiring_keys, unusable_repository
 
 #: Source: Kubernetes, "Labels and Selectors", syntax; "Taints and Tolerations", effects.
 _KEY = r"(?:[a-z0-9](?:[-a-z0-9.]{0,251}[a-z0-9])?/)?[A-Za-z0-9](?:[-\w.]{0,61}[A-Za-z0-9])?"
@@ -341,7 +341,7 @@ def _source_of_packages(
             remedy=f"add a repository with {version} to these hosts, or upgrade first: "
             f"{suggest.orchestrator('upgrade plan')}",
         )
-    found_keys = ending_keys(host, available.keys, line, now)
+    found_keys = expiring_keys(host, available.keys, line, now)
     return tuple(f"{plane}: {f.text}, and new nodes get this key. To renew it: {f.remedy}" for f in found_keys)
 
 

@@ -62,7 +62,7 @@ class HostState:
     offered_containerd: str  # the version that its own apt sources offer
     kubeadm: tuple[str, ...]  # the versions of the package that its own apt sources offer
     bridge: bool  # it has the network bridge of a former node
-    authority: str  # the CA certificate that its kubelet trusts, in PEM; "" if it is not a node
+    ca_pem: str  # the CA certificate that its kubelet trusts, in PEM; "" if it is not a node
     occupied: tuple[str, ...]  # files and ports that show that the host is in use
     others: tuple[str, ...]  # other plans that started here and did not finish
     own: bool  # this plan has begun here
@@ -95,7 +95,7 @@ def parse_machine(host: str, answer: str) -> HostState:
         offered_containerd=text("offered"),
         kubeadm=tuple(text("kubeadm").split()),
         bridge="bridge" in parts,
-        authority=text("authority"),
+        ca_pem=text("authority"),
         occupied=tuple(" ".join(section.words) for section in parts.get("occupied", ())),
         others=tuple(text("others").split()),
         **{name: name in parts for name in ("own", "prepared", "joining", "joined")},
@@ -111,7 +111,7 @@ def machine_problem(
     """
     # The first problem explains the others.
     found = (
-        *_used(machine, nodes, cluster.authority),
+        *_used(machine, nodes, cluster.ca_pem),
         *_unfit(machine, plane=role.plane),
         *_old(machine, cluster, role),
         *_without_source(machine, role),
@@ -124,9 +124,9 @@ def _used(machine: HostState, nodes: Collection[str], ca: str) -> Iterator[tuple
     """Yield evidence that the host, or its name, is in use."""
     if machine.booting:
         yield "it is still booting, which may change its name and packages", "on that host: systemctl list-jobs"
-    if machine.authority and machine.authority != ca:
+    if machine.ca_pem and machine.ca_pem != ca:
         yield "it belongs to another cluster", RESET
-    if machine.authority and machine.name in nodes:
+    if machine.ca_pem and machine.name in nodes:
         yield f"it is already the node {machine.name}", str(suggest.kubectl("get nodes"))
     if machine.others:
         yield "an earlier run did not finish there", f"resume or undo that run: {suggest.orchestrator('runs')}"
@@ -229,7 +229,7 @@ class ClusterToJoin:
     """What a joining node needs to know about the cluster."""
 
     endpoint: str  # the host and port of the API server for all nodes; "" if the cluster does not publish it
-    authority: str  # the cluster's CA certificates, in PEM
+    ca_pem: str  # the cluster's CA certificates, in PEM
     token: bool  # the token exists
     node: bool  # the Node object exists
     runtime: str = ""  # the package of the control plane's containerd; "" if it came without one
@@ -250,7 +250,7 @@ def parse_cluster(node: str, answer: str) -> ClusterToJoin:
     proxy = parts.text("proxy")
     return ClusterToJoin(
         endpoint=parts.text("endpoint").removeprefix("https://").rstrip("/"),
-        authority=parts.text("authority"),
+        ca_pem=parts.text("authority"),
         token=bool(parts.text("token")),
         node=bool(parts.text("node")),
         runtime=parts.text("runtime"),

@@ -11,7 +11,7 @@ from msgspec import structs
 from orchestrator import suggest
 from orchestrator.accepting import accepted_subjects
 from orchestrator.drain.params import AT_RISK
-from orchestrator.engine.plan import Past, Plan, PlanBuilder, Step
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
 from orchestrator.errors import Refused
 from orchestrator.hosts.locate import node_at_destination
 from orchestrator.node.add.steps import JoinParams, LabelParams, PrepareParams, UndoParams
@@ -127,7 +127,7 @@ def _common(machine: NewMachine, request: AddRequest) -> dict[str, Any]:
     }
 
 
-def undo(run: str, plan: Plan, previous: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Clean the hosts that have not finished joining, in reverse order, and delete their tokens.
 
     Refuse if all of them have finished.

@@ -18,7 +18,7 @@ from orchestrator.cluster.facts.kubeadm import parse_complaints
 from orchestrator.cluster.facts.packages import pattern
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import Completed, check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, OrchestratorError, Refused
 from orchestrator.etcd.maintenance import ETCDCTL
@@ -89,7 +89,7 @@ class PrepareMachine:
         state = parse_machine(step.node, reader.ask(step.node, MACHINE, step.params.plan))
         return {**_plain(asdict(state)), "trace": job_status(reader, step).state}
 
-    def decide(self, facts: Facts, step: Step[PrepareParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[PrepareParams], previous: Previous) -> Decision:
         """Blocked on a host that is in use."""
         if facts["prepared"]:
             return Done("installed")
@@ -191,7 +191,7 @@ class JoinCluster:
             "trace": job_status(reader, step).state,
         }
 
-    def decide(self, facts: Facts, step: Step[JoinParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[JoinParams], previous: Previous) -> Decision:
         """Blocked while etcd would reject a new member. Done when the node is registered and the token is gone."""
         if facts["joined"] and facts["node"]:
             return Needed("delete its token", again=True) if facts["token"] else Done("joined")
@@ -230,7 +230,7 @@ class JoinCluster:
         argv = ["sh", "-c", OPEN, "sh", identity, step.node if facts["joining"] else ""]
         check_result(plane, plane.run(argv, stdin=f"{secret}\n".encode(), timeout_s=SHORT_S, repeatable=True))
         flags = read_kubelet_flags(writer, step.node, plane.name, cluster)
-        pins = _pins(cluster.authority)
+        pins = _pins(cluster.ca_pem)
         settings = join_configuration(step, f"{identity}.{secret}", cluster.endpoint, pins, flags)
         _write(writer, step, f"/run/orchestrator-{p.plan}/join.yaml", json.dumps(settings).encode())
         if p.control_plane:  # last: the keys of the cluster do not stay on a host because something else has failed
@@ -319,7 +319,7 @@ class LabelNode:
         node = find_node(reader, step.node)
         return {"labels": [f"{key}={value}" for key, value in node.labels.items()] if node else []}
 
-    def decide(self, facts: Facts, step: Step[LabelParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[LabelParams], previous: Previous) -> Decision:
         missing = [label for label in step.params.labels if label not in facts["labels"]]
         return Needed(f"set {', '.join(missing)}") if missing else Done("set")
 
@@ -359,7 +359,7 @@ class UndoMachine:
             "token": parse_cluster(plane, reader.ask(plane, CLUSTER, token_id(step), step.node)).token,
         }
 
-    def decide(self, facts: Facts, step: Step[UndoParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[UndoParams], previous: Previous) -> Decision:
         """Blocked while the node runs workloads."""
         if not facts["own"] and not facts["token"]:
             return Done("the host is clean")

@@ -24,7 +24,7 @@ FEATURE = Feature(
         "node-lost": Run(
             undo="node.lost.plan:undo",
             question=", and start its pods on other nodes",
-            look="forecast.command:look_at_loss",
+            precheck="forecast.command:precheck_node_loss",
         )
     },
 )

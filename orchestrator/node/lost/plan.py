@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from orchestrator.engine.plan import Past, Plan, PlanBuilder
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous
 from orchestrator.node.lost.steps import FollowParams, TakeBackParams, TakeOutParams
 
 KIND = "node-lost"
@@ -27,7 +27,7 @@ def return_to_service(node: str) -> Plan:
     return build.plan("node-found", f"return {node} to service")
 
 
-def undo(run: str, plan: Plan, previous: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Remove the taint that `run` set."""
     build = PlanBuilder(of_run=run)
     for step in plan.steps_of(TakeOutParams):

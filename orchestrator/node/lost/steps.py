@@ -5,7 +5,7 @@ from __future__ import annotations
 from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.parallel import run_all
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.kube.model import Node
 from orchestrator.node.lost.facts import OUT_OF_SERVICE, absences, leaving, out_of_service, signs_of_life, unready
@@ -42,7 +42,7 @@ class TakeOut:
         signs = signs_of_life(node, reader.kubelet_lease(step.node), answers)
         return {"out": False, "signs": list(signs), "silent": [a.text for a in answers if not a.alive]}
 
-    def decide(self, facts: Facts, step: Step[TakeOutParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[TakeOutParams], previous: Previous) -> Decision:
         """Blocked while anything responds, or until the operator confirms that the power is off."""
         node = step.node
         if facts["out"]:
@@ -89,7 +89,7 @@ class Follow:
             "unready": list(unready(step.params.applications, workloads, reader.pods())) if short else [],
         }
 
-    def decide(self, facts: Facts, step: Step[FollowParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[FollowParams], previous: Previous) -> Decision:
         """Done when nothing is left to move."""
         left = _left(facts)
         return Needed(left) if left else Done("its pods are gone, its volumes are detached, its workloads are ready")
@@ -131,7 +131,7 @@ class TakeBack:
             "old": _old_pods(reader, step.node) if out and not absent else [],
         }
 
-    def decide(self, facts: Facts, step: Step[TakeBackParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[TakeBackParams], previous: Previous) -> Decision:
         """Blocked while the machine is down. An undo has nothing to do if somebody has removed the taint."""
         if not facts["out"] and (step.params.of_run or not facts["absent"]):
             return Done("the taint is not set")

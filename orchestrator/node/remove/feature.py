@@ -19,5 +19,7 @@ FEATURE = Feature(
         "remove.return": "return to service",
     },
     actions=_actions,
-    runs={"node-remove": Run(undo="node.remove.plan:undo", question=" permanently", look="forecast.command:look")},
+    runs={
+        "node-remove": Run(undo="node.remove.plan:undo", question=" permanently", precheck="forecast.command:precheck")
+    },
 )

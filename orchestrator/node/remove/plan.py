@@ -11,7 +11,7 @@ import msgspec
 from orchestrator.drain.cordon import CordonParams
 from orchestrator.drain.params import DrainParams
 from orchestrator.drain.plan import PATCH_TIMEOUT_S, end_moves, wait_for_jobs
-from orchestrator.engine.plan import Past, Plan, PlanBuilder, Step
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
 from orchestrator.node.remove.steps import (
     DETACH_S,
     DeleteNodeParams,
@@ -92,7 +92,7 @@ def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -
     return build.plan(KIND, f"remove {names[0]}" if len(names) == 1 else f"remove {len(names)} nodes")
 
 
-def undo(run: str, plan: Plan, previous: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Uncordon the nodes that `run` cordoned, except those whose removal has started."""
     build = PlanBuilder(of_run=run, plan=next((step.params.plan for step in plan.steps_of(DeleteNodeParams)), ""))
     end_moves(build, plan, previous)

@@ -15,7 +15,7 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
 from orchestrator.drain.cordon import RestoreScheduling, RestoreSchedulingParams
 from orchestrator.engine.host import check_result
 from orchestrator.engine.parallel import attempt_all
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import FactUnreadable
 from orchestrator.etcd.maintenance import ETCDCTL
@@ -74,7 +74,7 @@ class WaitForVolumes:
     def probe(self, reader: ClusterReader, step: Step[DetachParams]) -> Facts:
         return {"attached": list(reader.node(step.node).attached_volumes)}
 
-    def decide(self, facts: Facts, step: Step[DetachParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DetachParams], previous: Previous) -> Decision:
         """Done without volumes, or after the wait."""
         if not facts:
             return Needed("wait until volumes are detached")
@@ -118,7 +118,7 @@ class LeaveEtcd(MemberListStep):
             "heir": f"{heirs[0].id:x}" if heirs else "",
         }
 
-    def decide(self, facts: Facts, step: Step[LeaveEtcdParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[LeaveEtcdParams], previous: Previous) -> Decision:
         """Blocked if the remaining members would have no healthy majority, or no API server would work."""
         if blocked := without_quorum(facts):
             return blocked
@@ -193,7 +193,7 @@ class ResetHost:
             "unschedulable": reader.node(step.node).unschedulable,
         }
 
-    def decide(self, facts: Facts, step: Step[ResetHostParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ResetHostParams], previous: Previous) -> Decision:
         """Blocked while the node is schedulable, or has the last working API server."""
         finished = facts["trace"] == "absent" or (facts["trace"] == "ended" and facts["rc"] == 0)
         if finished and not facts["left"]:
@@ -232,7 +232,7 @@ class DeleteNode:
         node = find_node(reader, step.node)
         return {"uid": node.uid if node else ""}
 
-    def decide(self, facts: Facts, step: Step[DeleteNodeParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DeleteNodeParams], previous: Previous) -> Decision:
         """Done when it is gone, even if another node has since joined under its name."""
         before = previous.get(step.id, facts)
         if not facts["uid"] or facts["uid"] != before["uid"]:
@@ -269,7 +269,7 @@ class ReturnNode:
         halted = step.params.halted and "halted" in sections(reader.ask(step.node, LEFT))
         return {"lost": "", "halted": halted, **self._cordon.probe(reader, step)}
 
-    def decide(self, facts: Facts, step: Step[ReturnNodeParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ReturnNodeParams], previous: Previous) -> Decision:
         """Leave a partly removed node alone."""
         if facts["lost"]:
             return Done(f"cannot be undone: {facts['lost']}")

@@ -9,7 +9,7 @@ from typing import Any
 from orchestrator.drain import plan as cordons
 from orchestrator.drain.maintenance_plan import MaintenanceSteps
 from orchestrator.drain.params import DrainParams
-from orchestrator.engine.plan import Past, Plan, Step
+from orchestrator.engine.plan import Plan, Previous, Step
 from orchestrator.node.add import plan as add
 from orchestrator.node.add.steps import PrepareParams
 from orchestrator.node.remove import plan as remove
@@ -96,7 +96,7 @@ def _leave(
         yield steps.build.step(one.old, destroy, machines.timeout_s + COMMAND_EXTRA_S)
 
 
-def undo(run: str, plan: Plan, previous: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Uncordon what `run` cordoned and did not remove, and clean new machines that have not finished joining."""
     old = {step.node for step in plan.steps_of(DeleteNodeParams)}
     new = {step.node for step in plan.steps_of(PrepareParams)}

@@ -12,7 +12,7 @@ from orchestrator.cluster import created
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.decoding import decoder
 from orchestrator.engine.host import Completed, check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import CommandFailed
 from orchestrator.steps.nodes import find_node
@@ -47,7 +47,7 @@ class CreateMachine:
         machine = created.read(reader.local_file(created.file_name(step.node)))
         return {"address": machine.address if machine and machine.plan == step.params.plan else None}
 
-    def decide(self, facts: Facts, step: Step[CreateParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[CreateParams], previous: Previous) -> Decision:
         if facts["address"] is None:
             return Needed(f"a machine for {step.node}, to replace {step.params.replaces}")
         return Done(f"its address is {facts['address']}")
@@ -90,7 +90,7 @@ class DestroyMachine:
     def probe(self, reader: ClusterReader, step: Step[DestroyParams]) -> Facts:
         return {"node": find_node(reader, step.node) is not None}
 
-    def decide(self, facts: Facts, step: Step[DestroyParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DestroyParams], previous: Previous) -> Decision:
         """Blocked while the node is in the cluster."""
         if step.id in self._finished:
             return Done("destroyed")

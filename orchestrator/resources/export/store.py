@@ -45,7 +45,7 @@ def export_to(
         path = directory / f"{name}{ARCHIVE}"
         exported = export(app, replace(options, target=path))
         if recipients:
-            data = encryption.seal(path, directory / f"{path.name}.age", level=None, recipients=recipients)
+            data = encryption.pack(path, directory / f"{path.name}.age", level=None, recipients=recipients)
         else:
             data = encryption.measure(path)
         record = ExportRecord(

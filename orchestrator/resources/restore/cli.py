@@ -12,7 +12,7 @@ from orchestrator.cli import perform
 from orchestrator.cli.context import application, attended, split
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import PARTIAL, Common, ExcludedKinds, From, Identity, Kinds, Namespaces
-from orchestrator.cli.output import tell, warn
+from orchestrator.cli.output import warn, write_stderr
 from orchestrator.errors import BadUsage
 from orchestrator.etcd.backup.encryption import decryptor
 from orchestrator.operations import App, RunOutcome
@@ -81,7 +81,7 @@ def restore(
             decrypt=decryptor(path, identity) if identity else None,
         )
         if attended():  # thousands of objects take a while
-            tell("Validating the objects with the API server...\n")
+            write_stderr("Validating the objects with the API server...\n")
         prepared = restores.prepare(app, options)
     for note in prepared.notes:
         warn(note)
@@ -107,7 +107,7 @@ def _result(results: Sequence[Result]) -> tuple[dict[str, Any], str, int]:
     return {"resources": texts.documents(results)}, texts.text(results), PARTIAL if failed else 0
 
 
-def released(app: App, outcome: RunOutcome) -> tuple[str, str]:
+def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
     """Return the result of undoing a run, as a word and as text: what remains, and how to delete it."""
     steps = [p.step for p in outcome.previews]
     if not steps:

@@ -132,7 +132,7 @@ class _Preparation:
 
     def run(self, name: str) -> Prepared:
         options = self.options
-        self._look_through()
+        self._check_files()
         entries = (entry for entry in self._entries() if not self._stays(entry))
         while batch := list(islice(entries, _BATCH)):
             for outcome in attempt_all(batch, self._check, at_once=AT_ONCE):
@@ -203,7 +203,7 @@ class _Preparation:
 
     # ---- what the export has -----------------------------------------------------------------------------------------
 
-    def _look_through(self) -> None:
+    def _check_files(self) -> None:
         """Find kinds that the restore adds to the cluster, and what the export lacks."""
         if not self.export.index.get("complete", True):
             for name in self.export.index.get("unread") or ("the rest of the export",):
@@ -215,9 +215,9 @@ class _Preparation:
                     with self._naming_file(found):
                         self.cluster.add_kinds(found.manifest, self.export.index, restored=restored)
             if path.endswith((ENCRYPTED, LEFT_OUT)) and (ref := parse_path(path)):
-                self._look_at_secret(path, ref)
+                self._check_secret(path, ref)
 
-    def _look_at_secret(self, path: str, ref: ObjectPath) -> None:
+    def _check_secret(self, path: str, ref: ObjectPath) -> None:
         known = self.cluster.kinds["", "Secret"]
         self.places.add(ref.namespace)
         self.found[known.full_name] = known
@@ -309,7 +309,7 @@ class _Preparation:
             else:
                 yield entry
         yield from self._place_claims()
-        self._look_for_classes()
+        self._find_classes()
         options, kinds = self.options, tuple(self.found.values())
         check_names(options.selection, options.names, self.places, kinds, tuple(self.cluster.kinds.values()))
         for name in sorted(self.missing):
@@ -409,7 +409,7 @@ class _Preparation:
                 entry, manifest=manifest, volume=volume, released_by=found.released_by, pending=found.pending
             )
 
-    def _look_for_classes(self) -> None:
+    def _find_classes(self) -> None:
         """Report classes that pods need, and that neither the cluster nor the restore has."""
         for (group, kind, name), title in self.needs.items():
             known = self.cluster.kinds.get((group, kind))

@@ -28,7 +28,7 @@ FEATURE = Feature(
         "resources-restore": Run(
             undo="resources.restore.plan:undo",
             result="resources.restore.cli:result",
-            released="resources.restore.cli:released",
+            undo_result="resources.restore.cli:undo_result",
         )
     },
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from orchestrator.engine.plan import Past, Plan, PlanBuilder
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous
 from orchestrator.resources.restore.order import NAMESPACES, WAVES
 from orchestrator.resources.restore.steps import ApplyParams, DiscardParams, FinishParams
 
@@ -25,7 +25,7 @@ def restore(counts: Mapping[str, int], *, existing: str, name: str, title: str, 
     return build.plan(KIND, title)
 
 
-def undo(run: str, plan: Plan, previous: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Delete the copies of the objects on this machine. The objects in the cluster stay."""
     build = PlanBuilder(of_run=run)
     finish = next(plan.steps_of(FinishParams)).params

@@ -9,7 +9,7 @@ from typing import Any
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.parallel import attempt_all
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import ApiConflict, ApiError
 from orchestrator.kube.objects import ApiObjects, is_refusal
@@ -52,7 +52,7 @@ class ApplyObjects:
         done = sum(result.wave == step.node for result in records.results())
         return {"done": done, "copies": records.has_copies()}
 
-    def decide(self, facts: Facts, step: Step[ApplyParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ApplyParams], previous: Previous) -> Decision:
         left = step.params.objects - facts["done"]
         if left <= 0:
             return Done(f"{count(step.params.objects, 'object')} applied")
@@ -150,7 +150,7 @@ class _CopiesStep:
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
         return {"copies": Records(reader, step.params.plan).has_copies()}
 
-    def decide(self, facts: Facts, step: Step[Any], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[Any], previous: Previous) -> Decision:
         """Done when there are no copies."""
         if facts["copies"]:
             return Needed("delete the local copies")

@@ -28,7 +28,7 @@ REPOSITORY, KEYRING = "https://pkgs.k8s.io/core:/stable:/v", "/etc/apt/keyrings/
 #: Distance of a clock from the median of all clocks.
 CLOCK_WARNING_S, CLOCK_ERROR_S = 3.0, 10.0
 #: How long before expiry to warn about a certificate, and about a CA, which takes longer to replace.
-CERTIFICATE_ENDS_S, CA_EXPIRY_WARNING_S = 30 * 86400.0, 365 * 86400.0
+CERTIFICATE_EXPIRY_WARNING_S, CA_EXPIRY_WARNING_S = 30 * 86400.0, 365 * 86400.0
 
 #: Source: Kubespray, `roles/kubernetes/node/templates/kubelet.env.v1beta1.j2`.
 KUBESPRAY_KUBELET_CONFIG = "/etc/kubernetes/kubelet-config.yaml"
@@ -135,19 +135,19 @@ def _renewal(host: HostFacts, minor_version: str, path: str) -> str:
 def keys(situation: Situation) -> Iterator[Finding]:
     """Find repository signing keys that expire soon. After that, apt refuses the repository."""
     for host in situation.touched:
-        ends = {
+        expires = {
             path: at
             for available in situation.available.get(host.node, {}).values()
             for path, at in available.keys.items()
         }
         newest = max((hop.to for hop in situation.hops), default=host.server or host.kubelet)
-        yield from ending_keys(host, ends, minor(newest) if newest else "", situation.now)
+        yield from expiring_keys(host, expires, minor(newest) if newest else "", situation.now)
 
 
-def ending_keys(host: HostFacts, ends: Mapping[str, float], minor_version: str, now: float) -> Iterator[Finding]:
+def expiring_keys(host: HostFacts, expires: Mapping[str, float], minor_version: str, now: float) -> Iterator[Finding]:
     """Yield a finding for each repository key that expires soon. `ends` maps key files to expiry times."""
-    for path, at in sorted(ends.items()):
-        if 0 < at - now < CERTIFICATE_ENDS_S:
+    for path, at in sorted(expires.items()):
+        if 0 < at - now < CERTIFICATE_EXPIRY_WARNING_S:
             text = f"the package repository's signing key expires in {(at - now) / 86400:.0f} days: {path}"
             yield Finding("RepositoryKey", Severity.WARNING, host.node, text, _renewal(host, minor_version, path))
 
@@ -342,8 +342,8 @@ def certificates(situation: Situation) -> Iterator[Finding]:
         changes = host.node in situation.upgrading and any(on_trial or hop.to != host.server for hop in situation.hops)
         for certificate in host.certificates:
             # A missing certificate cannot expire: only the first control plane node has super-admin.conf.
-            if not certificate.missing and certificate.ends is not None:
-                left_s = certificate.ends - situation.now
+            if not certificate.missing and certificate.expires is not None:
+                left_s = certificate.expires - situation.now
                 # Source: kubeadm 1.34, `renewCertsByComponent`: etcd's are renewed only if etcd is upgraded.
                 skipped = situation.skips_etcd and certificate.name.startswith("etcd-")
                 renewed = situation.renews and changes and not skipped
@@ -353,18 +353,18 @@ def certificates(situation: Situation) -> Iterator[Finding]:
 def _certificate(node: str, certificate: Certificate, left_s: float, *, renewed: bool) -> Iterator[Finding]:
     """Source: a kubeadm upgrade renews the certificates that kubeadm can renew, and no CA."""
     name = certificate.name
-    if certificate.authority:
+    if certificate.is_ca:
         check, soon_s, text = "Authority", CA_EXPIRY_WARNING_S, f"the CA {name}"
         remedy = str(suggest.orchestrator("certificates replace-ca"))
     else:
-        check, soon_s, text = "Certificate", CERTIFICATE_ENDS_S, f"the certificate {name}"
+        check, soon_s, text = "Certificate", CERTIFICATE_EXPIRY_WARNING_S, f"the certificate {name}"
         remedy = str(suggest.orchestrator("certificates renew"))
         if certificate.external:
             remedy = f"have your external CA renew {name} on {node}; kubeadm does not have the CA's key"
     if left_s <= 0:
         text += f" expired {-left_s / 86400:.0f} days ago"
         yield Finding(f"{check}Ended", Severity.FORBIDDEN, node, text, remedy)
-    elif left_s < soon_s and (certificate.authority or certificate.external or not renewed):
+    elif left_s < soon_s and (certificate.is_ca or certificate.external or not renewed):
         text += f" expires in {left_s / 86400:.0f} days, and this upgrade does not renew it"
         yield Finding(f"{check}Ends", Severity.WARNING, node, text, remedy)
 

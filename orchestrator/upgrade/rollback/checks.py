@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable
 from orchestrator import suggest
 from orchestrator.accepting import accept_flag
 from orchestrator.cluster.facts import queries
-from orchestrator.cluster.facts.host import HostFacts, parse_api, parse_at_work, parse_look
+from orchestrator.cluster.facts.host import HostFacts, parse_api, parse_at_work, parse_host
 from orchestrator.cluster.facts.kubeadm import KubeadmBackup, parse_kept
 from orchestrator.cluster.facts.sections import Query
 from orchestrator.cluster.protocols import ClusterReader
@@ -28,7 +28,7 @@ def read_control_plane(reader: ClusterReader, node: str, query: Query) -> tuple[
             f"{node}: commands are still running: {', '.join(running)}",
             remedy=f"wait for them, or find their run with `{suggest.orchestrator('runs')}` and resume it",
         )
-    return parse_look(node, reader.ask(node, query)), parse_kept(answer)
+    return parse_host(node, reader.ask(node, query)), parse_kept(answer)
 
 
 def check_kubectl(reader: ClusterReader, node: str, to: Version, accept: Collection[str]) -> None:

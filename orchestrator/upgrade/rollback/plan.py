@@ -14,7 +14,7 @@ from orchestrator.drain.cordon import CordonParams, RestoreCordonStateParams
 from orchestrator.drain.maintenance_plan import GATE_S, LASTS_S, PATCH_S
 from orchestrator.drain.params import DrainParams
 from orchestrator.drain.plan import wait_for_jobs
-from orchestrator.engine.plan import Past, Plan, PlanBuilder, Step
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
 from orchestrator.errors import ApiUnreachable, LeaseLost
 from orchestrator.etcd.backup.take_snapshot import SnapshotParams
 from orchestrator.kube.versions import Version, minor
@@ -51,7 +51,7 @@ class RollbackRequest:
     api_down: bool = False  # the only API server is down: no drain is possible, and the lock is on the node's disk
 
 
-def rollback_hint(plan: Plan, previous: Past, err: Exception) -> str:
+def rollback_hint(plan: Plan, previous: Previous, err: Exception) -> str:
     """Suggest a rollback if an upgrade stopped because the only API server is down; else ""."""
     steps: list[Step[Any]] = [*plan.steps_of(KubeadmParams), *plan.steps_of(SwitchParams)]
     only = [s.node for s in steps if s.id in previous and s.params.control_planes == (s.node,)]

@@ -10,7 +10,7 @@ from orchestrator.cluster.facts.emulation import configured_trial, with_emulatio
 from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, with_version
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
 from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import ApiError, CommandFailed
 from orchestrator.etcd.quorum import wait_for_quorum_without
@@ -68,7 +68,7 @@ class RollBackStaticPods:
         job = packages.job_status(reader, step)
         return {**static_pod_versions(packages.host_facts(reader, step.node)), "trace": job.state, "rc": job.rc}
 
-    def decide(self, facts: Facts, step: Step[StaticPodsParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[StaticPodsParams], previous: Previous) -> Decision:
         """Done when the old versions run, and this plan restored the data if it has to."""
         version = packages.target_version(step)
         succeeded = facts["trace"] == "ended" and facts["rc"] == 0
@@ -139,7 +139,7 @@ class ReinstateStaticPods:
             "trace": packages.job_status(reader, step).state,
         }
 
-    def decide(self, facts: Facts, step: Step[ReinstateParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[ReinstateParams], previous: Previous) -> Decision:
         """Done when the manifests are back. The pods need not run, because they may have been broken before."""
         before, run = step.params.before, step.params.of_run
         if facts["rollback"] == "running":
@@ -194,7 +194,7 @@ class RestoreKubeadmSettings:
         version = lines[0][1] if lines and len(lines[0]) > 1 else ""
         return {"version": version, **({"trial": True} if _ends_trial(configuration, step) else {})}
 
-    def decide(self, facts: Facts, step: Step[KubeadmSettingsParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[KubeadmSettingsParams], previous: Previous) -> Decision:
         """Done when the version is set."""
         wanted = str(packages.target_version(step))
         if facts["version"] == wanted:
@@ -230,7 +230,7 @@ class DowngradePackages:
     def probe(self, reader: ClusterReader, step: Step[DowngradeParams]) -> Facts:
         return kubelet_state(reader, step)
 
-    def decide(self, facts: Facts, step: Step[DowngradeParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[DowngradeParams], previous: Previous) -> Decision:
         """Done when the packages are installed, and a kubelet among them runs."""
         version, before = packages.target_version(step), previous.get(step.id, facts)
         problem = packages.package_problem(facts, tuple(step.params.packages), version, before["held"])

@@ -12,7 +12,7 @@ from orchestrator import suggest
 from orchestrator.drain import plan as drains
 from orchestrator.drain.cordon import CordonParams, RestoreCordonStateParams
 from orchestrator.drain.maintenance_plan import GATE_S, LASTS_S
-from orchestrator.engine.plan import Past, Plan, PlanBuilder, Step
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import minor, parse
 from orchestrator.steps.health_gate import GateParams
@@ -36,7 +36,7 @@ _FINAL = {
 }
 
 
-def undo(run: str, plan: Plan, previous: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Undo what a rollback did, last change first. Raise Refused if that would not restore the state before it."""
     _check_reversible(run, plan, previous)
     build, first = PlanBuilder(of_run=run), ""
@@ -53,7 +53,7 @@ def undo(run: str, plan: Plan, previous: Past) -> Plan:
     return replace(build.plan("release", f"undo {run}"), waves=tuple(wave for wave in build.waves if wave.lanes))
 
 
-def _check_reversible(run: str, plan: Plan, previous: Past) -> None:
+def _check_reversible(run: str, plan: Plan, previous: Previous) -> None:
     reasons = [_FINAL[step.action] for step in plan.steps() if step.id in previous and step.action in _FINAL]
     if any(step.params.data and step.id in previous for step in plan.steps_of(StaticPodsParams)):
         reasons.append("it has begun to replace etcd's data")
@@ -71,7 +71,9 @@ def _check_reversible(run: str, plan: Plan, previous: Past) -> None:
     raise Refused(f"run {run} cannot be undone: {reasons[0]}", remedy="\n".join(remedies))
 
 
-def _static_pods(build: PlanBuilder, step: Step[StaticPodsParams], previous: Past, *, lock: str) -> Iterator[Step[Any]]:
+def _static_pods(
+    build: PlanBuilder, step: Step[StaticPodsParams], previous: Previous, *, lock: str
+) -> Iterator[Step[Any]]:
     before = previous[step.id]
     params = ReinstateParams(
         plan=_name(step),
@@ -93,7 +95,7 @@ def _static_pods(build: PlanBuilder, step: Step[StaticPodsParams], previous: Pas
     yield build.step(step.node, TidyParams(plan=_name(step)), FILE_S)
 
 
-def _packages(build: PlanBuilder, plan: Plan, previous: Past, node: str) -> Iterator[Step[Any]]:
+def _packages(build: PlanBuilder, plan: Plan, previous: Previous, node: str) -> Iterator[Step[Any]]:
     """Return to the repository and the versions that the rollback found."""
     for moved in (step for step in plan.steps_of(RepositoryParams) if step.node == node and step.id in previous):
         found = [

@@ -236,7 +236,7 @@ def hosts(situation: ServiceSituation) -> Iterator[Finding]:
             severity = Severity.WARNING
         yield Finding("HostUnknown", severity, name, f"cannot check this host: {why}", remedy)
     for name, host in found.hosts.items():
-        if not host.node and situation.ca_hash and host.authority not in ("", situation.ca_hash):
+        if not host.node and situation.ca_hash and host.ca_sha256 not in ("", situation.ca_hash):
             text = "its API server trusts a different CA than your kubeconfig; the host may belong to another cluster"
             remedy = "check which machine has that address. This is harmless if client certificates have their own CA"
             yield Finding("OtherAuthority", Severity.ERROR, name, text, remedy)

@@ -256,7 +256,7 @@ def prepare(
         etcd.situation(reader, plan, say),
         nodes=survey.nodes,
         api_problems=usual.api_problems,
-        ca_hash=app.session.authority,
+        ca_hash=app.session.ca_sha256,
     )
     findings = [*(f for check in _USUAL for f in check(usual)), *(f for check in checks.CHECKS for f in check(own))]
     findings += [f for check in (cluster.etcd, settings.starts) for f in check(usual) if f.check in _ALSO]

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class RollbackTarget:
+class ServiceRollbackTarget:
     """The services of a host to roll back, and to which version."""
 
     to: Version
@@ -37,7 +37,7 @@ def kept_version(placed: PlacedService) -> Version | None:
     return max((version for version in placed.program.kept if installed and version < installed), default=None)
 
 
-def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Sequence[Node]) -> RollbackTarget:
+def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Sequence[Node]) -> ServiceRollbackTarget:
     """Return what to roll back: the newest Kubernetes components; etcd if it is down, or nothing else is left."""
     own = [placed for placed in layout.services if placed.host == host]
     member = next((placed for placed in own if placed.component == ETCD), None)
@@ -46,7 +46,7 @@ def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Se
     back = {p.component: (p, v) for p in kubernetes if p.service.version == newest and (v := kept_version(p))}
     if member and (to := kept_version(member)) and (not back or not member.service.runs):
         _check_data(member, to, etcd)
-        return RollbackTarget(to, (member,))
+        return ServiceRollbackTarget(to, (member,))
     if not back:
         raise Refused(
             f"{host} has no older binaries to roll back to",
@@ -63,13 +63,13 @@ def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Se
     clients += [(node.name, parse(node.kubelet_version)) for node in nodes if node.name != host]
     newer = list(dict.fromkeys(name for name, version in clients if version and version.line > to.line))
     if not newer or not any(placed.component == API_SERVER for placed in services):
-        return RollbackTarget(to, services)
+        return ServiceRollbackTarget(to, services)
     why = f"components on {names(newer)} would be newer than its API server"
     if len(services) == 1:
         remedy = f"continue the upgrade, or roll those back first: {suggest.orchestrator('upgrade rollback', newer[0])}"
         raise Refused(f"cannot roll back {host} to {to}: {why}", remedy=remedy)
     note = f"The API server on {host} stays at {newest}: {why}. Roll those back, then {host} again."
-    return RollbackTarget(to, tuple(placed for placed in services if placed.component != API_SERVER), note)
+    return ServiceRollbackTarget(to, tuple(placed for placed in services if placed.component != API_SERVER), note)
 
 
 def _check_data(member: PlacedService, to: Version, etcd: EtcdFacts) -> None:

@@ -16,7 +16,7 @@ from orchestrator.drain.params import DrainParams
 from orchestrator.drain.placement import ignores_cordon
 from orchestrator.drain.steps import judge_pods
 from orchestrator.engine.clock import Clock
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import CommandFailed, FactUnreadable, GoalNotReached, HostError, OrchestratorError, Refused
 from orchestrator.etcd.members import find_problems, without_absent
@@ -88,7 +88,7 @@ class SwitchService:
             facts["left"] = [verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)]
         return facts
 
-    def decide(self, facts: Facts, step: Step[SwitchParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[SwitchParams], previous: Previous) -> Decision:
         """Blocked if the version skew policy forbids the version, or the node is not drained."""
         params = step.params
         if facts["switched"]:

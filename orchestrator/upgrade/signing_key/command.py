@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from orchestrator.cluster.facts.openpgp import PgpKey
-from orchestrator.cluster.facts.packages import TRUSTED, AvailablePackages, key_ends, parse_available
+from orchestrator.cluster.facts.packages import TRUSTED, AvailablePackages, key_expiries, parse_available
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import PlanBuilder, Step
@@ -20,7 +20,7 @@ from orchestrator.text import names
 from orchestrator.upgrade.offers import NodePackages
 from orchestrator.upgrade.plan import FILE_S
 from orchestrator.upgrade.preflight.facts import Finding, Severity
-from orchestrator.upgrade.preflight.hosts import CERTIFICATE_ENDS_S
+from orchestrator.upgrade.preflight.hosts import CERTIFICATE_EXPIRY_WARNING_S
 from orchestrator.upgrade.signing_key.signatures import has_signed, is_genuine
 from orchestrator.upgrade.signing_key.steps import SigningKeyParams
 
@@ -113,12 +113,12 @@ def _renew(
     """Return what a host is offered once it has the keys that it needs, and those keys."""
     keyrings = {path: keys for offer in offers.values() for path, keys in offer.keyrings.items()}
     # The repositories of older minor versions keep an expired copy. Source: kubernetes/release#3818.
-    genuine = (key for offer in offers.values() for key in offer.published if key.ends > now and is_genuine(key))
-    published = {key.fingerprint: key for key in sorted(genuine, key=lambda key: key.ends)}
+    genuine = (key for offer in offers.values() for key in offer.published if key.expires > now and is_genuine(key))
+    published = {key.fingerprint: key for key in sorted(genuine, key=lambda key: key.expires)}
     candidates = [
         KeyRenewal(path, key, (copy,))
         for path, keys in keyrings.items()
-        for copy in {each.fingerprint: each for each in sorted(keys, key=lambda each: each.ends)}.values()
+        for copy in {each.fingerprint: each for each in sorted(keys, key=lambda each: each.expires)}.values()
         if (key := published.get(copy.fingerprint)) and key.extends(copy)
     ]
     renewals = list(candidates)
@@ -139,8 +139,8 @@ def _renew(
                 break
     for each in renewals:
         keyrings[each.path] = (*keyrings[each.path], each.key)
-    ends = key_ends(keyrings, [key for offer in offers.values() for key in offer.published])
-    return {minor: replace(offer, keys=ends) for minor, offer in updated.items()}, tuple(renewals)
+    expiries = key_expiries(keyrings, [key for offer in offers.values() for key in offer.published])
+    return {minor: replace(offer, keys=expiries) for minor, offer in updated.items()}, tuple(renewals)
 
 
 def _notes(
@@ -149,15 +149,14 @@ def _notes(
     """Report when each copy expires. The preflight warns about those that expire soon and are not renewed."""
     for each in renewals:
         if each.extends:
-            text = (
-                f"{_expiry(each.known[0].ends, now)}; the upgrade renews it, and then it {_expiry(each.key.ends, now)}"
-            )
+            before, after = _expiry(each.known[0].expires, now), _expiry(each.key.expires, now)
+            text = f"{before}; the upgrade renews it, and then it {after}"
         else:
             signed = " and is signed by the known key" if each.vouched else ""
             text = f"is new{signed}; the upgrade adds {_described(each.key, now)}"
         yield Finding("RepositoryKey", Severity.NOTE, node, f"the repository's signing key {text}: {each.path}", "")
     for path, at in {path: at for offer in offers.values() for path, at in offer.keys.items()}.items():
-        if not 0 < at - now < CERTIFICATE_ENDS_S and path not in {each.path for each in renewals}:
+        if not 0 < at - now < CERTIFICATE_EXPIRY_WARNING_S and path not in {each.path for each in renewals}:
             text = f"the repository's signing key {_expiry(at, now)}: {path}"
             yield Finding("RepositoryKey", Severity.NOTE, node, text, "")
 
@@ -169,7 +168,7 @@ def _expiry(at: float, now: float) -> str:
 
 
 def _described(key: PgpKey, now: float) -> str:
-    return f"{key.fingerprint} ({_expiry(key.ends, now)})"
+    return f"{key.fingerprint} ({_expiry(key.expires, now)})"
 
 
 def _encoded(key: PgpKey) -> str:

@@ -8,7 +8,7 @@ from orchestrator.cluster.facts.openpgp import PgpKey, is_armored, keyring, pars
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.shell import script
 
@@ -41,10 +41,10 @@ class RenewSigningKey:
         keys = parse_keys(content)
         return {
             "readable": "key" in parts and bool(keys or not content),
-            "renewed": any(each.fingerprint == key.fingerprint and each.ends >= key.ends for each in keys),
+            "renewed": any(each.fingerprint == key.fingerprint and each.expires >= key.expires for each in keys),
         }
 
-    def decide(self, facts: Facts, step: Step[SigningKeyParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[SigningKeyParams], previous: Previous) -> Decision:
         path, fingerprint = step.params.path, step.params.parsed.fingerprint
         if not facts["readable"]:
             return Blocked(f"{step.node}: {path} is missing or is not a keyring", "restore it, or start a new upgrade")

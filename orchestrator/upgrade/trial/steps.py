@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Past, Step
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.kube.versions import minor
 from orchestrator.steps.kubeadm_config import write_cluster_configuration
@@ -28,7 +28,7 @@ class SetEmulation:
         trial = configured_trial(reader.kubeadm_configuration())
         return {"emulated": minor(trial.emulated) if trial else ""}
 
-    def decide(self, facts: Facts, step: Step[EmulationParams], previous: Past) -> Decision:
+    def decide(self, facts: Facts, step: Step[EmulationParams], previous: Previous) -> Decision:
         wanted = step.params.minor
         if facts["emulated"] == wanted:
             return Done(f"{wanted} is emulated" if wanted else "no version is emulated")

@@ -12,7 +12,7 @@ NETWORK = "kube-system/DaemonSet/cni"
 EMPTY_DIR, HOST_PATH = [{"name": "data", "emptyDir": {}}], [{"name": "data", "hostPath": {"path": "/mnt/notes"}}]
 
 
-def with_workloads_in_doubt(**settings):
+def with_workloads_at_risk(**settings):
     cluster = PkiCluster(1, **settings)
     cluster.add_workload(CACHE, volumes=EMPTY_DIR)
     cluster.add_workload(NOTES, volumes=HOST_PATH)
@@ -22,7 +22,7 @@ def with_workloads_in_doubt(**settings):
     return cluster
 
 
-def with_network_in_doubt(**settings):
+def with_network_at_risk(**settings):
     cluster = PkiCluster(**settings)
     cluster.add_workload(NETWORK, volumes=EMPTY_DIR)
     cluster.clock.sleep(5)
@@ -30,7 +30,7 @@ def with_network_in_doubt(**settings):
 
 
 def test_workloads_that_would_lose_data_or_not_come_back_stay_and_are_listed(operate):
-    cluster = with_workloads_in_doubt()
+    cluster = with_workloads_at_risk()
     run = operate(cluster)
 
     plan = run(*REPLACE, "--dry-run", code=3).err
@@ -44,7 +44,7 @@ def test_workloads_that_would_lose_data_or_not_come_back_stay_and_are_listed(ope
 
 
 def test_delete_emptydir_data_allows_only_that_loss(operate):
-    cluster = with_workloads_in_doubt()
+    cluster = with_workloads_at_risk()
 
     operate(cluster)(*REPLACE, "--delete-emptydir-data")
 
@@ -52,7 +52,7 @@ def test_delete_emptydir_data_allows_only_that_loss(operate):
 
 
 def test_workloads_are_also_spared_after_the_ca_has_expired(operate):
-    cluster = with_workloads_in_doubt(days=(-400, -35), ca_days=(-3685, -35))
+    cluster = with_workloads_at_risk(days=(-400, -35), ca_days=(-3685, -35))
 
     result = operate(cluster)(*REPLACE, "--via", "cp-1").out
 
@@ -61,7 +61,7 @@ def test_workloads_are_also_spared_after_the_ca_has_expired(operate):
 
 
 def test_a_resumed_run_spares_and_lists_the_same_workloads_and_a_later_one(operate):
-    cluster = with_workloads_in_doubt()
+    cluster = with_workloads_at_risk()
     run = operate(cluster)
     cluster.kill_after(1)
     with pytest.raises(Crash):
@@ -106,7 +106,7 @@ def test_the_old_ca_is_not_taken_from_a_system_workload_unless_that_is_accepted(
 
 @pytest.mark.parametrize("by_hand", [False, True])
 def test_after_the_ca_has_expired_the_hosts_are_repaired_and_no_rollout_begins_without_the_network(operate, by_hand):
-    cluster = with_network_in_doubt(days=(-400, -35), ca_days=(-3685, -35))
+    cluster = with_network_at_risk(days=(-400, -35), ca_days=(-3685, -35))
     run, before, words = operate(cluster), files_of(cluster), (*REPLACE, "--via", "cp-1")
 
     refusal = run(*words, code=20).err
@@ -122,7 +122,7 @@ def test_after_the_ca_has_expired_the_hosts_are_repaired_and_no_rollout_begins_w
 
 
 def test_a_workload_that_the_operator_restarts_during_the_pause_is_not_listed_again(operate):
-    cluster = with_network_in_doubt()
+    cluster = with_network_at_risk()
     run = operate(cluster)
     first_remedy = run(*REPLACE, code=20).err.partition("hint: ")[2].splitlines()[0]
     paused = run(*last_command(first_remedy), "--yes").out

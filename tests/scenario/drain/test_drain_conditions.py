@@ -139,7 +139,7 @@ def test_without_the_permission_an_uncordon_works_and_reports_it_once(world):
 def test_undo_clears_the_conditions(world):
     world.start(drain("node-1", node_conditions=True))
 
-    world.release()
+    world.undo()
 
     assert told(world) == UNCORDONED
 

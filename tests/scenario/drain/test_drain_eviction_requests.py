@@ -96,7 +96,7 @@ def test_without_a_permission_pods_are_evicted_with_a_warning(world, cluster, li
     cluster.forbidden.add(forbidden)
 
     world.start(asking())
-    world.release()
+    world.undo()
 
     assert verbs(world) == ["evict", "uncordon"]
     assert warnings(world) == [(what, f"no permission for {forbidden}")]
@@ -224,7 +224,7 @@ def killed(world, lifecycle, db):
 def test_undo_withdraws_the_requests_of_a_killed_run(world, cluster, lifecycle, killed):
     cluster.pass_time(60)  # its run lock expires
 
-    world.release()
+    world.undo()
 
     assert verbs(world) == ["request_eviction", "withdraw", "uncordon"]
 

@@ -406,7 +406,7 @@ def test_a_run_that_is_killed_at_any_point_leaves_no_pod_behind_when_it_is_undon
         world, _ = killed(tmp_path, number, death)
         world.cluster.pass_time(number % 3 * 4)
         world.leases.record = None
-        world.release()
+        world.undo()
         world.cluster.pass_time(60)
 
         assert world.cluster.cordons() == {"node-1": None, "node-2": None}, death
@@ -417,7 +417,7 @@ def test_a_run_that_is_killed_at_any_point_leaves_no_pod_behind_when_it_is_undon
 
 
 def test_a_pod_whose_deployment_is_deleted_in_the_meantime_is_not_left_behind(world, cluster):
-    for run, end in (("run-1", world.release), ("run-3", lambda: world.resume("run-3"))):
+    for run, end in (("run-1", world.undo), ("run-3", lambda: world.resume("run-3"))):
         web(cluster, ready_after_s=1e6)
         with pytest.raises(Crash):
             world.start(drain("node-1"), run=run, life=Life(Death("effect", 2, "after")))
@@ -523,7 +523,7 @@ def test_undo_does_not_wait_until_such_a_pod_has_left_its_service(world, cluster
     cluster.pass_time(5)
     began = world.clock.now()
 
-    world.release()
+    world.undo()
     took_s = world.clock.now() - began
     cluster.pass_time(5)
 

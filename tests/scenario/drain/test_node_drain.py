@@ -819,7 +819,7 @@ def test_a_node_that_was_cordoned_before_and_uncordoned_in_the_meantime_is_left_
         world.start(drain("node-1"), life=life)
     world.resume()
 
-    world.release()
+    world.undo()
 
     assert cluster.nodes["node-1"].unschedulable
 
@@ -828,14 +828,14 @@ def test_undo_leaves_a_cordon_alone_that_somebody_took_over(world, cluster):
     world.start(cordon("node-1", "node-2"))
     cluster.change_node("node-1", cordon=None)
 
-    world.release()
+    world.undo()
 
     assert cluster.cordons() == {"node-1": "somebody", "node-2": None, "node-3": None}
 
 
 def test_an_undone_run_is_not_resumed(world, cluster):
     world.start(cordon("node-1"))
-    world.release()
+    world.undo()
 
     with pytest.raises(Refused, match="was released"):
         world.resume()

@@ -33,7 +33,7 @@ def three(tmp_path, monkeypatch):
     """Three control plane nodes whose API servers are all down."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     desk = Desk(tmp_path, planes=3, workers=1)
-    desk.app.session = SimpleNamespace(server=SERVER, authority=desk.site.authority)
+    desk.app.session = SimpleNamespace(server=SERVER, ca_sha256=desk.site.ca_sha256)
     desk.app.machines = desk.app.reader.machines
     for machine in desk.site.planes():
         down(machine, "kube-apiserver")
@@ -103,7 +103,7 @@ def test_its_hosts_are_reached_as_a_run_noted_it_of_the_same_address(three):
 
 
 def test_snapshots_of_another_cluster_are_ignored(three):
-    hold(three, "cp-1", ago_s=60.0, authority="0" * 64)
+    hold(three, "cp-1", ago_s=60.0, ca_sha256="0" * 64)
     hold(three, "cp-2", "cp-3")
 
     survey(three)
@@ -112,7 +112,7 @@ def test_snapshots_of_another_cluster_are_ignored(three):
 
 
 def test_a_snapshot_is_the_cluster_s_too_when_a_run_on_its_server_took_it(three):
-    three.app.session.authority = ""
+    three.app.session.ca_sha256 = ""
     ran(three, "backup-1")
     hold(three, "cp-2", "cp-3", run="backup-1")
 
@@ -219,10 +219,10 @@ def test_a_host_without_a_member_is_where_a_run_from_here_noted_it(three):
 
 @pytest.mark.parametrize("theirs", ["", "1" * 64])
 def test_snapshot_of_an_uncertain_cluster_is_the_last_resort(three, theirs):
-    three.app.session.authority = ""
+    three.app.session.ca_sha256 = ""
     for machine in three.site.planes():
-        machine.authority = theirs
-    record = hold(three, "cp-1", "cp-2", authority=theirs)
+        machine.ca_sha256 = theirs
+    record = hold(three, "cp-1", "cp-2", ca_sha256=theirs)
     ran(three, "drain-1", hosts=("cp-1",))
 
     reached(three, "cp-1", record)
@@ -236,7 +236,7 @@ def test_snapshot_of_an_uncertain_cluster_is_the_last_resort(three, theirs):
 
 
 def test_local_runs_identify_the_cluster_behind_a_tls_load_balancer(three):
-    three.app.session.authority = "2" * 64
+    three.app.session.ca_sha256 = "2" * 64
     ran(three, "backup-1", noted={"cp-1": ("198.18.0.99", "")})
     record = hold(three, "cp-1", run="backup-1")
 
@@ -246,7 +246,7 @@ def test_local_runs_identify_the_cluster_behind_a_tls_load_balancer(three):
 
 def test_a_snapshot_of_another_cluster_is_ignored_of_hosts(three):
     ran(three, "drain-1", noted={"cp-1": ("198.18.0.99", "")})
-    record = hold(three, "cp-1", "cp-2", authority="0" * 64)
+    record = hold(three, "cp-1", "cp-2", ca_sha256="0" * 64)
 
     assert reached(three, "cp-1", record) == ("198.18.0.99", "")
     with pytest.raises(ApiUnreachable) as caught:
@@ -265,8 +265,8 @@ def test_unknown_requested_host_is_reached_by_its_name(three):
 def test_host_of_a_different_cluster_is_refused(three, known):
     record = hold(three, "cp-1")
     if known == "record":
-        three.app.session.authority = ""
-    three.site.machines["cp-1"].authority = "1" * 64
+        three.app.session.ca_sha256 = ""
+    three.site.machines["cp-1"].ca_sha256 = "1" * 64
 
     with pytest.raises(Refused, match=r"cp-1 .*1111111111111111…"):
         reached(three, "cp-1", record)
@@ -416,7 +416,7 @@ def test_the_newest_whole_snapshot_of_the_cluster_here_is_the_last_backup(three)
 
     held(7200.0)
     wanted = held(3600.0)
-    held(1800.0, authority="0" * 64)
+    held(1800.0, ca_sha256="0" * 64)
     held(-60.0)
     broken = held(60.0)
     (runs.snapshots() / broken.data.file).unlink()
@@ -431,7 +431,7 @@ def test_without_a_directory_of_snapshots_there_is_none_and_nothing_is_loaded(th
 
 
 def test_directory_without_this_clusters_snapshots_has_no_last_backup(three):
-    three.world.hold(runs.snapshots(), 60.0, authority="0" * 64)
+    three.world.hold(runs.snapshots(), 60.0, ca_sha256="0" * 64)
 
     assert surveys.last_backup(three.app) == NewestBackup()
 

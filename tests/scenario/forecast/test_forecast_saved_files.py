@@ -273,7 +273,7 @@ def test_export_is_cluster_wide_unless_its_index_has_a_selection(run, tmp_path, 
 ALIAS_BOMB = "a0: &a0 [x, x]\n" + "".join(f"a{i + 1}: &a{i + 1} [*a{i}, *a{i}]\n" for i in range(60))
 REFUSED = {
     "table printed by kubectl": "NAME   READY   STATUS\nweb    1/1     Running\n",
-    "kubectl describe": "Name:         web\nNamespace:    shop\n",
+    "description": "Name:         web\nNamespace:    shop\n",
     "server-side Table": '{"kind": "Table", "apiVersion": "meta.k8s.io/v1", "rows": []}',
     "only metadata": '{"kind": "PartialObjectMetadataList", "apiVersion": "meta.k8s.io/v1", "items": []}',
     "pods is forbidden": '{"kind": "Status", "apiVersion": "v1", "message": "pods is forbidden"}',

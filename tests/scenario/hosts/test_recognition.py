@@ -23,7 +23,7 @@ from tests.fakes.sink import Recorder
 from tests.fakes.sshd import FakeSshd
 
 HERE = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-AUTHORITY = sha256(b"ours").hexdigest()
+CA_SHA256 = sha256(b"ours").hexdigest()
 
 
 @pytest.fixture
@@ -96,17 +96,17 @@ def test_hosts_check_names_another_machine_and_the_address_that_is_used(server, 
     assert found == [(0, "ssh 127.0.0.1", False), (11, "ssh 127.0.0.1", True)]
 
 
-@pytest.mark.parametrize("noted", [{}, {"authority": AUTHORITY}], ids=["by an older version", "with its authority"])
+@pytest.mark.parametrize("noted", [{}, {"authority": CA_SHA256}], ids=["by an older version", "with its authority"])
 def test_a_run_belongs_to_its_cluster_and_not_to_a_new_one_at_the_same_url(noted):
     run = SimpleNamespace(
         run="drain-1", meta={"server": "https://lab:6443", **noted}, plan=Plan("drain", "drain n", ())
     )
     app = App(ConnectionSettings(), Recorder())
 
-    app.session = SimpleNamespace(server="https://lab:6443", authority=AUTHORITY)
+    app.session = SimpleNamespace(server="https://lab:6443", ca_sha256=CA_SHA256)
     app.use_cluster_of_run(run)
 
-    app.session.authority = sha256(b"new").hexdigest()
+    app.session.ca_sha256 = sha256(b"new").hexdigest()
     if noted:
         with pytest.raises(BadUsage, match=r"drain-1 .*https://lab:6443.* CA"):
             app.use_cluster_of_run(run)
@@ -122,7 +122,7 @@ def node(name, boot_id, address="198.18.0.11"):
     return Node(name, "", "", unschedulable=False, ready=True, boot_id=boot_id, addresses=addresses)
 
 
-def app(*nodes, authority=AUTHORITY):
+def app(*nodes, ca_sha256=CA_SHA256):
     """The cluster, whose API server is down if there are not nodes."""
 
     def listed():
@@ -130,13 +130,13 @@ def app(*nodes, authority=AUTHORITY):
             raise ApiUnreachable("no answer", remedy="wait")
         return nodes
 
-    session = SimpleNamespace(server="https://cluster:6443", authority=authority)
+    session = SimpleNamespace(server="https://cluster:6443", ca_sha256=ca_sha256)
     return SimpleNamespace(read_only=SimpleNamespace(nodes=listed), session=session)
 
 
-def host(name, authority=AUTHORITY, place="ssh 198.18.3.13"):
+def host(name, ca_sha256=CA_SHA256, place="ssh 198.18.3.13"):
     """The host of node-1, with its own name and its CA."""
-    answer = SimpleNamespace(text=f"{name}\n{authority}  /etc/kubernetes/pki/ca.crt")
+    answer = SimpleNamespace(text=f"{name}\n{ca_sha256}  /etc/kubernetes/pki/ca.crt")
     return SimpleNamespace(name="node-1", transport=SimpleNamespace(place=place), run=lambda *_, **__: answer)
 
 
@@ -155,7 +155,7 @@ def test_a_node_that_has_booted_is_recognized(nodes, name):
 
 
 def test_a_control_plane_that_has_booted_is_recognized_without_waiting_for_the_api():
-    session = SimpleNamespace(authority=AUTHORITY)
+    session = SimpleNamespace(ca_sha256=CA_SHA256)
 
     recognize(SimpleNamespace(session=session), host("node-1"), "new")
 
@@ -207,13 +207,13 @@ def test_saved_node_list_is_used_while_the_api_is_down(tmp_path, monkeypatch):
 
 def test_host_with_an_unreadable_ca_is_accepted_while_the_api_is_down(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    for down in (app(), app(authority="")):
+    for down in (app(), app(ca_sha256="")):
         save_nodes(down.session, [node("node-1", "old")])
 
     recognize(app(), host("node-1", ""), "new")
-    recognize(app(authority=""), host("node-1"), "new")
+    recognize(app(ca_sha256=""), host("node-1"), "new")
     with pytest.raises(OtherMachine):
-        recognize(app(authority=""), host("elsewhere", ""), "new")
+        recognize(app(ca_sha256=""), host("elsewhere", ""), "new")
 
 
 def test_a_resumed_run_recognizes_the_hosts_that_it_noted(server, cluster):

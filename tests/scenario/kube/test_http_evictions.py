@@ -26,7 +26,7 @@ def writer(server, tmp_path):
 
 
 @pytest.fixture
-def rehearsal(server, tmp_path):
+def server_dry_runner(server, tmp_path):
     return ApiDryRun(server.session(tmp_path), FakeClock(), Recorder())
 
 
@@ -57,12 +57,12 @@ def test_a_deletion_is_asked_for_once_and_carries_the_uid(server, writer):
     assert server.requests[0].body["gracePeriodSeconds"] == 0
 
 
-def test_server_dry_run_covers_eviction_and_deletion(server, rehearsal):
+def test_server_dry_run_covers_eviction_and_deletion(server, server_dry_runner):
     server.on("POST", EVICTION, ok())
     server.on("DELETE", POD, ok())
 
-    rehearsal.would_evict(a_pod(), grace_s=None, timeout_s=5.0)
-    rehearsal.would_delete(a_pod(), grace_s=None, timeout_s=5.0)
+    server_dry_runner.would_evict(a_pod(), grace_s=None, timeout_s=5.0)
+    server_dry_runner.would_delete(a_pod(), grace_s=None, timeout_s=5.0)
 
     assert [r.body.get("deleteOptions", r.body)["dryRun"] for r in server.requests] == [["All"], ["All"]]
 
@@ -118,7 +118,7 @@ def test_a_server_that_is_not_trusted_is_denied_and_not_asked_again(tmp_path):
     for name in ("here", "there"):
         (tmp_path / name).mkdir()
     with ApiServer(tls=Certificates(tmp_path / "there")) as server:
-        server._tls.authority = Certificates(tmp_path / "here").authority
+        server._tls.ca_file = Certificates(tmp_path / "here").ca_file
         writer = ApiWriter(server.session(tmp_path), FakeClock(), Recorder())
 
         answer = evict(writer)

@@ -94,7 +94,7 @@ def test_silent_server_times_out(server, tmp_path):
 def test_expiry_of_an_expired_serving_certificate_is_read(tmp_path):
     with ApiServer(tls=Certificates(tmp_path, valid_s=-3600.0)) as server:
         server.on("GET", "/version", ok())
-        found = ServerInfo(server.session(tmp_path), FakeClock()).serving_certificate_end()
+        found = ServerInfo(server.session(tmp_path), FakeClock()).serving_certificate_expiry()
 
     assert found == pytest.approx(time.time() - 3600.0, abs=60)
 
@@ -104,9 +104,9 @@ def test_expiry_of_the_serving_certificate_is_unknown_without_tls_or_a_server(se
         session = other.session(tmp_path, context="other")
         other.down()
 
-        assert ServerInfo(session, FakeClock()).serving_certificate_end() is None
+        assert ServerInfo(session, FakeClock()).serving_certificate_expiry() is None
 
-    assert about.serving_certificate_end() is None
+    assert about.serving_certificate_expiry() is None
 
 
 @pytest.mark.parametrize(
@@ -131,7 +131,7 @@ def test_in_a_pod_the_token_is_that_of_the_kubelet_which_renews_it(tmp_path):
     certificates = Certificates(tmp_path)
     (tmp_path / "token").write_text(jwt(exp=1234))
     with ApiServer(tls=certificates) as server:
-        cluster = Cluster(server=server.url, certificate_authority=str(certificates.authority))
+        cluster = Cluster(server=server.url, certificate_authority=str(certificates.ca_file))
         login = User(token_file=str(tmp_path / "token"))
         pod = Choice((), "", "in-cluster", "service account", renews=True, server=cluster, login=login)
 
@@ -151,7 +151,7 @@ def test_client_certificate_expiry_is_read(tmp_path):
         found = ServerInfo(session, FakeClock()).credentials()
 
     assert found.kind == "client certificate"
-    assert found.end == pytest.approx(time.time() + 7200.0, abs=60)
+    assert found.expires == pytest.approx(time.time() + 7200.0, abs=60)
 
 
 def test_missing_or_invalid_client_certificate_has_no_known_expiry(tmp_path):

@@ -313,7 +313,7 @@ def test_ca_is_identified_by_its_sha256(tmp_path):
 
     for cluster, sum_ in [(held, wanted), ({"certificate-authority": str(tmp_path / "ca.crt")}, wanted), ({}, "")]:
         path = written(tmp_path / "k", server="https://127.0.0.1:1", cluster=cluster)
-        assert connect(path, None).authority == sum_
+        assert connect(path, None).ca_sha256 == sum_
 
 
 def test_offline_session_knows_its_server_and_ca(tmp_path):
@@ -328,7 +328,7 @@ def test_offline_session_knows_its_server_and_ca(tmp_path):
     ]:  # fmt: skip
         path = written(tmp_path / "k", server="https://127.0.0.1:1/", cluster=cluster, user=user)
         session = unconnected(path, None, ApiUnauthorized("no credentials", remedy="log in"))
-        assert (session.server, session.authority) == ("https://127.0.0.1:1", sum_)
+        assert (session.server, session.ca_sha256) == ("https://127.0.0.1:1", sum_)
         with pytest.raises(ApiUnauthorized, match="no credentials"):
             session.send("GET", NODE, timeout_s=5.0)
     assert not called.exists()
@@ -337,7 +337,7 @@ def test_offline_session_knows_its_server_and_ca(tmp_path):
 def test_offline_session_without_a_kubeconfig_has_no_server():
     session = unconnected(None, None, ApiUnauthorized("no credentials", remedy="log in"))
 
-    assert (session.server, session.authority) == ("", "")
+    assert (session.server, session.ca_sha256) == ("", "")
     with pytest.raises(ApiUnreachable, match="no kubeconfig"):
         session.send("GET", NODE, timeout_s=5.0)
 
@@ -348,14 +348,14 @@ def test_ca_is_remembered_after_its_file_is_deleted(tmp_path):
     session = connect(written(tmp_path / "k", server="https://127.0.0.1:1", cluster=held), None)
     (tmp_path / "ca.crt").unlink()
 
-    assert session.authority == hashlib.sha256(b"ca.crt").hexdigest()
+    assert session.ca_sha256 == hashlib.sha256(b"ca.crt").hexdigest()
 
 
 def test_a_server_of_another_ca_is_not_trusted(tmp_path, certificates):
     (tmp_path / "other").mkdir()
     other = Certificates(tmp_path / "other")
     with ApiServer(tls=certificates) as server:
-        cluster = {"certificate-authority": str(other.authority)}
+        cluster = {"certificate-authority": str(other.ca_file)}
         session = connect(written(tmp_path / "k", server=server.url, cluster=cluster), None)
 
         with pytest.raises(ApiUnauthorized, match=r"cannot be trusted: .*issuer certificate$") as caught:
@@ -369,7 +369,7 @@ def test_a_session_follows_its_kubeconfig_to_a_new_ca_but_not_to_another_cluster
     tmp_path, certificates, keeps_the_old_one
 ):
     (tmp_path / "old").mkdir()
-    old, new = Certificates(tmp_path / "old").authority.read_bytes(), certificates.authority.read_bytes()
+    old, new = Certificates(tmp_path / "old").ca_file.read_bytes(), certificates.ca_file.read_bytes()
     with ApiServer(tls=certificates) as server:
         server.on("GET", NODE, ok(wire.node()))
 
@@ -397,7 +397,7 @@ def test_expired_server_certificate_is_not_blamed_on_the_kubeconfig(tmp_path):
 
 def test_name_mismatch_differs_from_an_unknown_ca(tmp_path, certificates):
     with ApiServer(tls=certificates) as server:
-        cluster = {"certificate-authority": str(certificates.authority), "tls-server-name": "other"}
+        cluster = {"certificate-authority": str(certificates.ca_file), "tls-server-name": "other"}
         session = connect(written(tmp_path / "k", server=server.url, cluster=cluster), None)
 
         with pytest.raises(ApiUnauthorized, match="not valid for 'other'") as caught:

@@ -206,9 +206,9 @@ def test_undo_has_the_same_checks_as_node_found(dead):
     dead.start(plan())
 
     with pytest.raises(Refused, match="Ready"):
-        dead.release()
+        dead.undo()
     come_back(dead)
-    dead.release(by="release-2")
+    dead.undo(by="release-2")
 
     assert taints(dead) == (UNREACHABLE,)
 
@@ -218,7 +218,7 @@ def test_undo_leaves_a_taint_that_was_there_before(dead):
     dead.start(plan())
     come_back(dead)
 
-    dead.release()
+    dead.undo()
 
     assert taints(dead) == (OUT_OF_SERVICE,)
 

@@ -32,7 +32,7 @@ ENCRYPTED = "@@diff 0\n --- a\n -    - --encryption-provider-config=/x\n"
 
 @pytest.fixture
 def world(tmp_path):
-    return Joining(Certificates(tmp_path).authority.read_text().strip())
+    return Joining(Certificates(tmp_path).ca_file.read_text().strip())
 
 
 def prepared(world, *hosts, role="worker", **options):

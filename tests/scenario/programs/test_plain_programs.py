@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from orchestrator.cluster.facts.host import parse_look
+from orchestrator.cluster.facts.host import parse_host
 from orchestrator.engine.plan import Blocked, Done, Needed, Step
 from orchestrator.errors import Refused
 from orchestrator.programs.files.facts import ImageArchive, ProgramFile
@@ -67,7 +67,7 @@ class PlainHost:
         return self.run(FILES.install(), "", "", f"kubelet={version[1:]}-*")
 
     def facts(self):
-        return parse_look("n1", self.run(scripts.whole("programs/files/installed.sh") + "installed_by_files").stdout)
+        return parse_host("n1", self.run(scripts.whole("programs/files/installed.sh") + "installed_by_files").stdout)
 
     @property
     def version(self):

@@ -7,7 +7,7 @@ from orchestrator.engine.plan import Params
 from orchestrator.errors import Refused
 from orchestrator.etcd.decryption.facts import LIST_STORED
 from orchestrator.kube.model import NodeAddress
-from orchestrator.steps.release import undo as plan_release
+from orchestrator.steps.undo import undo as plan_undo
 from tests.fakes import encryption
 from tests.fakes.crash import Crash
 from tests.fakes.rollbacks import NEW_FLAG
@@ -146,7 +146,7 @@ def test_undo_restores_the_trials_manifests(operator, node):
     interrupt_rollback(operator, "--old-settings", after=("start", "cp-1", "1/cp-1/kubeadm.rollback"))
     assert (node.server, node.server_flags) == (OLD, ())
 
-    operator.world.release("run-2")
+    operator.world.undo("run-2")
 
     assert (operator.planes(), node.server_flags) == (ON_TRIAL, (AUDIT,))
 
@@ -160,7 +160,7 @@ def test_undo_restores_manifests_packages_and_scheduling(operator):
     interrupt_rollback(operator, "cp-1", after=("start", "cp-1", "0/cp-1/packages.downgrade:kubeadm"))
     assert (node.server, node.running, operator.site.nodes["cp-1"].unschedulable) == (OLD, OLD, True)
 
-    operator.world.release("run-2")
+    operator.world.undo("run-2")
 
     assert (operator.planes(), operator.site.nodes["cp-1"].unschedulable) == (upgraded, False)
     assert (node.server, operator.site.rules.broken) == (NEW, [])
@@ -171,7 +171,7 @@ def test_rollback_and_its_undo_can_find_the_host_without_the_api(operator, node)
     interrupt_rollback(operator, after=("start", "cp-1", "1/cp-1/kubeadm.rollback"))
     run = operator.world.read("run-2")
 
-    release = plan_release("run-2", run.plan, run.previous)
+    release = plan_undo("run-2", run.plan, run.previous)
 
     for plan in (run.plan, release):
         assert node.address in {step.read(Params).params.address for step in plan.steps()}
@@ -182,6 +182,6 @@ def test_undo_is_refused_once_the_trial_has_ended(operator, node):
     run = operator.world.read("run-2")
 
     with pytest.raises(Refused) as refused:
-        plan_release("run-2", run.plan, run.previous)
+        plan_undo("run-2", run.plan, run.previous)
 
     assert "orchestrator resume run-2" in refused.value.remedy

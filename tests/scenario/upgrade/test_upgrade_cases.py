@@ -51,7 +51,7 @@ def application(site, *, dry_run=DryRun.CLIENT, held=None):
     return SimpleNamespace(
         settings=ConnectionSettings(dry_run=dry_run),
         reader=reader,
-        session=SimpleNamespace(server=SERVER, authority=""),
+        session=SimpleNamespace(server=SERVER, ca_sha256=""),
         machines=reader.machines,
         clock=site.clock,
         owner="ann@laptop",

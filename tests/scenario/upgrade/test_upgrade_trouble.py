@@ -212,7 +212,7 @@ def test_undo_restores_holds_lost_in_a_power_cut(root, step):
     assert not all(p.held for p in machine.packages.values())
 
     with pytest.raises(HostError, match="node-1"):
-        world.release()
+        world.undo()
     cordons = world.site.cordons()
     machine.power_on()
     world.cluster.pass_time(10)

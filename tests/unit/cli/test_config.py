@@ -190,13 +190,13 @@ def test_a_file_that_anybody_may_write_to_is_refused(file):
     assert settings_file.settings(file("ssh: true\n", 0o664)) == {"ORCHESTRATOR_SSH": True}
 
 
-def test_a_file_that_is_not_there_or_no_text_is_refused(file, tmp_path):
+def test_missing_oversized_or_binary_file_is_refused(file, tmp_path):
     assert "read" in refused(tmp_path / "missing.yaml")
     assert "read" in refused(tmp_path)
     assert "larger than" in refused(file("#" * (MOST_BYTES + 1)))
     binary = file("")
     binary.write_bytes(b"\xff\xfe\x00")
-    assert "read" in refused(binary)
+    assert "UTF-16" in refused(binary)
 
 
 def test_the_schema_beside_it_is_that_of_the_code():

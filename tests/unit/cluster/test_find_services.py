@@ -29,7 +29,7 @@ class Network:
         self.asked = []
         self.settings = ConnectionSettings(**settings)
         self.reader = self.machines = self
-        self.session = SimpleNamespace(server="https://api", authority="ours")
+        self.session = SimpleNamespace(server="https://api", ca_sha256="ours")
 
     def api_server_addresses(self):
         if self.addresses is None:
@@ -82,9 +82,9 @@ def test_a_host_of_the_settings_is_not_asked_again_by_its_address():
     assert network.asked == [("admin@jump",), ("admin@jump", "etcd=kv")]
 
 
-@pytest.mark.parametrize(("authority", "hosts"), [("ours", ["worker", "server"]), ("theirs", ["worker"])])
-def test_a_host_of_the_settings_that_is_of_another_cluster_is_left_alone(authority, hosts):
-    reached = {"server": host("server", "10.1.0.1", server(""), section("authority", text=f"{authority}  ca.crt"))}
+@pytest.mark.parametrize(("ca_sha256", "hosts"), [("ours", ["worker", "server"]), ("theirs", ["worker"])])
+def test_a_host_of_the_settings_that_is_of_another_cluster_is_left_alone(ca_sha256, hosts):
+    reached = {"server": host("server", "10.1.0.1", server(""), section("authority", text=f"{ca_sha256}  ca.crt"))}
 
     assert list(find_services(Network(None, reached, service_hosts=("server",)), [WORKER]).hosts) == hosts
 

@@ -23,12 +23,12 @@ def captured(name):
 
 @pytest.fixture
 def plane():
-    return host.parse_look("dev-control-plane", captured("examine.dev-control-plane"))
+    return host.parse_host("dev-control-plane", captured("examine.dev-control-plane"))
 
 
 @pytest.fixture
 def worker():
-    return host.parse_look("dev-worker", captured("examine.dev-worker"))
+    return host.parse_host("dev-worker", captured("examine.dev-worker"))
 
 
 # ---- the frame --------------------------------------------------------------------------------------------------
@@ -119,12 +119,12 @@ def test_a_worker_has_no_part_of_a_control_plane(worker):
 def test_a_host_with_nothing_on_it_is_empty_and_not_an_error():
     answer = "@@boot\n id\n@@clock\n@@os\n Rocky Linux 9.4\n@@kubelet\n@@installed\n@@unfinished\n@@swap\n@@cgroup\n"
 
-    assert host.parse_look("n", answer) == HostFacts("n", boot="id", os="Rocky Linux 9.4")
-    assert host.parse_look("n", "") == HostFacts("n")
+    assert host.parse_host("n", answer) == HostFacts("n", boot="id", os="Rocky Linux 9.4")
+    assert host.parse_host("n", "") == HostFacts("n")
 
 
 def test_trouble_on_a_host_is_found():
-    found = host.parse_look(
+    found = host.parse_host(
         "n",
         "@@running /usr/bin/kubelet (deleted)\n Kubernetes v1.36.3\n"
         "@@unfinished\n The following packages are only half configured:\n  kubelet\n"
@@ -145,13 +145,13 @@ def test_trouble_on_a_host_is_found():
 
 
 def test_a_program_that_is_used_in_place_of_the_packages_is_known():
-    found = host.parse_look("n", "@@stranger kubeadm /usr/local/bin/kubeadm\n@@stranger kubelet\n")
+    found = host.parse_host("n", "@@stranger kubeadm /usr/local/bin/kubeadm\n@@stranger kubelet\n")
 
     assert found.other_programs == {"kubeadm": "/usr/local/bin/kubeadm"}
 
 
 def test_what_commands_left_on_a_host_is_known_by_plan():
-    assert host.parse_look("n", "@@left\n upgrade-a\n upgrade-b\n").job_plans == {"upgrade-a", "upgrade-b"}
+    assert host.parse_host("n", "@@left\n upgrade-a\n upgrade-b\n").job_plans == {"upgrade-a", "upgrade-b"}
 
 
 @pytest.mark.parametrize(
@@ -194,11 +194,11 @@ def test_a_flag_is_found_however_it_is_quoted(line):
 )
 def test_malformed_section_is_an_error(answer, what):
     with pytest.raises(FactUnreadable, match=what):
-        host.parse_look("n", answer)
+        host.parse_host("n", answer)
 
 
 def test_a_line_of_du_that_is_no_size_does_not_count():
-    assert host.parse_look("n", "@@sizes\n 5\t/a\n du: cannot read\n").sizes_bytes == {"/a": 5}
+    assert host.parse_host("n", "@@sizes\n 5\t/a\n du: cannot read\n").sizes_bytes == {"/a": 5}
 
 
 # ---- etcd and the API server ------------------------------------------------------------------------------------
@@ -275,6 +275,10 @@ def test_an_api_server_that_answers_reports_its_version():
         ("@@broken readyz\n failed\n@@failing\n etcd log\n", "not ready (failing: etcd, log)"),
         ("@@broken readyz\n [-]etcd failed: reason withheld\n", "readyz: [-]etcd failed: reason withheld"),
         ("@@broken read\n", "read: no response"),
+        (
+            "@@broken readyz\n Error from server (Forbidden): forbidden\n",
+            "still starting (RBAC rules are not loaded yet)",
+        ),
         ("@@version\n", "no response to /version"),
         ("", "no response to /version"),
     ],
@@ -367,7 +371,7 @@ def test_a_version_that_is_offered_is_one_without_the_packages_revision():
     ],
 )
 def test_unreadable_certificates_come_with_the_reason(answer, why):
-    found = host.parse_look("n1", answer)
+    found = host.parse_host("n1", answer)
 
     assert (found.certificates, found.certificates_unread) == ((), why)
 

@@ -37,9 +37,9 @@ def test_a_run_without_complaints_has_none():
 def test_certificates_are_sorted_by_expiry():
     found = kubeadm.parse_certificates(captured("certificates.1.36.json"))
 
-    assert [c.ends for c in found] == sorted(c.ends for c in found)
-    assert {c.name for c in found if c.authority} == {"ca", "etcd-ca", "front-proxy-ca"}
-    assert {"admin.conf", "apiserver", "etcd-peer"} <= {c.name for c in found if not c.authority}
+    assert [c.expires for c in found] == sorted(c.expires for c in found)
+    assert {c.name for c in found if c.is_ca} == {"ca", "etcd-ca", "front-proxy-ca"}
+    assert {"admin.conf", "apiserver", "etcd-peer"} <= {c.name for c in found if not c.is_ca}
     assert not any(c.missing or c.external for c in found)
 
 
@@ -50,7 +50,7 @@ def test_missing_certificate_has_no_expiry():
 
     found = kubeadm.parse_certificates(json.dumps({"certificates": [missing, there], "certificateAuthorities": []}))
 
-    assert [(c.name, c.ends is None, c.missing) for c in found] == [
+    assert [(c.name, c.expires is None, c.missing) for c in found] == [
         ("apiserver", False, False),
         ("super-admin.conf", True, True),
     ]

@@ -6,9 +6,9 @@ import pytest
 
 from orchestrator.drain.moves.pods import (
     deployment_of,
+    reattach_command,
     record_of_move,
     replica_set_of,
-    way_back,
     without_hash,
     workload_of,
 )
@@ -44,9 +44,10 @@ def test_the_deployment_of_a_pod_is_known_by_the_hash(facts, name):
 def test_a_pod_in_its_replica_set_needs_no_relabel_command():
     record = MoveRecord("web-5d9c", {"pod-template-hash": "5d9c"}, 1, "run-1", 0.0)
 
-    assert way_back(POD) == ""
+    assert reattach_command(POD) == ""
     assert (
-        way_back(replace(POD, move=record)) == "kubectl label --overwrite pod -n shop web-5d9c-x pod-template-hash=5d9c"
+        reattach_command(replace(POD, move=record))
+        == "kubectl label --overwrite pod -n shop web-5d9c-x pod-template-hash=5d9c"
     )
 
 

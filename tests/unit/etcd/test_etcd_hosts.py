@@ -92,7 +92,7 @@ def test_a_control_plane_of_kubeadm_reports_how_its_member_runs_and_where_its_fi
     assert found.flags["peer-trusted-ca-file"] == f"{PKI}/ca.crt"
     assert sorted(found.tools) == ["etcdctl", "etcdutl"]
     assert found.manifest.image == "registry.k8s.io/etcd:3.6.8-0"
-    assert len(found.authority) == 64
+    assert len(found.ca_sha256) == 64
     assert (found.runs, found.external) == (True, False)
 
 
@@ -376,7 +376,7 @@ def test_without_its_addresses_a_host_is_not_suspected():
 
 
 def test_expired_certificates_share_one_hint():
-    hosts = {name: EtcdHost(name, "static pod", certificate_end=100.0) for name in ("cp-1", "cp-2")}
+    hosts = {name: EtcdHost(name, "static pod", certificate_expires=100.0) for name in ("cp-1", "cp-2")}
 
     [ended, *_] = Etcd("dev", 200.0, hosts, EtcdFacts()).troubles
 
@@ -385,6 +385,6 @@ def test_expired_certificates_share_one_hint():
 
 
 def test_a_host_of_another_cluster_is_known_by_its_ca():
-    host = EtcdHost("cp-1", authority="aa")
+    host = EtcdHost("cp-1", ca_sha256="aa")
 
     assert (host.foreign(()), host.foreign(["aa"]), host.foreign(["bb"])) == (False, False, True)

@@ -98,7 +98,7 @@ def test_list(screen):
 
 
 def test_list_keeps_the_ca_column_if_there_are_two_clusters():
-    catalogue = at("/srv", held(record(1), "/srv"), held(record(2, authority="b2"), "/srv"))
+    catalogue = at("/srv", held(record(1), "/srv"), held(record(2, ca_sha256="b2"), "/srv"))
 
     assert " CA " in on_screen(lambda: backups.format_list([catalogue], (), NOW))
 

@@ -65,4 +65,4 @@ def test_unreadable_certificate_shows_no_mismatch():
 
 
 def test_certificate_without_alternative_names_shows_no_mismatch(tmp_path):
-    assert host(Certificates(tmp_path).authority.read_text()).certificate_mismatch == ""
+    assert host(Certificates(tmp_path).ca_file.read_text()).certificate_mismatch == ""

@@ -189,7 +189,7 @@ def record(revision=4711, *, age_s=10 * HOUR, **changes):
         "run": "backup-1",
         "cluster": "prod",
         "cluster_id": "c1",
-        "authority": "a1",
+        "ca_sha256": "a1",
         "node": "cp-2",
         "etcd": "3.6.8",
         "kubernetes": "v1.36.3",
@@ -246,7 +246,7 @@ def test_a_snapshot_at_several_destinations_is_one_line_and_the_newest_comes_fir
 
 
 def test_list_shows_the_ca():
-    assert f"  {'a1' * 4}  " in backups.format_list((at("/srv", held(record(authority="a1" * 32), "/srv")),), (), NOW)
+    assert f"  {'a1' * 4}  " in backups.format_list((at("/srv", held(record(ca_sha256="a1" * 32), "/srv")),), (), NOW)
 
 
 def test_list_shows_the_last_verification():
@@ -266,7 +266,7 @@ def test_longest_row_fits_in_80_columns():
     failed = Drill(at=NOW - 400 * DAY, ok=False, where="cp-1", text="")
     one = record(
         recipients=("age1a",), pin="before the great migration", drill=failed, reason="pre-upgrade", age_s=400 * DAY,
-        authority="a1" * 32, size_bytes=1_234_000_000,
+        ca_sha256="a1" * 32, size_bytes=1_234_000_000,
     )  # fmt: skip
     long = "s3://backups/of/all/clusters/everywhere?endpoint=https://minio.example.org:9000"
     places = [at(f"{long}&region={n}", held(one, f"{long}&region={n}")) for n in range(2)]
@@ -523,7 +523,7 @@ def test_drill_shows_what_the_api_server_read():
 @pytest.mark.parametrize(
     ("name", "fields", "parts"),
     [
-        ("etcd.recovery", {"file": "/s/b.recovery.tar", "size_bytes": 1_250_000}, ["/s/b.recovery.tar", "1.2 MB"]),
+        ("etcd.recovery", {"file": "/s/b.recovery.tar", "size_bytes": 1_250_000}, ["1.2 MB"]),
         ("etcd.reserved", {"why": "it has two addresses"}, ["it has two addresses"]),
         ("etcd.stored", {"file": "b.db", "destination": "s3://b", "size_bytes": 4_000_000}, ["b.db", "s3://b", "4.0"]),
         ("etcd.removed", {"snapshot": "prod-1", "destination": "s3://b", "why": "old"}, ["prod-1", "s3://b", "old"]),

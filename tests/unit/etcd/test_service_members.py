@@ -14,8 +14,8 @@ from orchestrator.etcd.output import document, table
 from orchestrator.etcd.replace_member import plan as replacements
 from orchestrator.etcd.replace_member import steps
 from orchestrator.etcd.restore import plan as restores
-from orchestrator.steps.release import undo as plan_release
 from orchestrator.steps.static_pod_steps import SERVERS, ControlPlane, parse_static_pods
+from orchestrator.steps.undo import undo as plan_undo
 from tests.fakes.restores import restore_plan
 
 HOLD = "/etc/systemd/system/etcd.service.d/orchestrator-hold-restore-1.conf"
@@ -142,7 +142,7 @@ def test_undo_does_not_mistake_held_units_for_held_packages():
     facts = parse_static_pods(sections("@@held etcd\n"))
     previous = {step.id: facts for step in plan.steps() if step.action == "restore.swap"}
 
-    assert plan_release("run-1", plan, previous) == restores.undo("run-1", plan, previous)
+    assert plan_undo("run-1", plan, previous) == restores.undo("run-1", plan, previous)
 
 
 def test_a_backup_on_a_host_of_etcd_takes_the_recovery_set_of_a_control_plane():

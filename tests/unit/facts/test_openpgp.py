@@ -29,7 +29,7 @@ def test_keyring_yields_keys_and_expiries_in_each_format():
 
     for content in (binary, text, blocks, with_header, text.replace(b"\n", b"\r\n"), in_a_stanza):
         keys = parse_keys(content)
-        assert [(key.fingerprint, key.ends) for key in keys] == [
+        assert [(key.fingerprint, key.expires) for key in keys] == [
             (OURS.fingerprint, ENDS),
             (OTHER.fingerprint, math.inf),
         ]
@@ -59,14 +59,14 @@ def test_anything_else_has_no_keys(content):
 def test_a_key_without_its_own_signature_is_not_genuine():
     bare = only(packet(6, OURS.body))
 
-    assert (bare.ends, is_genuine(bare)) == (math.inf, False)
+    assert (bare.expires, is_genuine(bare)) == (math.inf, False)
 
 
 def test_unsigned_expiry_is_not_genuine():
     lifetime = only(OURS.key(ENDS)).newest.lifetime_s
     forged = only(OURS.key(ENDS).replace(lifetime.to_bytes(4), (lifetime + 1000).to_bytes(4)))
 
-    assert (forged.fingerprint, forged.ends) == (OURS.fingerprint, ENDS + 1000)
+    assert (forged.fingerprint, forged.expires) == (OURS.fingerprint, ENDS + 1000)
     assert (is_genuine(only(OURS.key(ENDS))), is_genuine(forged)) == (True, False)
 
 
@@ -98,7 +98,7 @@ def test_damaged_key_never_raises_or_extends_the_expiry(at, change):
     content = bytearray(OURS.key(ENDS))
     content[at] ^= change
 
-    assert {(key.fingerprint, key.ends) for key in parse_keys(bytes(content)) if is_genuine(key)} <= {
+    assert {(key.fingerprint, key.expires) for key in parse_keys(bytes(content)) if is_genuine(key)} <= {
         (OURS.fingerprint, ENDS)
     }
 

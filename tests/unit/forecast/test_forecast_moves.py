@@ -95,7 +95,7 @@ def test_a_pod_moves_only_if_no_ready_pod_stays_in_service_or_its_pdb_is_closed(
         ([deployment("web", "n1", "n1", affinity=AVOIDS_ZONE)], "spread", True),
     ],
 )
-def test_a_pod_in_doubt_is_evicted_and_always_overrides_only_the_risks(objects, why, always_moves):
+def test_a_pod_at_risk_is_evicted_and_always_overrides_only_the_risks(objects, why, always_moves):
     handling, fate = judge(*objects)
     always, _ = judge(*objects, flags={"move_first": "always"})
 

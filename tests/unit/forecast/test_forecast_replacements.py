@@ -7,7 +7,7 @@ import pytest
 from orchestrator.forecast import drains, plan, replacements
 from orchestrator.forecast.facts import Verdict
 from orchestrator.forecast.lookup import application
-from orchestrator.forecast.replacements import DoubtKind
+from orchestrator.forecast.replacements import RiskKind
 from orchestrator.kube.admission import read_refusal
 from orchestrator.kube.workloads import ApplicationKey
 from tests.fakes import manifests as m
@@ -41,30 +41,30 @@ def forecast(*objects, rollout=False, **how):
 
 
 def kinds(*objects, **how):
-    return {doubt.kind for doubt in forecast(*objects, **how).doubts}
+    return {risk.kind for risk in forecast(*objects, **how).risks}
 
 
 @pytest.mark.parametrize(
     ("objects", "kind"),
     [
-        ([mounting({"hostPath": {"path": "/srv"}})], DoubtKind.HOST_PATH),
-        ([mounting({"hostPath": {"path": "/var/logbook"}})], DoubtKind.HOST_PATH),
-        ([deployment("n1", claim="data"), m.volume("data", hostPath={"path": "/srv"})], DoubtKind.HOST_PATH),
+        ([mounting({"hostPath": {"path": "/srv"}})], RiskKind.HOST_PATH),
+        ([mounting({"hostPath": {"path": "/var/logbook"}})], RiskKind.HOST_PATH),
+        ([deployment("n1", claim="data"), m.volume("data", hostPath={"path": "/srv"})], RiskKind.HOST_PATH),
         (
             [deployment("n1", claim="data"), m.volume("data", hostPath={"path": "/a"}, accessModes=["ReadWriteMany"])],
-            DoubtKind.HOST_PATH,
+            RiskKind.HOST_PATH,
         ),
-        ([mounting({"ephemeral": {}})], DoubtKind.EPHEMERAL),
-        ([mounting({"emptyDir": {}})], DoubtKind.EMPTY_DIR),
-        ([m.pod("alone", "n1")], DoubtKind.NO_OWNER),
-        ([m.pod("orphan", "n1", owner=m.owned_by("ReplicaSet", "gone"))], DoubtKind.NO_OWNER),
-        ([m.job("import", "n1")], DoubtKind.NO_OWNER),
-        ([deployment("n1", nodeSelector={"disk": "ssd"})], DoubtKind.NO_NODE),
-        ([stateful_set("db", "n1", "n2", containers=PROBED)], DoubtKind.QUORUM),
-        ([stateful_set("db", "n1", "n2", ready=False)], DoubtKind.QUORUM),
+        ([mounting({"ephemeral": {}})], RiskKind.EPHEMERAL),
+        ([mounting({"emptyDir": {}})], RiskKind.EMPTY_DIR),
+        ([m.pod("alone", "n1")], RiskKind.NO_OWNER),
+        ([m.pod("orphan", "n1", owner=m.owned_by("ReplicaSet", "gone"))], RiskKind.NO_OWNER),
+        ([m.job("import", "n1")], RiskKind.NO_OWNER),
+        ([deployment("n1", nodeSelector={"disk": "ssd"})], RiskKind.NO_NODE),
+        ([stateful_set("db", "n1", "n2", containers=PROBED)], RiskKind.QUORUM),
+        ([stateful_set("db", "n1", "n2", ready=False)], RiskKind.QUORUM),
     ],
 )
-def test_pod_is_in_doubt(objects, kind):
+def test_pod_is_at_risk(objects, kind):
     assert kinds(*objects) == {kind}
 
 
@@ -101,17 +101,17 @@ def test_parallel_stateful_set_and_rollout_need_no_quorum():
     assert kinds(parallel) == kinds(ordered, rollout=True) == set()
 
 
-def test_unreadable_facts_leave_data_in_doubt_but_not_owners():
+def test_unreadable_facts_leave_data_at_risk_but_not_owners():
     assert kinds(deployment("n1", claim="data"), m.local_volume("data", "n1"), unread=["volumes"]) == {
-        DoubtKind.HOST_PATH
+        RiskKind.HOST_PATH
     }
     assert kinds(deployment("n1"), unread=["workloads"]) == set()
 
 
-def test_host_path_is_in_doubt_if_nodes_are_unreadable():
+def test_host_path_is_at_risk_if_nodes_are_unreadable():
     facts = replace(facts_of(deployment("n1", volumes=SRV)), nodes=(), unread=frozenset({"nodes"}))
 
-    assert [doubt.kind for doubt in replacements.forecast(facts, rollout=False).doubts] == [DoubtKind.HOST_PATH]
+    assert [risk.kind for risk in replacements.forecast(facts, rollout=False).risks] == [RiskKind.HOST_PATH]
 
 
 @pytest.mark.parametrize(
@@ -142,12 +142,12 @@ def test_missing_permission_for_dry_runs_is_noted():
     assert "shop" in note
 
 
-def test_accepted_doubt_leaves_the_others():
+def test_accepted_risk_leaves_the_others():
     web = ApplicationKey("shop", "Deployment", "web")
     found = forecast(deployment("n1", volumes=[{"name": "tmp", "emptyDir": {}}]), refused="violates PodSecurity")
 
-    assert found.by_application()[web].kind is DoubtKind.NOT_ADMITTED
-    assert found.accepting(DoubtKind.NOT_ADMITTED).by_pod()["shop/web-0"].kind is DoubtKind.EMPTY_DIR
+    assert found.by_application()[web].kind is RiskKind.NOT_ADMITTED
+    assert found.accepting(RiskKind.NOT_ADMITTED).by_pod()["shop/web-0"].kind is RiskKind.EMPTY_DIR
 
 
 def test_drain_warns_of_a_lowered_quota_and_continues():

@@ -153,7 +153,7 @@ def test_cluster_endpoint_and_settings_are_parsed():
         "cp-1", f"{settings}@@endpoint\n https://api.example:6443\n@@authority\n PEM\n@@token\n secret/x\n@@end\n"
     )
 
-    assert (known.endpoint, known.authority, known.token, known.node) == ("api.example:6443", "PEM", True, False)
+    assert (known.endpoint, known.ca_pem, known.token, known.node) == ("api.example:6443", "PEM", True, False)
     assert (known.runtime, known.cgroup_v1, known.resolver) == ("containerd", True, "/run/x.conf")
 
 

@@ -12,7 +12,7 @@ import pytest
 from orchestrator.engine.events import Event
 from orchestrator.output import live as live_table
 from orchestrator.output.live import LiveTable, drain_state
-from orchestrator.output.progress import API_DOWN, OUTAGE_S, Progress
+from orchestrator.output.progress import API_DOWN, OUTAGE_S, RunProgress
 from tests.fakes.terminal import COLUMNS
 from tests.fakes.time import FakeClock
 
@@ -34,7 +34,7 @@ def run_started(steps, title="upgrade to v1.34.3", **fields):
 
 def lines_after(*events, at=0.0, now=None):
     """The table at `now`, after a run that started at 0 and events that happened at `at`."""
-    progress = Progress()
+    progress = RunProgress()
     for each in events:
         progress = progress.after(each, 0.0 if each.name == "run.started" else at)
     return live_table.screen(progress, at if now is None else now, COLUMNS)
@@ -108,7 +108,7 @@ def test_downtime_is_expected_throughout_a_run_that_stops_the_api():
     ],
 )
 def test_headline_names_the_activity_and_the_cluster_once(title, activity):
-    assert Progress(title, "prod").activity() == activity
+    assert RunProgress(title, "prod").activity() == activity
 
 
 def test_run_that_takes_no_node_out_of_service_counts_steps():

@@ -2,7 +2,7 @@
 
 from orchestrator.playbook.file import Playbook, Task
 from orchestrator.playbook.plan import play, undo
-from orchestrator.playbook.steps import CommandParams, ReleaseParams, ShellParams
+from orchestrator.playbook.steps import CommandParams, ShellParams, UndoCommandParams
 
 COMMAND = CommandParams(name="first", when="ok", variables={}, words=("status",))
 PLAN = play(
@@ -23,7 +23,7 @@ def test_each_task_is_a_step():
 def test_the_undo_undoes_the_command_that_was_in_progress():
     command = next(PLAN.steps())
 
-    [undone] = undo("run-1", PLAN, {command.id: {}}).steps_of(ReleaseParams)
+    [undone] = undo("run-1", PLAN, {command.id: {}}).steps_of(UndoCommandParams)
 
     assert (undone.node, undone.params.step, undone.params.of_run) == (command.node, command.id, "run-1")
 

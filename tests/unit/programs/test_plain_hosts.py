@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.cluster.facts.host import Disk, parse_look
+from orchestrator.cluster.facts.host import Disk, parse_host
 from orchestrator.cluster.facts.packages import AvailablePackages, Package, parse_available
 from orchestrator.engine.plan import Plan
 from orchestrator.kube.versions import parse
@@ -54,7 +54,7 @@ def test_a_rollback_without_packages_changes_no_repository():
 
 
 def test_a_host_reports_its_source_and_architecture():
-    host = parse_look("w1", "@@architecture\n aarch64\n@@programs files\n@@readonly /usr/bin/kubelet\n")
+    host = parse_host("w1", "@@architecture\n aarch64\n@@programs files\n@@readonly /usr/bin/kubelet\n")
 
     assert (host.source, host.architecture, host.read_only) == ("files", "arm64", ("/usr/bin/kubelet",))
 

@@ -223,7 +223,7 @@ def test_a_run_that_nobody_watched_says_nothing_of_workloads(failed):
     found = report.load(failed)
 
     assert (found.availability, found.unwatched_s) == (None, None)
-    assert "available" not in text.render(found)
+    assert "  workloads " not in text.render(found)
 
 
 def test_time_in_which_nobody_watched_is_named(begin):

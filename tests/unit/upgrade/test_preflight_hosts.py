@@ -328,21 +328,21 @@ def test_unreadable_certificates_are_an_error():
 
 
 def test_expiring_certificates_are_reported_without_renewal():
-    certificate = Certificate("apiserver", NOW + 5 * DAY, authority=False, external=False, missing=False)
+    certificate = Certificate("apiserver", NOW + 5 * DAY, is_ca=False, external=False, missing=False)
     made = situation(plane(certificates=(certificate,)), worker(), renews=False)
 
     assert "apiserver" in only(made, "CertificateEnds").text
 
 
 def test_certificates_are_not_renewed_on_an_already_upgraded_node():
-    certificate = Certificate("etcd-server", NOW + 3 * DAY, authority=False, external=False, missing=False)
+    certificate = Certificate("etcd-server", NOW + 3 * DAY, is_ca=False, external=False, missing=False)
     ahead = at(plane(certificates=(certificate,)), V137)
 
     assert "etcd-server" in only(situation(ahead, worker()), "CertificateEnds").text
 
 
 @pytest.mark.parametrize(
-    ("days", "authority", "external", "missing", "upgrading", "check", "severity"),
+    ("days", "is_ca", "external", "missing", "upgrading", "check", "severity"),
     [
         (-3, False, False, False, True, "CertificateEnded", Severity.FORBIDDEN),
         (-3, False, True, False, True, "CertificateEnded", Severity.FORBIDDEN),
@@ -357,8 +357,8 @@ def test_certificates_are_not_renewed_on_an_already_upgraded_node():
         (400, True, False, False, True, "", None),
     ],
 )
-def test_expiring_and_expired_certificates(days, authority, external, missing, upgrading, check, severity):
-    certificate = Certificate("x", NOW + days * DAY, authority, external, missing)
+def test_expiring_and_expired_certificates(days, is_ca, external, missing, upgrading, check, severity):
+    certificate = Certificate("x", NOW + days * DAY, is_ca, external, missing)
     made = situation(plane(certificates=(certificate,)), worker(), upgrading=("cp1", "w1") if upgrading else ("w1",))
 
     reported = [f for f in all_checks.findings(made) if f.check.startswith(("Certificate", "Authority"))]
@@ -437,7 +437,7 @@ def test_images_to_pull_need_room_where_they_are_kept(image, told):
 
 def test_trial_warns_about_etcd_certificates_because_it_does_not_renew_them():
     names = ("apiserver-etcd-client", "etcd-server")
-    soon = tuple(Certificate(name, NOW + 5 * DAY, authority=False, external=False, missing=False) for name in names)
+    soon = tuple(Certificate(name, NOW + 5 * DAY, is_ca=False, external=False, missing=False) for name in names)
     made = situation(plane(certificates=soon), worker())
 
     assert found(made, "CertificateEnds") == []

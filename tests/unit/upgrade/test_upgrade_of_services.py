@@ -256,7 +256,7 @@ NEWER = parse("1.34.0")
         ({"versions": (), "offered_etcd": {parse("3.7.3")}}, ["warning EtcdStays cluster"]),
         ({"unreached": {"10.0.0.5": DOWN, "w": DOWN}}, ["error HostUnknown 10.0.0.5", "forbidden HostUnknown w"]),
         ({"unreached": {"x": DOWN}, "nodes": (Node.at("x", ""),)}, ["warning HostUnknown x"]),
-        ({"hosts": {"b": {"authority": "theirs"}}, "ca_hash": "ours"}, ["error OtherAuthority b"]),
+        ({"hosts": {"b": {"ca_sha256": "theirs"}}, "ca_hash": "ours"}, ["error OtherAuthority b"]),
         ({"hosts": {"b": {"static_pods": frozenset({"kube-apiserver"})}}}, ["forbidden NoService b"]),
         ({"cluster": layout(without=["kubelet"])}, ["error NoService a", "error NoService w"]),
         ({"cluster": layout(without=["kube-scheduler"])}, ["error NoService cluster"]),

@@ -84,7 +84,7 @@ def diff(
 
 def _cluster_notes(first: VerifiedSnapshot, second: VerifiedSnapshot) -> tuple[str, ...]:
     one, two = first.record, second.record
-    if one is None or two is None or one.authority == two.authority:
+    if one is None or two is None or one.ca_sha256 == two.ca_sha256:
         return ()
     return (f"{one.name} is from cluster {one.cluster}, but {two.name} is from a different cluster, {two.cluster}",)
 
@@ -98,8 +98,8 @@ def _read_live(
     answer = app.reader.ask(node, queries.ETCD_KEYS)
     live = differ.parse_live(section.text for section in sections(answer).get("keys", ()))
     notes = []
-    record, authority = snapshot.record, etcd.hosts[node].authority
-    if record and authority and record.authority != authority:
+    record, ca_sha256 = snapshot.record, etcd.hosts[node].ca_sha256
+    if record and ca_sha256 and record.ca_sha256 != ca_sha256:
         notes.append(f"{record.name} is from a different cluster, {record.cluster}")
     if live.revision < snapshot.snapshot.revision:
         notes.append(

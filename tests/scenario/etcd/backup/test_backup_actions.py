@@ -13,7 +13,7 @@ from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import BackupError, CommandFailed, FactUnreadable, HostUnreachable, SnapshotInvalid, StoreError
 from orchestrator.etcd.backup import catalogue
 from orchestrator.etcd.backup.destinations.directory import DirectoryStore
-from orchestrator.etcd.backup.encryption import unseal
+from orchestrator.etcd.backup.encryption import unpack
 from orchestrator.etcd.backup.plan import undo
 from orchestrator.etcd.backup.records import KeyHash
 from orchestrator.etcd.backup.recovery_archive import read
@@ -106,7 +106,7 @@ def test_snapshot_is_downloaded_and_recorded(world):
     assert path.read_bytes() == content
     assert record.name == "kubernetes-20261118T110641Z-r4"
     assert (record.reason, record.run, record.node, record.cluster) == ("scheduled", "run-1", "cp-1", "kubernetes")
-    assert (record.cluster_id, record.authority) == ("1bb1b1d9c4e2e6d0", world.site.authority)
+    assert (record.cluster_id, record.ca_sha256) == ("1bb1b1d9c4e2e6d0", world.site.ca_sha256)
     assert (record.etcd, record.storage, record.kubernetes) == ("3.6.8", "3.6.0", "v1.36.3")
     assert (record.revision, record.keys, record.prefixes) == (4, 3, {"/registry/pods": 3})
     assert (record.size_bytes, record.sha256) == (len(content), hashlib.sha256(content).hexdigest())
@@ -230,7 +230,7 @@ def test_recovery_set_is_encrypted_and_never_on_disk_in_plaintext(world, recipie
     assert path.stat().st_mode & 0o777 == 0o600
     assert world.machine("cp-1").private == ["collect"]
     assert stage.events == [("etcd.recovery", {"file": str(path), "size_bytes": path.stat().st_size})]
-    unseal(path, tmp_path / "tar", compressed=True, identities=[key])
+    unpack(path, tmp_path / "tar", compressed=True, identities=[key])
     with tarfile.open(tmp_path / "tar") as tar:
         assert tar.extractfile("etc/kubernetes/pki/ca.key").read() == SECRET
 
@@ -328,7 +328,7 @@ def test_configuration_comes_from_the_api_if_the_host_has_no_kubectl(world, reci
 
     assert isinstance(stage_of(world, "etcd.recovery", recipients=recipients).apply(), Done)
 
-    unseal(staged(world, "backup-1.recovery.tar"), tmp_path / "set", compressed=True, identities=[key])
+    unpack(staged(world, "backup-1.recovery.tar"), tmp_path / "set", compressed=True, identities=[key])
     with (tmp_path / "set").open("rb") as archive:
         assert read(archive, "it").info.configuration == world.site.reader().kubeadm_configuration()
 
@@ -347,7 +347,7 @@ def test_configuration_comes_from_the_snapshot_if_the_api_is_down(world, recipie
 
     stage.apply()
 
-    unseal(staged(world, "backup-1.recovery.tar"), tmp_path / "set", compressed=True, identities=[key])
+    unpack(staged(world, "backup-1.recovery.tar"), tmp_path / "set", compressed=True, identities=[key])
     with (tmp_path / "set").open("rb") as archive:
         assert read(archive, "it").info.configuration == told
 
@@ -409,7 +409,7 @@ def test_stored_snapshot_matches_the_original(world, recipients, key, tmp_path, 
     file = world.destination("a") / f"{record.name}.db{ending}"
     assert (found.record.data.file, found.record.encrypted) == (file.name, encrypted)
     assert found.record.data.sha256 == hashlib.sha256(file.read_bytes()).hexdigest()
-    opened = unseal(file, tmp_path / "plain", compressed=level is not None, identities=[key])
+    opened = unpack(file, tmp_path / "plain", compressed=level is not None, identities=[key])
     assert (opened.size_bytes, opened.sha256) == (record.size_bytes, record.sha256)
 
 
@@ -627,7 +627,7 @@ def test_record_is_deleted_last(world):
     assert stage.life.effects == [("remove", where, f"{old.name}.db"), ("remove", where, f"{old.name}.json")]
 
 
-@pytest.mark.parametrize("changes", [{"cluster": "another"}, {"authority": "0" * 64}])
+@pytest.mark.parametrize("changes", [{"cluster": "another"}, {"ca_sha256": "0" * 64}])
 def test_snapshots_of_other_clusters_stay(world, changes):
     for days in range(5, 9):
         world.hold(world.destination("a"), days * DAY_S, **changes)

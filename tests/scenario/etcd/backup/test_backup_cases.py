@@ -325,7 +325,7 @@ def away(three):
         return made
 
     three.site.writer = writer
-    three.app.session.authority = three.site.authority
+    three.app.session.ca_sha256 = three.site.ca_sha256
     three.app.machines = three.app.reader.machines
     for machine in three.site.planes():
         machine.components.pop("kube-apiserver")
@@ -375,7 +375,7 @@ def test_unknown_cluster_needs_via(away, tmp_path, monkeypatch):
 
 
 def test_host_of_a_different_cluster_is_skipped(away):
-    away.site.machines["cp-2"].authority = "0" * 64
+    away.site.machines["cp-2"].ca_sha256 = "0" * 64
 
     assert node_of(away.prepare()) == "cp-3"
 
@@ -383,7 +383,7 @@ def test_host_of_a_different_cluster_is_skipped(away):
 
 
 def test_new_ca_on_all_hosts_is_accepted(away):
-    away.site.authority = "1" * 64
+    away.site.ca_sha256 = "1" * 64
 
     assert node_of(away.prepare()) == "cp-2"
 
@@ -396,7 +396,7 @@ def test_the_ca_of_the_kubeconfig_counts_as_well_as_that_of_the_snapshot(away):
     away.world.hold(away.world.destination("a"), 60.0, members=members, run="backup-0", revision=4)
     meta = {"server": SERVER, runs.HOSTS: {"node-1": ("198.18.0.21", "")}}
     Journal.create(runs.directory("backup-0"), "backup-0", Plan("backup", "", ()), meta=meta).close()
-    away.app.session.authority = away.site.machines["cp-2"].authority = "1" * 64
+    away.app.session.ca_sha256 = away.site.machines["cp-2"].ca_sha256 = "1" * 64
 
     assert node_of(away.prepare()) == "cp-2"
 
@@ -421,7 +421,7 @@ def test_active_local_run_is_detected_during_an_alarm(three):
 
 
 def test_different_ca_on_a_requested_host_is_a_warning(away):
-    away.app.session.authority = "0" * 64
+    away.app.session.ca_sha256 = "0" * 64
 
     assert node_of(away.prepare("empty", node="cp-3")) == "cp-3"
 

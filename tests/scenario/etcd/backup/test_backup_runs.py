@@ -25,7 +25,7 @@ from orchestrator.errors import (
 )
 from orchestrator.etcd.backup import catalogue, repository
 from orchestrator.etcd.backup.destinations.directory import DirectoryStore
-from orchestrator.etcd.backup.encryption import unseal
+from orchestrator.etcd.backup.encryption import unpack
 from orchestrator.etcd.backup.snapshot.snapshot import examine
 from orchestrator.etcd.backup.take_snapshot import read_record
 from tests.fakes.crash import Crash, Life
@@ -150,7 +150,7 @@ def test_stored_snapshot_opens_with_the_identity(root, identity, tmp_path):
 
     held = catalogue.read(DirectoryStore(backups.world.destination("a"))).snapshots[0]
     stored = backups.world.destination("a") / held.record.data.file
-    unseal(stored, tmp_path / "plain.db", compressed=True, identities=[key])
+    unpack(stored, tmp_path / "plain.db", compressed=True, identities=[key])
     assert examine(tmp_path / "plain.db").sha256 == held.record.sha256
     assert examine(backups.world.destination("c") / "now.db").sha256 == held.record.sha256
 

@@ -21,7 +21,7 @@ class App:
 
     def __init__(self, error, directory):
         self._error = error
-        self.session = SimpleNamespace(server="https://198.18.0.1:6443", authority="")
+        self.session = SimpleNamespace(server="https://198.18.0.1:6443", ca_sha256="")
         self.machines = NodeHosts(lambda node: machine(HereAsRoot(), name=node.name), FakeClock(), directory)
 
     def use_offline_session(self, why):
@@ -42,7 +42,7 @@ def file(tmp_path, monkeypatch):
     path.write_bytes(snapshot())
     contents = examine(path)
     record = Record(
-        name="prod-20261124T010203Z-r2", at=1.0, reason="manual", cluster="prod", cluster_id="1", authority="a",
+        name="prod-20261124T010203Z-r2", at=1.0, reason="manual", cluster="prod", cluster_id="1", ca_sha256="a",
         node="cp-1", etcd="3.5.21", kubernetes="v1.33.4", revision=2, keys=1, size_bytes=contents.size_bytes,
         sha256=contents.sha256, data=Part(file=path.name, size_bytes=contents.size_bytes, sha256=contents.sha256),
         members=(),

@@ -36,7 +36,7 @@ from tests.fakes.recoverysets import answer, archive, snapshot, texts
 from tests.fakes.time import FakeClock
 
 NAME = "prod-20270115T100000Z-r2"
-AUTHORITY = hashlib.sha256(b"/etc/kubernetes/pki/ca.crt\n").hexdigest()
+CA_SHA256 = hashlib.sha256(b"/etc/kubernetes/pki/ca.crt\n").hexdigest()
 ALL = ("cp-1", "cp-2", "cp-3")
 
 
@@ -61,7 +61,7 @@ class Desk:
             reader=self.world,
             read_only=self.world,
             machines=self.world,
-            session=SimpleNamespace(authority=AUTHORITY),
+            session=SimpleNamespace(ca_sha256=CA_SHA256),
         )
         self.store()
 
@@ -70,7 +70,7 @@ class Desk:
         plain.write_bytes(content)
         target = self.stored / name
         target.unlink(missing_ok=True)
-        sealed = encryption.seal(plain, target, level=level, recipients=self.recipients)
+        sealed = encryption.pack(plain, target, level=level, recipients=self.recipients)
         plain.unlink()
         return Part(file=name, size_bytes=sealed.size_bytes, sha256=sealed.sha256)
 
@@ -80,7 +80,7 @@ class Desk:
         content = snapshot(objects=objects)
         told = {
             "name": NAME, "at": 1_794_990_000.0, "reason": "manual", "cluster": "prod", "cluster_id": "1",
-            "authority": AUTHORITY, "node": "cp-1", "etcd": "3.6.8", "kubernetes": "v1.36.3", "revision": 2, "keys": 1,
+            "ca_sha256": CA_SHA256, "node": "cp-1", "etcd": "3.6.8", "kubernetes": "v1.36.3", "revision": 2, "keys": 1,
             "size_bytes": len(content), "sha256": hashlib.sha256(content).hexdigest(),
             "data": self.put(f"{NAME}.db.zst.age", content),
             "recovery": self.put(f"{NAME}.recovery.tar.zst.age", archive(found or texts())),
@@ -163,7 +163,7 @@ def test_rebuild_warns_of_the_kms_plugin_that_it_needs(desk):
 
 
 def test_rebuild_warns_of_a_set_from_before_a_ca_replacement(desk):
-    desk.app.session.authority = "the new CA"
+    desk.app.session.ca_sha256 = "the new CA"
 
     assert "CA replacement" in desk.prepare().warnings[-1]
 
@@ -253,7 +253,7 @@ def test_file_that_differs_from_its_record_is_refused(desk):
 
 
 def test_a_set_of_another_cluster_is_refused(desk):
-    desk.store(authority="1" * 64)
+    desk.store(ca_sha256="1" * 64)
 
     refused(desk, Refused, "CA.*1111")
 

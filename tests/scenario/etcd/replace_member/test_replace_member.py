@@ -158,7 +158,7 @@ def test_undo_before_the_removal_puts_everything_back(world, plan, effect):
         world.start(plan, life=At((effect,)))
 
     world.site.pass_time(60)  # its lease runs out
-    world.release()
+    world.undo()
 
     assert found_again(world)
 
@@ -170,7 +170,7 @@ def test_killed_undo_can_be_resumed(world, plan, effect):
         world.start(plan, life=At(("aside",)))
     world.site.pass_time(60)
     with suppress(Crash):
-        world.release(life=At(effect))
+        world.undo(life=At(effect))
 
     world.resume("release-1")
 
@@ -257,7 +257,7 @@ def desk(world):
 
 def desk_of(world):
     """The application, as the command has it."""
-    session = SimpleNamespace(server="https://lb:6443", authority="")
+    session = SimpleNamespace(server="https://lb:6443", ca_sha256="")
     return SimpleNamespace(
         settings=ConnectionSettings(context="lab"), reader=world.site.reader(), session=session, clock=world.clock,
         machines=SimpleNamespace(add_nodes=lambda _: None), check_not_locked=lambda: None,

@@ -66,7 +66,7 @@ class Desk:
             settings=ConnectionSettings(dry_run=DryRun.CLIENT), read_only=self.reader, reader=self.reader,
             machines=self.reader.machines, use_offline_session=lambda _: None,
             clock=self.site.clock, check_not_locked=self.check_not_locked,
-            session=SimpleNamespace(server="", authority=""),
+            session=SimpleNamespace(server="", ca_sha256=""),
         )  # fmt: skip
         self.store()
 
@@ -91,7 +91,7 @@ class Desk:
         size, sha256 = found.size_bytes, found.sha256
         told = {
             "name": NAME, "at": 1.0, "reason": "manual", "cluster": "prod", "cluster_id": "1",
-            "authority": self.site.authority, "node": "cp-1", "etcd": "3.6.8", "storage": storage,
+            "ca_sha256": self.site.ca_sha256, "node": "cp-1", "etcd": "3.6.8", "storage": storage,
             "kubernetes": "v1.36.3", "revision": found.revision, "keys": found.keys, "size_bytes": size,
             "sha256": sha256, "data": Part(file=self.file.name, size_bytes=size, sha256=sha256),
             "members": tuple(
@@ -177,7 +177,7 @@ def test_revision_of_an_etcd_that_lost_its_data_is_not_trusted(desk):
 
 
 def test_second_restore_without_etcd_ends_above_the_first(desk):
-    desk.app.session = SimpleNamespace(server="https://198.18.0.1:6443", authority="")
+    desk.app.session = SimpleNamespace(server="https://198.18.0.1:6443", ca_sha256="")
     desk.stop()
     first = desk.prepare()
     meta = {"server": desk.app.session.server, runs.HOSTS: {"cp-1": ("198.18.0.11", "")}}
@@ -264,7 +264,7 @@ def test_matching_names_with_different_addresses_get_a_warning(desk):
 
 
 def test_snapshot_with_a_different_ca_belongs_to_another_cluster(desk):
-    desk.store(THEIRS, authority="f" * 64)
+    desk.store(THEIRS, ca_sha256="f" * 64)
 
     err = desk.refuses()
 
@@ -274,7 +274,7 @@ def test_snapshot_with_a_different_ca_belongs_to_another_cluster(desk):
 
 @pytest.mark.parametrize("name", ["OtherCluster", "other-cluster"])
 def test_snapshot_of_another_cluster_is_restored_if_accepted(desk, name):
-    desk.store(THEIRS, authority="f" * 64)
+    desk.store(THEIRS, ca_sha256="f" * 64)
 
     assert desk.prepare(accept=(name,)).plan.waves
 
@@ -470,12 +470,12 @@ def test_file_without_a_record_needs_the_api_or_a_saved_node_list(desk):
 
 
 def save_node_list(desk, *names):
-    desk.app.session = SimpleNamespace(server="https://198.18.0.1:6443", authority="")
+    desk.app.session = SimpleNamespace(server="https://198.18.0.1:6443", ca_sha256="")
     save_nodes(desk.app.session, [node_at(name, name, control_plane=True) for name in names])
 
 
 def test_snapshot_does_not_choose_the_hosts_of_another_cluster_while_the_api_is_down(desk):
-    desk.app.session = SimpleNamespace(server="https://198.18.9.1:6443", authority="the CA of staging")
+    desk.app.session = SimpleNamespace(server="https://198.18.9.1:6443", ca_sha256="the CA of staging")
     desk.api_down()
 
     assert desk.refuses().with_flags == ("--accept OtherCluster",)
@@ -483,7 +483,7 @@ def test_snapshot_does_not_choose_the_hosts_of_another_cluster_while_the_api_is_
 
 
 def test_saved_hosts_are_restored_although_the_kubeconfig_has_the_ca_of_a_proxy(desk):
-    desk.app.session = SimpleNamespace(server="https://198.18.9.1:443", authority="the CA of a proxy")
+    desk.app.session = SimpleNamespace(server="https://198.18.9.1:443", ca_sha256="the CA of a proxy")
     save_nodes(desk.app.session, [node_at(f"cp-{n}", f"198.18.0.{10 + n}", control_plane=True) for n in (1, 2, 3)])
     desk.api_down()
 

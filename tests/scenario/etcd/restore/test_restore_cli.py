@@ -38,7 +38,7 @@ class Desk:
             def resume(self, name):
                 return desk._resume()
 
-            def release(self, name, **_):
+            def undo(self, name, **_):
                 return desk._release(self, name)
 
         return Failing(*args, **kwargs)

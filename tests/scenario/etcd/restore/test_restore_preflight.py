@@ -110,7 +110,7 @@ def test_host_that_cannot_check_its_api_server_is_refused_while_the_api_is_down(
 
 
 def test_snapshot_from_before_a_ca_replacement_is_refused_for_that_reason(desk):
-    desk.store(authority="the old CA")
+    desk.store(ca_sha256="the old CA")
 
     assert "CA replacement" in str(desk.refuses())
     assert any("certificates replace-ca" in text for text in desk.prepare(accept=("other-cluster",)).warnings)

@@ -99,7 +99,7 @@ def test_invalid_data_dir_is_refused_before_anything_is_read(target):
 def held(url, *, encrypted=False):
     record = Record(
         name="prod-20261124T010203Z-r70", at=1.0, reason="manual", run="", cluster="prod", cluster_id="1",
-        authority="a", node="cp-1", etcd="3.6.8", storage="3.6.0", kubernetes="", revision=70, compact_revision=1,
+        ca_sha256="a", node="cp-1", etcd="3.6.8", storage="3.6.0", kubernetes="", revision=70, compact_revision=1,
         raft_index=1, raft_term=1, keys=1, prefixes={}, alarms=(), size_bytes=1, sha256="x",
         data=Part(file="x.db.zst.age" if encrypted else "x.db", size_bytes=1, sha256="x"), members=(), tool="1",
         recipients=("age1",) if encrypted else (),

@@ -74,7 +74,7 @@ def record(path, revision):
     """Write the record of a downloaded snapshot."""
     known = records.Record(
         name=f"prod-20261124T010203Z-r{revision}", at=1.0, reason="pre-restore", run="r", cluster="prod",
-        cluster_id="1", authority="a",
+        cluster_id="1", ca_sha256="a",
         node="cp-1", etcd="3.6.8", storage="3.6.0", kubernetes="", revision=revision, compact_revision=1, raft_index=1,
         raft_term=1, keys=1, prefixes={}, alarms=(), size_bytes=1, sha256="x",
         data=records.Part(file=path.name, size_bytes=1, sha256="x"), members=(), tool="1",

@@ -63,7 +63,7 @@ def keep(directory, revision, *, at=AT, content=SNAPSHOT, **changes):
         "run": f"backup-{revision}",
         "cluster": "prod",
         "cluster_id": "c1",
-        "authority": "a1",
+        "ca_sha256": "a1",
         "node": "cp-1",
         "etcd": "3.6.8",
         "kubernetes": "v1.36.3",

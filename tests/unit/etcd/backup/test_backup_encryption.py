@@ -15,7 +15,7 @@ from pyrage import x25519
 
 from orchestrator.errors import BadUsage, SnapshotInvalid, StoreError
 from orchestrator.etcd.backup import encryption as module
-from orchestrator.etcd.backup.encryption import seal, unseal
+from orchestrator.etcd.backup.encryption import pack, unpack
 from orchestrator.etcd.backup.keys import check_recipients
 from orchestrator.etcd.backup.records import Part
 from tests.fakes.matrix import examples
@@ -52,7 +52,7 @@ def plain(tmp_path):
 def sealed(plain, key):
     """A file that is compressed and encrypted."""
     path = plain.with_name("sealed")
-    seal(plain, path, level=3, recipients=[key.public])
+    pack(plain, path, level=3, recipients=[key.public])
     return path
 
 
@@ -63,7 +63,7 @@ def ssh_key(directory, kind, *, phrase=""):
 
 
 def opened(source, target, *keys, compressed=True, **how):
-    return unseal(source, target, compressed=compressed, identities=[key.path for key in keys], **how)
+    return unpack(source, target, compressed=compressed, identities=[key.path for key in keys], **how)
 
 
 def part(name, content):
@@ -78,7 +78,7 @@ def part(name, content):
 def test_compression_and_encryption_round_trip(plain, key, tmp_path, level, encrypted):
     keys = [key] if encrypted else []
 
-    sealed = seal(plain, tmp_path / "s", level=level, recipients=[k.public for k in keys])
+    sealed = pack(plain, tmp_path / "s", level=level, recipients=[k.public for k in keys])
     back = opened(tmp_path / "s", tmp_path / "back", *keys, compressed=level is not None)
 
     content = (tmp_path / "s").read_bytes()
@@ -95,7 +95,7 @@ def test_any_content_round_trips(tmp_path_factory, content, level, encrypted):
     key = Key(directory)
     (directory / "plain").write_bytes(content)
 
-    seal(directory / "plain", directory / "s", level=level, recipients=[key.public] if encrypted else [])
+    pack(directory / "plain", directory / "s", level=level, recipients=[key.public] if encrypted else [])
     opened(directory / "s", directory / "back", key, compressed=level is not None)
 
     assert (directory / "back").read_bytes() == content
@@ -106,7 +106,7 @@ def test_any_content_round_trips(tmp_path_factory, content, level, encrypted):
 def test_file_ending_on_a_chunk_boundary_round_trips(tmp_path, key, length, level):
     (tmp_path / "plain").write_bytes(bytes(length))
 
-    seal(tmp_path / "plain", tmp_path / "s", level=level, recipients=[key.public])
+    pack(tmp_path / "plain", tmp_path / "s", level=level, recipients=[key.public])
     back = opened(tmp_path / "s", tmp_path / "back", key, compressed=level is not None)
 
     assert back == part("back", bytes(length))
@@ -121,7 +121,7 @@ def test_both_files_are_readable_by_nobody_else(sealed, key, tmp_path):
 def test_each_recipient_can_decrypt(plain, tmp_path):
     first, second = Key(tmp_path, "first"), Key(tmp_path, "second")
 
-    seal(plain, tmp_path / "s", level=3, recipients=[first.public, second.public])
+    pack(plain, tmp_path / "s", level=3, recipients=[first.public, second.public])
 
     for key in (first, second):
         opened(tmp_path / "s", tmp_path / f"by-{key.path.name}", key)
@@ -138,8 +138,8 @@ def test_identities_of_several_files_are_tried(sealed, key, tmp_path):
 def test_ssh_key_works(plain, tmp_path, kind):
     private, public = ssh_key(tmp_path, kind)
 
-    seal(plain, tmp_path / "s", level=3, recipients=check_recipients([public]))
-    unseal(tmp_path / "s", tmp_path / "back", compressed=True, identities=[private])
+    pack(plain, tmp_path / "s", level=3, recipients=check_recipients([public]))
+    unpack(tmp_path / "s", tmp_path / "back", compressed=True, identities=[private])
 
     assert (tmp_path / "back").read_bytes() == PLAIN
 
@@ -149,8 +149,8 @@ def test_openssl_rsa_key_works(plain, tmp_path):
     subprocess.run(["ssh-keygen", "-q", "-p", "-N", "", "-m", "PKCS8", "-f", private], check=True)
     assert private.read_text().startswith("-----BEGIN PRIVATE KEY-----")
 
-    seal(plain, tmp_path / "s", level=3, recipients=check_recipients([public]))
-    unseal(tmp_path / "s", tmp_path / "back", compressed=True, identities=[private])
+    pack(plain, tmp_path / "s", level=3, recipients=check_recipients([public]))
+    unpack(tmp_path / "s", tmp_path / "back", compressed=True, identities=[private])
 
     assert (tmp_path / "back").read_bytes() == PLAIN
 
@@ -170,9 +170,9 @@ def test_a_key_in_capital_letters_is_the_same_key(key):
 
 
 def test_unencrypted_file_needs_no_identity(plain, tmp_path):
-    seal(plain, tmp_path / "s", level=3, recipients=[])
+    pack(plain, tmp_path / "s", level=3, recipients=[])
 
-    back = unseal(tmp_path / "s", tmp_path / "back", compressed=True, identities=[tmp_path / "no-such-file"])
+    back = unpack(tmp_path / "s", tmp_path / "back", compressed=True, identities=[tmp_path / "no-such-file"])
 
     assert back.size_bytes == len(PLAIN)
 
@@ -206,7 +206,7 @@ def test_encrypted_data_that_is_truncated_is_refused(sealed, key, tmp_path, cut)
 
 
 def test_encrypted_data_that_ends_at_the_edge_of_a_chunk_is_refused(plain, key, tmp_path):
-    seal(plain, tmp_path / "s", level=None, recipients=[key.public])
+    pack(plain, tmp_path / "s", level=None, recipients=[key.public])
     chunk = (1 << 16) + 16
     content = (tmp_path / "s").read_bytes()
     head = len(content) - (len(PLAIN) // (1 << 16)) * chunk - (len(PLAIN) % (1 << 16) + 16)
@@ -232,7 +232,7 @@ def test_bytes_after_encrypted_data_are_refused(sealed, key, tmp_path):
 
 @pytest.mark.parametrize("cut", [1, 4, 5, 1000, 500_000])
 def test_compressed_data_that_is_truncated_is_refused(plain, tmp_path, cut):
-    seal(plain, tmp_path / "s", level=3, recipients=[])
+    pack(plain, tmp_path / "s", level=3, recipients=[])
     (tmp_path / "s").write_bytes((tmp_path / "s").read_bytes()[:-cut])
 
     invalid("compressed data is truncated", tmp_path / "s", tmp_path / "back")
@@ -240,7 +240,7 @@ def test_compressed_data_that_is_truncated_is_refused(plain, tmp_path, cut):
 
 @pytest.mark.parametrize("at", [0, 100, 400_000, -1])
 def test_compressed_data_with_a_byte_changed_is_refused(plain, tmp_path, at):
-    seal(plain, tmp_path / "s", level=3, recipients=[])
+    pack(plain, tmp_path / "s", level=3, recipients=[])
     content = bytearray((tmp_path / "s").read_bytes())
     content[at] ^= 0xFF
     (tmp_path / "s").write_bytes(content)
@@ -250,9 +250,9 @@ def test_compressed_data_with_a_byte_changed_is_refused(plain, tmp_path, at):
 
 @pytest.mark.parametrize("more", [b"x", b"x" * 5000, zstd.compress(b"another frame")])
 def test_bytes_after_compressed_data_are_refused(plain, key, tmp_path, more):
-    seal(plain, tmp_path / "s", level=3, recipients=[])
+    pack(plain, tmp_path / "s", level=3, recipients=[])
     (tmp_path / "twice").write_bytes((tmp_path / "s").read_bytes() + more)
-    seal(tmp_path / "twice", tmp_path / "e", level=None, recipients=[key.public])
+    pack(tmp_path / "twice", tmp_path / "e", level=None, recipients=[key.public])
 
     invalid("extra bytes", tmp_path / "twice", tmp_path / "back")
     invalid("extra bytes", tmp_path / "e", tmp_path / "back", key)
@@ -268,7 +268,7 @@ def test_invalid_compressed_data_is_refused(tmp_path, content):
 def test_decompression_bomb_stops_at_the_limit(tmp_path, key):
     with (tmp_path / "zeros").open("wb") as file:
         file.truncate(200 << 20)
-    seal(tmp_path / "zeros", tmp_path / "s", level=19, recipients=[key.public])
+    pack(tmp_path / "zeros", tmp_path / "s", level=19, recipients=[key.public])
     assert (tmp_path / "s").stat().st_size < 20_000
 
     invalid("expected 1000000 bytes", tmp_path / "s", tmp_path / "back", key, limit_bytes=1_000_000)
@@ -276,7 +276,7 @@ def test_decompression_bomb_stops_at_the_limit(tmp_path, key):
 
 @pytest.mark.parametrize("compressed", [False, True])
 def test_the_limit_itself_is_allowed_and_a_byte_less_is_not(plain, tmp_path, compressed):
-    seal(plain, tmp_path / "s", level=3 if compressed else None, recipients=[])
+    pack(plain, tmp_path / "s", level=3 if compressed else None, recipients=[])
 
     invalid("expected", tmp_path / "s", tmp_path / "b", compressed=compressed, limit_bytes=len(PLAIN) - 1)
     opened(tmp_path / "s", tmp_path / "back", compressed=compressed, limit_bytes=len(PLAIN))
@@ -287,7 +287,7 @@ def test_the_limit_itself_is_allowed_and_a_byte_less_is_not(plain, tmp_path, com
 def test_open_target_is_used_and_left_open(sealed, tmp_path, key):
     before = sorted(tmp_path.iterdir())
     with tempfile.TemporaryFile(dir=tmp_path) as file:
-        found = unseal(sealed, file, compressed=True, identities=[key.path], limit_bytes=len(PLAIN))
+        found = unpack(sealed, file, compressed=True, identities=[key.path], limit_bytes=len(PLAIN))
         file.seek(0)
 
         assert file.read() == PLAIN
@@ -298,7 +298,7 @@ def test_open_target_is_used_and_left_open(sealed, tmp_path, key):
 def test_open_target_is_limited_and_not_deleted(sealed, tmp_path, key):
     with tempfile.TemporaryFile(dir=tmp_path) as file:
         with pytest.raises(SnapshotInvalid, match=" 10 bytes"):
-            unseal(sealed, file, compressed=True, identities=[key.path], limit_bytes=10)
+            unpack(sealed, file, compressed=True, identities=[key.path], limit_bytes=10)
 
         assert not file.closed
 
@@ -358,17 +358,17 @@ def test_invalid_identity_file_is_reported(sealed, key, tmp_path, content, said)
 
 def test_an_ssh_key_with_a_passphrase_is_refused(plain, tmp_path):
     private, public = ssh_key(tmp_path, "ed25519", phrase="secret phrase")
-    seal(plain, tmp_path / "s", level=3, recipients=check_recipients([public]))
+    pack(plain, tmp_path / "s", level=3, recipients=check_recipients([public]))
 
     with pytest.raises(BadUsage, match="must be decrypted first") as caught:
-        unseal(tmp_path / "s", tmp_path / "back", compressed=True, identities=[private])
+        unpack(tmp_path / "s", tmp_path / "back", compressed=True, identities=[private])
 
     assert "passphrase" in caught.value.remedy
 
 
 def test_an_identity_file_that_is_missing_is_reported(sealed, tmp_path):
     with pytest.raises(BadUsage, match="no-such-file: No such file"):
-        unseal(sealed, tmp_path / "back", compressed=True, identities=[tmp_path / "no-such-file"])
+        unpack(sealed, tmp_path / "back", compressed=True, identities=[tmp_path / "no-such-file"])
 
 
 # ---- files ------------------------------------------------------------------------------------------------------
@@ -385,7 +385,7 @@ def test_existing_target_is_not_overwritten(plain, tmp_path, present):
     make[present]()
 
     with pytest.raises(StoreError, match="exists"):
-        seal(plain, target, level=3, recipients=[])
+        pack(plain, target, level=3, recipients=[])
 
     assert os.path.lexists(target)
     assert not (tmp_path / "elsewhere").exists()
@@ -393,12 +393,12 @@ def test_existing_target_is_not_overwritten(plain, tmp_path, present):
 
 def test_a_target_in_no_directory_is_reported(plain, tmp_path):
     with pytest.raises(StoreError, match=r"nowhere/s: No such file"):
-        seal(plain, tmp_path / "nowhere" / "s", level=3, recipients=[])
+        pack(plain, tmp_path / "nowhere" / "s", level=3, recipients=[])
 
 
 def test_a_source_that_is_missing_is_reported_and_leaves_nothing(tmp_path):
     with pytest.raises(StoreError, match="plain: No such file"):
-        seal(tmp_path / "plain", tmp_path / "s", level=3, recipients=[])
+        pack(tmp_path / "plain", tmp_path / "s", level=3, recipients=[])
 
     assert list(tmp_path.iterdir()) == []
 
@@ -413,7 +413,7 @@ def test_full_disk_during_encryption_leaves_nothing(plain, key, tmp_path, level,
         limited_files(300_000),
         pytest.raises(StoreError, match=r"300000 bytes: File too large"),
     ):
-        seal(plain, tmp_path / "s", level=level, recipients=recipients)
+        pack(plain, tmp_path / "s", level=level, recipients=recipients)
 
     assert sorted(tmp_path.iterdir()) == before
 

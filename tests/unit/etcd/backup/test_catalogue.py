@@ -18,7 +18,7 @@ def record(revision=1, *, at=AT, recovery=False, **changes):
         "reason": "manual",
         "cluster": "prod",
         "cluster_id": "c1",
-        "authority": "a1",
+        "ca_sha256": "a1",
         "node": "cp-1",
         "etcd": "3.6.8",
         "kubernetes": "v1.36.3",

@@ -61,7 +61,7 @@ def test_zstd_and_age_files_are_opened(run, place, tmp_path):  # noqa: F811
     key = x25519.Identity.generate()
     (tmp_path / "key").write_text(f"{key}\n")
     (tmp_path / "key").chmod(0o600)
-    encryption.seal(place / "etcd-2027-01-14.db", place / "a.db.zst", level=3, recipients=())
+    encryption.pack(place / "etcd-2027-01-14.db", place / "a.db.zst", level=3, recipients=())
     (place / "a.db.gz.age").write_bytes(encrypt(gzip.compress(SNAPSHOT), [key.to_public()]))
 
     assert run("verify", place / "a.db.zst").code == 0

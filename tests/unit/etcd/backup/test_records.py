@@ -25,7 +25,7 @@ def record(**changes):
         "run": "upgrade-20261124-115900-ab12",
         "cluster": "prod",
         "cluster_id": "cdf818194e3a8c32",
-        "authority": "bb",
+        "ca_sha256": "bb",
         "node": "cp-1",
         "etcd": "3.6.5",
         "kubernetes": "v1.34.2",

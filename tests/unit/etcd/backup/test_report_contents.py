@@ -247,7 +247,7 @@ def recorded(path, directory, name, **changes):
     found, content = examine(path), path.read_bytes()
     (directory / f"{name}.db").write_bytes(content)
     known = {
-        "at": 1.0, "reason": "manual", "cluster": "prod", "cluster_id": "1", "authority": "aa", "node": "cp-1",
+        "at": 1.0, "reason": "manual", "cluster": "prod", "cluster_id": "1", "ca_sha256": "aa", "node": "cp-1",
         "etcd": "3.6.0", "kubernetes": "v1.37.2", "members": (),
     } | changes  # fmt: skip
     record = records.Record(
@@ -274,7 +274,7 @@ def test_recorded_snapshots_are_compared_and_leave_no_files(pair, home, capsys):
 
 def test_snapshots_of_two_clusters_are_compared_with_a_warning(pair, home, capsys):
     recorded(pair[0], home / "kept", ONE)
-    recorded(pair[1], home / "kept", TWO, authority="bb", cluster="other")
+    recorded(pair[1], home / "kept", TWO, ca_sha256="bb", cluster="other")
 
     run(ONE, TWO, "--from", home / "kept")
 
@@ -302,7 +302,7 @@ def status(number, leader):
 
 
 def surveyed(*members, leader=1, well=(1, 2, 3), external=""):
-    hosts = {m.name: EtcdHost(m.name, "static pod", flags={"name": m.name}, authority="aa") for m in members}
+    hosts = {m.name: EtcdHost(m.name, "static pod", flags={"name": m.name}, ca_sha256="aa") for m in members}
     facts = EtcdFacts(
         members=tuple(members),
         statuses=tuple(status(m.id, leader) for m in members),
@@ -340,7 +340,7 @@ def test_live_diff_needs_a_healthy_member(found, why):
 def live(tmp_path):
     """Runs `etcd diff --live` on a cluster whose etcd answers with these keys at a revision."""
     site = FakeSite(FakeClock(), tmp_path / "site", planes=1, workers=0)
-    site.authority = "aa"
+    site.ca_sha256 = "aa"
 
     def diff(keys, revision, *words):
         kvs = [{"key": base64.b64encode(key).decode(), "mod_revision": at} for key, at in keys]
@@ -362,7 +362,7 @@ def test_a_snapshot_is_compared_with_what_etcd_has_now(pair, live, capsys):
 
 
 def test_older_or_different_etcd_is_a_warning(pair, home, live, capsys):
-    recorded(pair[0], home / "kept", ONE, authority="bb")
+    recorded(pair[0], home / "kept", ONE, ca_sha256="bb")
 
     live([], 3, ONE, "--from", home / "kept")
 

@@ -30,7 +30,7 @@ def taken(when, revision=None, size_bytes=1000, **changes):
         "reason": "scheduled",
         "cluster": "prod",
         "cluster_id": "c1",
-        "authority": "a1",
+        "ca_sha256": "a1",
         "node": "cp-1",
         "etcd": "3.6.5",
         "kubernetes": "v1.34.2",
@@ -303,7 +303,7 @@ def test_failed_drill_makes_a_snapshot_bad():
 
 def test_each_cluster_has_its_own_counts_limits_and_last_good_one():
     mine = hourly(3)
-    other = [taken(NOW - n * DAY - 1, cluster="stage", authority="a2") for n in range(3)]
+    other = [taken(NOW - n * DAY - 1, cluster="stage", ca_sha256="a2") for n in range(3)]
     policy = RetentionPolicy(last=2, max_total_bytes=2000)
 
     stays = kept(mine + other, policy)
@@ -313,7 +313,7 @@ def test_each_cluster_has_its_own_counts_limits_and_last_good_one():
 
 def test_clusters_with_the_same_name_are_distinguished_by_their_ca():
     mine = hourly(2)
-    other = [taken(r.at - 60, authority="a2") for r in mine]
+    other = [taken(r.at - 60, ca_sha256="a2") for r in mine]
 
     stays = kept(mine + other, RetentionPolicy(last=1))
 

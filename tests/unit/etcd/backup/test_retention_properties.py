@@ -22,7 +22,7 @@ def record(name, at, **changes):
         "reason": "scheduled",
         "cluster": "prod",
         "cluster_id": "c1",
-        "authority": "a1",
+        "ca_sha256": "a1",
         "node": "cp-1",
         "etcd": "3.6.5",
         "kubernetes": "v1.34.2",
@@ -49,7 +49,7 @@ def records(draw):
             f"s{n}", draw(times),
             revision=draw(st.integers(1, 9)),
             cluster=draw(st.sampled_from(["prod", "prod", "prod", "stage"])),
-            authority=draw(st.sampled_from(["a1", "a1", "a1", "a2"])),
+            ca_sha256=draw(st.sampled_from(["a1", "a1", "a1", "a2"])),
             cluster_id=draw(st.sampled_from(["c1", "c2"])),
             pin=draw(st.sampled_from(["", "", "", "audit"])),
             reason=draw(st.sampled_from(["scheduled", "pre-upgrade", "pre-restore"])),
@@ -98,7 +98,7 @@ def sound(subjects, good):
 def clusters(subjects):
     groups = {}
     for each in subjects:
-        groups.setdefault((each.cluster, each.authority), []).append(each)
+        groups.setdefault((each.cluster, each.ca_sha256), []).append(each)
     return groups.values()
 
 

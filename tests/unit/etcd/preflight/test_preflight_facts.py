@@ -46,7 +46,7 @@ def test_services_need_no_kubelet():
 
 
 def test_expired_certificate_of_etcd_is_an_obstacle():
-    assert of_host(prerequisites(), replace(STATIC, certificate_end=999.0)) == ["ExpiredCertificate"]
+    assert of_host(prerequisites(), replace(STATIC, certificate_expires=999.0)) == ["ExpiredCertificate"]
 
 
 @pytest.mark.parametrize(("members", "expected"), [(1, []), (3, ["CertificateAddress"])])

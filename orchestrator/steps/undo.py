@@ -8,17 +8,17 @@ from dataclasses import replace
 from orchestrator import suggest
 from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Contents
-from orchestrator.engine.plan import Past, Plan, display_title
+from orchestrator.engine.plan import Plan, Previous, display_title
 from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.features import Run, load, run_kind
 from orchestrator.steps.package_holds import hold_again
 
 _CORDON, _RETURN = "node.cordon", "node.return"
 #: The step with which a playbook undoes the run of its current command.
-_RELEASE_COMMAND = "playbook.release"
+_UNDO_COMMAND = "playbook.release"
 
 
-def undo(run: str, plan: Plan, previous: Past) -> Plan:
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Return the plan that undoes what `run` has done so far."""
     if not run_kind(plan.kind).undo:
         raise Refused(
@@ -28,7 +28,7 @@ def undo(run: str, plan: Plan, previous: Past) -> Plan:
     return _plan_with(run_kind(plan.kind).undo, run, plan, previous)
 
 
-def undo_or_abandon(run: str, plan: Plan, previous: Past) -> Plan:
+def undo_or_abandon(run: str, plan: Plan, previous: Previous) -> Plan:
     """Return the plan of `undo --abandon`. If maintenance cannot be undone, its nodes still return to service.
 
     Other runs that refuse an undo cannot be abandoned: only `resume` restarts the components that they stopped.
@@ -44,18 +44,18 @@ def undo_or_abandon(run: str, plan: Plan, previous: Past) -> Plan:
     return _plan_with(Run().undo, run, plan, previous)
 
 
-def _plan_with(planner: str, run: str, plan: Plan, previous: Past) -> Plan:
+def _plan_with(planner: str, run: str, plan: Plan, previous: Previous) -> Plan:
     undone: Plan = load(planner)(run, plan, previous)
     return replace(undone, waves=(*undone.waves, *hold_again(run, plan, previous)))
 
 
-def undoes_everything(kind: str, release: Plan) -> bool:
+def undoes_everything(kind: str, undo_plan: Plan) -> bool:
     """Return whether this plan covers all changes of a run. If none of its steps is needed, the run left nothing."""
     declared = run_kind(kind)
     if declared.keeps_versions:
         return False
     # The default undo only knows about cordons, so it has no steps for other work.
-    return declared.undo != Run().undo or bool(release.waves)
+    return declared.undo != Run().undo or bool(undo_plan.waves)
 
 
 def would_undo(run: str) -> bool:
@@ -65,14 +65,14 @@ def would_undo(run: str) -> bool:
     except OrchestratorError:
         return bool(run_kind(runs.kind_of(run)).undo)
     try:
-        release = undo(run, known.plan, known.previous)
+        undo_plan = undo(run, known.plan, known.previous)
     except OrchestratorError:
         return False
     except KeyError:  # the journal lacks a fact. That must not hide the error that is being reported
         return True
-    if any(step.action == _RELEASE_COMMAND for step in release.steps()):
+    if any(step.action == _UNDO_COMMAND for step in undo_plan.steps()):
         return any(would_undo(each.id) for each in runs.listing() if each.playbook == run and each.open)
-    changed = {step.node for step in release.steps()}
+    changed = {step.node for step in undo_plan.steps()}
     if run_kind(known.plan.kind).keeps_versions:
         changed -= {node for node, cordoned in _cordons(known).items() if not cordoned}
     return bool(changed)
