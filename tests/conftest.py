@@ -1,4 +1,4 @@
-"""Real control planes for the tests that need one: started when first asked for, ended with the module or all tests."""
+"""Shared fixtures. Real control planes start on first use, and stop at the end of the module or the session."""
 
 import os
 import shutil
@@ -25,7 +25,7 @@ pytest_plugins = ["tests.resuming"]
 API_VERSION = os.environ.get("LAB_VERSION", versions.API_TIER)
 #: Otherwise control planes have a prebuilt etcd, which is older, unless their tests are marked `compiled`.
 READY_MADE = "LAB_VERSION" not in os.environ
-#: Modules that share a control plane, one in each process of the tests: what they leave there matters to no other.
+#: Modules that share a control plane, one per test process. What they leave behind affects no other module.
 SHARING = {
     f"tests/{name}.py"
     for name in (
@@ -39,11 +39,11 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # Started in the background of a shell: commands that the tests start would ignore Ctrl-C as well.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# Compiled tests are kept, whatever the environment says: each process needs 8 s of work to compile all of them anew.
+# Always cache bytecode, whatever the environment says: recompiling the tests takes each process 8 s.
 sys.dont_write_bytecode = False
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
-# Settings of whoever runs the tests are none of theirs; those of commands that they start are none, either.
+# Neither the tests nor the commands that they start may use the developer's own settings.
 os.environ["XDG_CONFIG_HOME"] = "/nonexistent"
 os.environ.pop("GITHUB_STEP_SUMMARY", None)
 for name in [n for n in os.environ if n.startswith("ORCHESTRATOR_") and not n.startswith("ORCHESTRATOR_LAB")]:
@@ -52,7 +52,7 @@ for name in [n for n in os.environ if n.startswith("ORCHESTRATOR_") and not n.st
 
 @pytest.fixture(scope="session", autouse=True)
 def _openssh():
-    """The program asks `ssh -G` for its settings. All tests get the same OpenSSH, whatever the machine has."""
+    """The tool reads its settings from `ssh -G`. All tests use the same OpenSSH, whichever is installed."""
     with pytest.MonkeyPatch.context() as environment:
         environment.setenv("PATH", str(testtools.openssh()), prepend=os.pathsep)
         yield
@@ -60,7 +60,7 @@ def _openssh():
 
 @pytest.fixture(autouse=True)
 def _no_command_line():
-    """A test knows nothing of the command line of the one before."""
+    """Reset the command line that the previous test recorded."""
     command_line.process.use(None)
 
 
@@ -86,7 +86,7 @@ def pytest_collection_modifyitems(items):
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item):
-    """A test that needs more than its markers say fails everywhere, not only on a machine that lacks it."""
+    """A test that needs more than its markers declare fails everywhere, not only on machines that lack it."""
     markers = {marker.name for marker in item.iter_markers()}
     if "LAB_VERSION" in os.environ:
         markers.add("lab_full")
@@ -113,25 +113,25 @@ def pytest_runtest_call(item):
 
 
 def pytest_xdist_auto_num_workers():
-    """For `-n auto`: one more than there are cores, as some tests wait for real processes."""
+    """For `-n auto`: one more than the number of cores, because some tests wait for real processes."""
     return usable_cores() + 1
 
 
 class Lanes(LoadScopeScheduling):
-    """One process gets all tests on real nodes, so that one cluster runs at a time. Other tests go by module."""
+    """One process runs all tests on real nodes, so only one cluster is up at a time. Others are grouped by module."""
 
     def _split_scope(self, nodeid):
         return "real nodes" if nodeid.startswith("tests/lab/") else super()._split_scope(nodeid)
 
 
 def pytest_xdist_make_scheduler(config, log):
-    """For `--dist loadscope`. Groups by marks (`loadgroup`) are none with pytest 9.2 and xdist 3.8."""
+    """For `--dist loadscope`. Grouping by marks (`loadgroup`) does not work with pytest 9.2 and xdist 3.8."""
     return Lanes(config, log) if config.getoption("dist") == "loadscope" else None
 
 
 @contextmanager
 def control_plane(scratch, version=API_VERSION, *, ready_made=READY_MADE, **features):
-    """A fresh control plane with two Ready nodes, n1 and n2, and a namespace that takes pods."""
+    """A fresh control plane with two Ready nodes, n1 and n2, and a namespace that accepts pods."""
     directory = scratch / "api"
     with tier.running(directory, version=version, ready_made=ready_made, **features) as made:
         with Client(made) as client:
@@ -161,14 +161,14 @@ def plane(request, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def load(plane):
-    """Requests to the control plane that are not the tool's own."""
+    """A client for the test's own requests to the control plane."""
     with Client(plane) as client:
         yield client
 
 
 @pytest.fixture
 def orchestrator(plane, tmp_path):
-    """The command, as a person runs it against the control plane."""
+    """The command, as a user runs it against the control plane."""
     command = Command(plane.kubeconfig, Path(tmp_path))
     yield command
     command.end()

@@ -34,7 +34,7 @@ class Command:
         return self.home / "state" / "orchestrator" / "runs"
 
     def __call__(self, *words, code=0, timeout_s=600):
-        """What a command said, which has to end with `code`."""
+        """Return a command's output. The command must exit with `code`."""
         done = subprocess.run(
             [self.program, *words], env=self.environ, capture_output=True, text=True, timeout=timeout_s, check=False,
             stdin=subprocess.DEVNULL,
@@ -47,7 +47,7 @@ class Command:
         return json.loads(self(*words, "-o", "json", code=code).stdout)
 
     def start(self, *words):
-        """A command that goes on beside the test; its output is kept in files."""
+        """A command that runs in the background; its output is kept in files."""
         self.home.mkdir(exist_ok=True)
         with (self.home / "stdout").open("wb") as out, (self.home / "stderr").open("wb") as err:
             process = subprocess.Popen(
@@ -57,12 +57,12 @@ class Command:
         return process
 
     def end(self):
-        """Kill what still goes on beside."""
+        """Kill any background command that is still running."""
         for process in self.started:
             process.kill()
             process.wait()
 
     @property
     def stderr(self):
-        """What the command that goes on beside has said so far."""
+        """Return the background command's output so far."""
         return (self.home / "stderr").read_text()

@@ -1,4 +1,4 @@
-"""What the tests on a real control plane share: a clean world before each, and a way to fill it."""
+"""Shared fixtures for tests on a real control plane: a clean cluster for each test, and ways to populate it."""
 
 import json
 import threading
@@ -22,13 +22,13 @@ LEASE = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-orchest
 
 
 class World:
-    """The cluster that the tests share, looked at and changed behind the tool's back."""
+    """The shared cluster, which tests inspect and change without going through the tool."""
 
     def __init__(self, client):
         self.client = client
 
     def clear(self):
-        """Nothing but two nodes that take pods."""
+        """Reset the cluster to two schedulable nodes."""
         for collection in COLLECTIONS:
             self.client.ask("DELETE", f"{collection}?gracePeriodSeconds=0")
         self.client.delete([LEASE])
@@ -39,9 +39,9 @@ class World:
         self.client.wait("the taints of the cordons to go", lambda: not any(map(self.tainted, ("n1", "n2"))))
 
     def deploy(self, name, replicas, *, budget=None, moves=False, **settings):
-        """An application whose pods are all on n1, Ready, and known to its budget.
+        """An application whose pods are all on n1, Ready, and counted by its PDB.
 
-        Its pods are evicted as those of most owners are, unless they may have new ones beside them (`moves`).
+        Its pods are simply evicted, unless replacements may start before the eviction (`moves`).
         """
         made = objects.deployment(name, replicas, node="n1", **settings)
         if not moves:
@@ -115,13 +115,13 @@ def world(load):
 
 @pytest.fixture
 def despite_never(orchestrator):
-    """Drains start although they can never end: for tests of what they say, and of what stops them."""
+    """Let drains start even if they cannot finish, to test their messages and what stops them."""
     orchestrator.extra["ORCHESTRATOR_DESPITE"] = "never"
 
 
 @pytest.fixture
 def service(world):
-    """Makes a Service for an application. Gives a function that counts the pods to which it sends connections."""
+    """Create a Service for an application. Return a function that counts its endpoints."""
     made = []
 
     def serve(name, **settings):
@@ -143,12 +143,12 @@ def service(world):
 
 @pytest.fixture
 def requests(plane):
-    """What the tool has asked the API server for since the test began: method, path and query, status."""
+    """The tool's API requests since the test began: method, path and query, status."""
     return Requests(plane.audit_log)
 
 
 class Requests:
-    """Reads the audit log from where it ended when this was made."""
+    """Reads the audit log entries written after this object was created."""
 
     def __init__(self, log):
         self._log = log
@@ -165,13 +165,13 @@ class Requests:
         ]
 
     def changing(self):
-        """Questions about permissions and dry runs are sent like changes, but nothing is stored."""
+        """Access reviews and dry runs are sent like writes, but nothing is stored."""
         writes = (asked for asked in self() if asked[0] not in ("get", "list", "watch"))
         return [asked for asked in writes if "reviews" not in asked[1] and "dryRun=All" not in asked[1]]
 
 
 class Observer(threading.Thread):
-    """Looks at something over and over beside the test, and keeps the smallest value that it saw."""
+    """Polls a value in the background, and keeps the smallest one."""
 
     def __init__(self, look):
         super().__init__(daemon=True)

@@ -25,7 +25,7 @@ class Generated:
     nodes: list = field(default_factory=list)  # without the label CLUSTER, so they take no pods yet
     volumes: list = field(default_factory=list)
     claims: list = field(default_factory=list)
-    controllers: list = field(default_factory=list)  # with their budgets
+    controllers: list = field(default_factory=list)  # with their PDBs
     places: dict = field(default_factory=dict)  # application -> the node of each pod
     drained: list = field(default_factory=list)
 

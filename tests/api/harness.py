@@ -1,4 +1,4 @@
-"""A corner of a real control plane for the contracts: nodes and a namespace of its own for each test."""
+"""An isolated part of a real control plane for the contract tests: each test gets its own nodes and namespace."""
 
 import itertools
 import threading
@@ -36,7 +36,7 @@ class RealHarness:
         self._session = connect(kubeconfig, None)
         self._clock = SystemClock()
         self._nodes = []
-        self._outside = []  # the paths of other objects that do not go with the namespace
+        self._outside = []  # paths of other objects that are not deleted with the namespace
         self.writer = ApiWriter(self._session, self._clock, NullSink())
         self.leases = KubeLeases(self._session)
         self.namespace = f"contract-{next(NUMBERS)}"

@@ -1,6 +1,6 @@
-"""Mixes of pods for `test_kubectl_parity`: hand-made ones for each rule, and generated ones for what nobody thought of.
+"""Pod mixes for `test_kubectl_parity`: explicit ones for each rule, and generated ones for unforeseen cases.
 
-Owners are names only: neither kubectl nor the tool looks an owner up, but for DaemonSets. The module that uses them
+Owners are only names: neither kubectl nor the tool looks up owners other than DaemonSets. The module that uses them
 runs no controllers, so nothing repairs them.
 """
 
@@ -66,7 +66,7 @@ LOST_DAEMON = ("DaemonSet", "apps/v1", "gone")  # there is none
 
 ALL = ("--force", "--ignore-daemonsets", "--delete-emptydir-data")
 
-#: Name -> pods, and the flag sets that it is drained with beside NO_FLAGS and ALL.
+#: Name -> pods, and the flag sets that it is drained with in addition to NO_FLAGS and ALL.
 HAND_MADE = {
     "nothing at all": ((), ()),
     "a pod of a ReplicaSet": ((Pod(REPLICA_SET),), ()),

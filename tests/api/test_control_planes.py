@@ -1,4 +1,4 @@
-"""Control planes of the API tier, also those that need no compiler."""
+"""Control planes of the API tier, including prebuilt ones."""
 
 import socket
 import subprocess
@@ -16,13 +16,13 @@ pytestmark = [pytest.mark.api, pytest.mark.lab_full]
 
 @pytest.fixture
 def ready_made(tmp_path):
-    """A control plane of programs that were not compiled here."""
+    """A control plane that runs prebuilt binaries."""
     made = tier.create(tmp_path / "api", version=versions.DEMO, tied=True, ready_made=True)
     yield made
     made.stop()
 
 
-def test_a_drain_with_a_budget_is_quick_with_the_older_etcd(ready_made, tmp_path):
+def test_a_drain_with_a_pdb_is_quick_with_the_older_etcd(ready_made, tmp_path):
     ready_made.start()
     with Client(ready_made) as client:
         objects.ensure_nodes(client, ["n1", "n2"])

@@ -32,7 +32,7 @@ def create(world):
 
 @pytest.fixture
 def database(world, create):
-    """The only pod of `db`, whose data are on the disk of n1."""
+    """The only pod of `db`, whose data is on the disk of n1."""
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}, "storageClassName": ""}
     metadata = {"name": "data", "namespace": "default"}
     create(objects.local_volume("data", "n1", "data"))

@@ -245,7 +245,7 @@ def test_after_evictions_each_moves_has_landed_and_no_never_has(side_by_side, se
 def test_forecast_matches_scheduler_with_move_first(side_by_side, seeds):
     clusters = [generate(seed) for seed in seeds]
     for cluster in clusters:
-        del cluster.drained[1:]  # a drain that fails does not go on to the next node
+        del cluster.drained[1:]  # a drain that fails does not continue with the next node
     world, orchestrator = side_by_side(clusters)
     forecasts = world.forecasts(DEFAULTS)
 

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.api
 PODS = 12
 SEED = 7
 #: An eviction that dies inside the server leaves its pod counted as gone for 2 minutes. Where as many are under way as
-#: the budget has room for, no other pod may go meanwhile; with fewer at once, one after the other still does.
+#: the PDB has room for, no other pod may go meanwhile; with fewer at once, one after the other still does.
 CUT_SHORT_S = 240
 
 

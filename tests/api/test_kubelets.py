@@ -66,7 +66,7 @@ def test_a_job_is_done_at_once(world):
     world.client.delete([f"{where}?propagationPolicy=Background"])
 
 
-def test_a_pod_starts_when_it_is_no_longer_kept_from_it(world, pod):
+def test_a_pod_starts_once_it_is_no_longer_held_back(world, pod):
     name, other = pod({NEVER_READY: ""}), pod()
     running(world, other)
     before = world.pod(name)["status"]["phase"]
@@ -90,7 +90,7 @@ def test_a_pod_goes_when_its_time_is_over_and_a_finalizer_keeps_only_the_object(
     world.client.patch(path(kept), {"metadata": {"finalizers": None}})
 
 
-def test_the_kubelets_go_on_after_a_restart_of_the_api_server(plane, world, pod):
+def test_the_kubelets_keep_working_after_a_restart_of_the_api_server(plane, world, pod):
     plane.daemon("kube-apiserver").stop(timeout_s=0)
     plane.start("kube-apiserver")
 

@@ -7,7 +7,7 @@ pytestmark = pytest.mark.api
 
 @pytest.mark.usefixtures("despite_never")
 def test_a_playbook_that_was_killed_within_a_drain_continues_inside_of_it(world, orchestrator, tmp_path):
-    """Neither the drain's own run nor what was finished before is begun anew."""
+    """Neither the drain's own run nor the finished steps start over."""
     world.deploy("db", 1, budget={"minAvailable": 1})
     (tmp_path / "night.yaml").write_text(
         f"steps:\n  - run: echo begun >> {tmp_path}/told\n  - drain: n1\n  - uncordon: n1\n"

@@ -22,7 +22,7 @@ cat > /dev/null
 
 @pytest.fixture
 def production(tmp_path):
-    """A saved cluster with an application of three pods, whose budget needs so many of them."""
+    """A saved cluster with an application of three pods, and a PDB that requires the given number of them."""
 
     def save(needed):
         spec = {"replicas": 3, "selector": {"matchLabels": {"app": "web"}}}

@@ -1,4 +1,4 @@
-"""An export of a real control plane, kept in a bucket beside snapshots of etcd, and restored from there."""
+"""An export of a real control plane, kept in a bucket next to etcd snapshots, and restored from there."""
 
 from dataclasses import replace
 

@@ -121,7 +121,7 @@ def test_a_claim_whose_volume_is_gone_gets_another_one(shop, disks, load):
 
 
 @pytest.mark.lab_full
-def test_a_claim_without_any_volume_is_no_success(shop, disks, load):
+def test_a_pvc_without_a_volume_is_not_a_success(shop, disks, load):
     disks("only")
     shop.claim()
     shop.export()
@@ -135,7 +135,7 @@ def test_a_claim_without_any_volume_is_no_success(shop, disks, load):
 
 
 @pytest.mark.lab_full
-def test_a_claim_that_kubectl_restored_is_told_and_can_be_restored(plane, shop, disks):
+def test_a_pvc_that_kubectl_restored_is_reported_and_can_be_restored(plane, shop, disks):
     """`kubectl apply` of an export leaves the claim Pending: it names a volume that still belongs to the old one."""
     disks("applied")
     shop.claim()

@@ -1,4 +1,4 @@
-"""Objects out of snapshots of a real API server, and drills of them, by programs of both versions, on this machine."""
+"""Extracts and drills of a real API server's snapshots, run locally with the binaries of both versions."""
 
 import json
 import tempfile
@@ -94,7 +94,7 @@ def webhook():
 
 @pytest.fixture(scope="module")
 def snapshot(tmp_path_factory):
-    """Of a cluster with custom resources, one kind of them converted by a webhook, and a webhook that forbids all."""
+    """A cluster with custom resources, a conversion webhook for one kind, and a webhook that denies everything."""
     directory = tmp_path_factory.mktemp("served")
     with served(directory / "plane") as (plane, client):
         webhooks = {"strategy": "Webhook", "webhook": {"conversionReviewVersions": ["v1"], "clientConfig": NOBODY}}

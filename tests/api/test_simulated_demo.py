@@ -32,7 +32,7 @@ def told(home):
         api.down(places.NAME)
 
 
-def test_it_says_that_its_nodes_are_simulated_and_tells_the_whole_story(told):
+def test_demo_says_that_its_nodes_are_simulated_and_runs_every_step(told):
     commands = re.findall(r"^\$ orchestrator (\w+)", told.stdout, re.MULTILINE)
 
     assert "its 3 nodes are simulated" in told.stderr

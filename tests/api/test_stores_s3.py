@@ -157,7 +157,7 @@ def uses(store, source, tmp_path):
 
 
 def refused(store, source, tmp_path, only=("names", "put", "put_bytes", "get", "get_bytes")):
-    """The errors of each use; all are of one line and say what to do."""
+    """Return the error of each operation. Each must be one line and say what to do."""
     errors = {}
     for name, use in uses(store, source, tmp_path).items():
         if name not in only:

@@ -1,4 +1,4 @@
-"""What a real API server tells of who wrote its objects, and in which version."""
+"""What a real API server reports about who wrote its objects, and in which API version."""
 
 import pytest
 

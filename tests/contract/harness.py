@@ -55,7 +55,7 @@ class Harness(Protocol):
         """A new pod on the node that nobody would bring back, as it is once it has come to that phase.
 
         Args:
-            node: Its node; "" leaves it Pending, for no node would take it.
+            node: Its node; "" leaves it Pending, because no node accepts it.
             name: Its name; "" for one that is free.
             grace_s: Its own grace period.
             goes_after_s: How long it takes to stop when asked to go.

@@ -23,14 +23,14 @@ class Api(ApiServer):
     """Changes take effect immediately: an evicted pod is gone with the response, and all watches report it.
 
     Args:
-        nodes: As `wire.node` makes them.
-        pods: As `wire.pod` makes them.
-        budgets: As `wire.budget` makes them.
+        nodes: Nodes from `wire.node`.
+        pods: Pods from `wire.pod`.
+        budgets: PDBs from `wire.budget`.
 
     Attributes:
         lease: The run lock, or None.
         full: Evictions are rejected because a PDB is exhausted.
-        denied: Resources of which reviews say that this user may do nothing.
+        denied: Resources for which access reviews deny this user everything.
     """
 
     def __init__(self, nodes=None, pods=(), budgets=(), tls=None):

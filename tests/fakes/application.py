@@ -44,7 +44,7 @@ class SiteApp(App):
 
 
 class SiteApps(list):
-    """Makes the application of each command, and keeps them in order."""
+    """Creates the application for each command, and keeps them in order."""
 
     def __init__(self, site, *, asks=False):
         self.site, self.asks = site, asks

@@ -1,4 +1,4 @@
-"""Directories of apt and dpkg in a mount namespace: the machine's own programs change packages, and not the machine."""
+"""apt and dpkg directories in a mount namespace: the real tools change packages, but not on this machine."""
 
 import hashlib
 import shutil
@@ -20,7 +20,7 @@ for part in etc/apt var/lib/apt var/cache/apt var/lib/dpkg run; do mount --bind 
 eval "$before" || exit 98
 exec "$@"
 """
-#: Each minor with its version, and what it needs beside itself.
+#: Each minor with its version, and its dependencies.
 VERSIONS = {"1.36": "1.36.3", "1.37": "1.37.2"}
 
 
@@ -71,7 +71,7 @@ def publish(directory, suite, index):
 
 
 class AptHost:
-    """A host of which only the packages are its own; one may begin like another."""
+    """A host that differs from this machine only in its packages. It can start as a copy of another."""
 
     def __init__(self, root, *, like=None):
         self.root = root
@@ -89,7 +89,7 @@ class AptHost:
         return (self.root / path.lstrip("/")).read_text()
 
     def run(self, script, *words, before="", stdin=""):
-        """What a script comes to, after a line that prepares the host."""
+        """Run a script after a line that prepares the host, and return the result."""
         argv = with_timeout(["sh", "-c", script, "sh", *words], timeout_s=60.0)
         line = ["unshare", "--mount", "--propagation", "private", "sh", "-c", WITHIN, "sh", str(self.root), before]
         return subprocess.run(
@@ -97,7 +97,7 @@ class AptHost:
         )
 
     def do(self, line):
-        """Somebody's work on the host."""
+        """Run a command on the host, as an administrator would."""
         done = self.run(line)
         assert done.returncode == 0, done.stderr
         return done.stdout

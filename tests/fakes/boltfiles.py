@@ -95,7 +95,7 @@ def sealed(database):
 
 
 def resealed(snapshot, at, content):
-    """The snapshot with other content at a place, and the sum of that."""
+    """Return the snapshot with some bytes replaced, and a matching checksum."""
     return sealed(snapshot[:at] + content + snapshot[at + len(content) : -32])
 
 
@@ -127,7 +127,7 @@ def revision(main, sub=0, *, tombstone=False):
 
 
 class Keys:
-    """What etcd's bucket `key` has after some changes."""
+    """The contents of etcd's `key` bucket after some changes."""
 
     def __init__(self):
         self.main = 1
@@ -180,7 +180,7 @@ def rows(**changes):
 
 
 def buckets(pages, keys, *, per_page=8, inline=True, **changes):
-    """The pairs of the bucket of buckets, the trees of which are put into the pages."""
+    """Write the buckets' trees to the pages, and return the pairs of the root bucket."""
     found = {
         name: inline_value(pairs) if inline else bucket_value(pages.tree(pairs))
         for name, pairs in rows(**changes).items()
@@ -195,9 +195,9 @@ def database(keys, *, size=PAGE, freed=None, **described):
 
     Args:
         keys: Pairs of the bucket `key`; None leaves it out.
-        size: Of a page.
+        size: The page size.
         freed: Pages that are listed as free; None writes no list.
-        described: `per_page`: pairs and children of a page; `inline`: small buckets stand in their parent; the rest
+        described: `per_page`: pairs and children of a page; `inline`: small buckets live in their parent; the rest
             goes to `rows`.
     """
     pages = Pages(size)

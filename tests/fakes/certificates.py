@@ -17,7 +17,7 @@ class Certificates:
 
     Args:
         directory: Where the files go.
-        valid_s: How long the server's certificate is valid from now; negative: it has ended.
+        valid_s: How long the server's certificate is valid from now; negative: it has expired.
 
     Attributes:
         ca_file: Path of the CA's certificate.

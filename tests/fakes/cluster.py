@@ -33,7 +33,7 @@ from tests.fakes.eviction_requests import FakeRequests
 
 #: The taint of cordoned nodes.
 CORDON = Taint("node.kubernetes.io/unschedulable", "", "NoSchedule")
-#: Between a change and what a controller does about it.
+#: The delay between a change and a controller's reaction.
 REACTION_S = 0.05
 #: The hash in the names and labels of what belongs to a Deployment.
 HASH = "5d9c"
@@ -73,7 +73,7 @@ class _Rule:
 
 @dataclass
 class _Kubelet:
-    """How a pod stops: after so many seconds (None: with its grace), at the latest with its grace; `stuck`: never."""
+    """How a pod stops: after this many seconds, at most its grace period (None: all of it); `stuck`: never."""
 
     stops_after_s: float | None = 1.0
     stuck: bool = False
@@ -83,7 +83,7 @@ class FakeCluster:
     """The cluster. Its methods are the actions of administrators, controllers and kubelets.
 
     Attributes:
-        answers: Pod key -> answers to the next removals of it, instead of the server's own.
+        answers: Pod key -> responses to its next removals, instead of the server's own.
         down: While true, no request gets a response.
         forbidden: Names of the reader's methods that its user has no permission for.
         warnings: UID of an object -> its newest event, where that is a warning.
@@ -106,7 +106,7 @@ class FakeCluster:
         self.services = []
         self.policies = []
         self.policy_engines = []
-        self.fixed_keys = set()  # labels that a policy lets nobody change
+        self.fixed_keys = set()  # labels that a policy makes immutable
         self.fixed_labels = set()  # namespaces in which a policy refuses changes of labels
         self.volumes = []
         self.webhooks = []
@@ -115,7 +115,7 @@ class FakeCluster:
         self.autoscaled = False
         self.lifecycle = FakeRequests(self)
         self._endpoints = None
-        self._uncounted = set()  # PDBs whose pods have changed without their controller's notice
+        self._uncounted = set()  # PDBs whose pods have changed without the controller noticing
         self._controllers = {}
         self._kubelets = {}
         self._agenda = []
@@ -123,7 +123,7 @@ class FakeCluster:
         self._version = 1000
         self._happening = None
 
-    # ---- who uses it --------------------------------------------------------------------------------------------
+    # ---- clients --- --------------------------------------------------------------------------------------------
 
     def reader(self):
         return FakeView(self)
@@ -142,7 +142,7 @@ class FakeCluster:
             return self._agenda[0][0] if self._agenda else None
 
     def after(self, seconds, change):
-        """Have `change` happen in so many seconds."""
+        """Schedule `change` after this many seconds."""
         with self.lock:
             self._order += 1
             heapq.heappush(self._agenda, (self.wall() + seconds, self._order, change))
@@ -171,7 +171,7 @@ class FakeCluster:
         return self.nodes[name]
 
     def change_node(self, name, **facts):
-        """Someone else changes it."""
+        """Change it as another client would."""
         self._put_node(replace(self.nodes[name], **facts))
 
     def remove_node(self, name):
@@ -198,7 +198,7 @@ class FakeCluster:
             self._react()
 
     def add_controller(self, kind, namespace, name, replicas, *, on=(), ready_after_s=2.0, labels=None, **pod):
-        """A ReplicaSet, StatefulSet or DaemonSet, with its pods ready: in turn on the nodes `on`."""
+        """A ReplicaSet, StatefulSet or DaemonSet, with ready pods placed round-robin on the nodes `on`."""
         owner = OwnerRef(kind, name, "apps/v1", f"uid-{kind}-{name}")
         template = {"labels": {"app": name} if labels is None else labels, **pod}
         controller = _Controller(owner, namespace, replicas, template, ready_after_s)
@@ -213,7 +213,7 @@ class FakeCluster:
     def add_deployment(
         self, namespace, name, replicas, *, strategy="RollingUpdate", max_surge=1, min_ready_s=0.0, **of
     ):
-        """A Deployment, by its ReplicaSet: `of` is as for `add_controller`."""
+        """Add a Deployment with its ReplicaSet. `of` is passed to `add_controller`."""
         facts = {"strategy": strategy, "max_surge": max_surge, "min_ready_s": min_ready_s}
         facts["max_unavailable"] = of.pop("max_unavailable", 0)
         self.deployments[namespace, name] = Deployment(namespace, name, replicas, replicas, **facts)
@@ -221,13 +221,13 @@ class FakeCluster:
         return self.add_controller("ReplicaSet", namespace, f"{name}-{HASH}", replicas, labels=labels, **of)
 
     def scale(self, namespace, name, replicas):
-        """As an autoscaler does with a Deployment."""
+        """Scale a Deployment, as an autoscaler does."""
         self.deployments[namespace, name] = replace(self.deployments[namespace, name], replicas=replicas)
         self._controllers["ReplicaSet", namespace, f"{name}-{HASH}"].replicas = replicas
         self._react()
 
     def remove_deployment(self, namespace, name):
-        """Its ReplicaSet goes with it, and all pods that this one owns, controlled or not."""
+        """Also deletes its ReplicaSet, and all pods that the ReplicaSet owns, controlled or not."""
         del self.deployments[namespace, name]
         controller = self._controllers.pop(("ReplicaSet", namespace, f"{name}-{HASH}"))
         left = [p for p in self.pods.values() if p.move and p.move.replica_set == controller.owner.name]
@@ -272,7 +272,7 @@ class FakeCluster:
             self._record(Budget(gone.namespace, gone.name, None, allowed=0, healthy=0, needed=0, expected=0))
 
     def refuse_pods(self, namespace, why):
-        """No pod can be created there from now on; "" ends that."""
+        """Reject all new pods there from now on; "" allows them again."""
         with self.lock:
             self._refusals[namespace] = why
             self._react()
@@ -285,7 +285,7 @@ class FakeCluster:
         with self.lock:
             self.log.extend((self._next_version(), f"broken {kind}") for kind in kinds)
 
-    # ---- what one asks ------------------------------------------------------------------------------------------
+    # ---- queries ----- ------------------------------------------------------------------------------------------
 
     @property
     def version(self):
@@ -322,7 +322,7 @@ class FakeCluster:
         return [p for p in self.pods.values() if p.controller == controller.owner and not p.finished]
 
     def cordons(self):
-        """Node -> None, or whose cordon it is."""
+        """Node -> the owner of its cordon, or None."""
         return {
             n.name: (n.cordon.owner if n.cordon else "somebody") if n.unschedulable else None
             for n in self.nodes.values()
@@ -485,7 +485,7 @@ class FakeCluster:
         )
 
     def _schedule(self, pod):
-        """On the node that has fewest pods; on one with the label `preferred` if there is any."""
+        """Pick the node with the fewest pods, among those labelled `preferred` if there are any."""
         repelled = {n.name for n in self.nodes.values() if any(t.effect == "NoExecute" for t in n.taints)}
         tolerant = any(toleration.covers(CORDON) for toleration in pod.tolerations)
         loads = {n.name: 0 for n in self.nodes.values() if (tolerant or not n.unschedulable) and n.name not in repelled}
@@ -566,7 +566,7 @@ class FakeCluster:
             for key, budget in self.budgets.items():
                 if budget.covers(pod):
                     self._uncounted.discard(key)
-                elif budget.covers(before):  # nobody tells the PDB's controller
+                elif budget.covers(before):  # the disruption controller is not notified
                     self._uncounted.add(key)
             self.pods[pod.key] = pod
             self._record(PodChange(pod, gone=False))
@@ -577,7 +577,7 @@ class FakeCluster:
 
 
 class FakeView:
-    """Reads. `requests` has what was asked for, in order."""
+    """Reads the cluster. `requests` lists the requests in order."""
 
     def __init__(self, cluster):
         self._cluster = cluster
@@ -729,7 +729,7 @@ class FakeView:
 
 
 class FakeHands(FakeView):
-    """Reads and changes, in the `life` of one process."""
+    """Reads and changes the cluster, during the `life` of one process."""
 
     def __init__(self, cluster, life):
         super().__init__(cluster)
@@ -829,7 +829,7 @@ class FakeHands(FakeView):
 
 
 class FakeWatch:
-    """A watch, as a context manager and as what it gives: `poll` does not wait, iterating lets time pass."""
+    """A watch, and its own context manager. `poll` does not wait; iterating advances the clock."""
 
     def __init__(self, cluster, wanted, kind, since, first=()):
         self._cluster = cluster
@@ -859,7 +859,7 @@ class FakeWatch:
         raise StopIteration
 
     def poll(self):
-        """The next change that is there, or None."""
+        """Return the next pending change, or None."""
         self._cluster.catch_up()
         with self._cluster.lock:
             if self._first:
@@ -875,5 +875,5 @@ class FakeWatch:
 
 
 def _selected(selector, labels):
-    """Whether `key=value,…` holds; the fake knows no other form."""
+    """Whether `key=value,…` matches; the fake supports no other syntax."""
     return all(labels.get(k) == v for k, _, v in (part.partition("=") for part in selector.split(",") if part))

@@ -1,4 +1,4 @@
-"""A process that dies at a chosen effect, lease request or journal write, and the time before."""
+"""A simulated process that crashes at a chosen effect, lease request or journal write."""
 
 import json
 import os
@@ -10,11 +10,11 @@ from tests.fakes.matrix import WHOLE, sample
 
 
 class Crash(BaseException):
-    """`kill -9`: nothing of the program runs after it."""
+    """`kill -9`: none of the process's code runs afterwards."""
 
 
 def _name(effect):
-    """What kind of effect it is: its verb; of a command that goes on by itself on a host, the action of its step."""
+    """The kind of effect: its verb or, for a detached command on a host, the action of its step."""
     return effect[-1].rpartition("/")[2] if effect[0] == "start" and "/" in effect[-1] else effect[0]
 
 
@@ -35,7 +35,7 @@ class Life:
 
     Args:
         death: Where it dies; None: it lives.
-        then: What happens in the world right after the effect of that number.
+        then: What happens to the cluster right after the effect with that number.
 
     Attributes:
         effects: Every change of the cluster that took place, in order.
@@ -52,7 +52,7 @@ class Life:
         self._names = {}
 
     def check(self):
-        """Raise Crash in whatever still runs of a dead process."""
+        """Raise Crash in any code that still runs after the process has died."""
         if self.dead:
             raise Crash
 
@@ -70,19 +70,19 @@ class Life:
         return self._reach("lease", change)
 
     def write(self, fd, line):
-        """As `journal.synced`, but for the sync: nobody pulls the plug here."""
+        """Like `journal.synced`, but without the sync: these tests do not simulate power loss."""
         name = json.loads(line).get("kind")
         self._reach("write", lambda: os.write(fd, line), torn=lambda: os.write(fd, line[: len(line) // 2]), name=name)
 
     def points(self):
-        """Every death that this process could have died."""
+        """Return every point at which this process could have crashed."""
         hows = {"effect": ("before", "after"), "lease": ("before", "after"), "write": ("before", "torn", "after")}
         return [Death(kind, n, how) for kind in hows for n in range(1, self.counts[kind] + 1) for how in hows[kind]]
 
     def sampled(self, points=()):
-        """Of these deaths, or of all, one for each kind of effect, request and record; every one in a whole matrix.
+        """Pick one of these (or all) crash points per kind of effect, request and record; all in a full matrix.
 
-        Before a change all is as it was after the last one: that is tried of the first only.
+        A crash before a change equals one after the previous change, so it is only tried for the first.
         """
         points = [p for p in points or self.points() if WHOLE or p.how != "before" or p.number == 1]
         return sample(points, lambda p: (p.kind, p.how, self._names[p.kind, p.number]))

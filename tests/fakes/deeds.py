@@ -1,4 +1,4 @@
-"""Actions without a cluster: deeds that are done or not yet, on nodes that are only names."""
+"""Actions without a cluster: named tasks ("deeds") that are done or not, on nodes that are only names."""
 
 import threading
 from collections import Counter
@@ -15,12 +15,12 @@ class Room:
     Attributes:
         changes: The deeds that were done, in order.
         looks: How often each step was probed.
-        shows_after_s: How long after a deed it can be seen.
+        shows_after_s: The delay until a finished deed becomes visible.
         wont: Deeds that have no effect this many times.
         forbidden: Step -> why it may not start.
-        clears: Step -> the step whose deed has to be there for it.
+        clears: Step -> the step whose deed must be done first.
         fails, looking_fails: Step -> errors that its next applications (probes) raise.
-        then: Step -> what happens when it is applied.
+        then: Step -> a callback for when it is applied.
     """
 
     def __init__(self, clock, done=()):
@@ -106,7 +106,7 @@ DEEDS = {"deed.do": Deed()}
 
 
 def plan(*waves, timeout_s=60.0):
-    """A plan: each wave is lanes such as `a: !sweep dust`, the node and its deeds; one with a `!` takes it out."""
+    """Build a plan. A wave is a list of lanes such as `a: !sweep dust`: a node and its deeds. `!` takes it out."""
     return Plan("chores", "chores", tuple(Wave(tuple(_lane(lane, timeout_s) for lane in wave)) for wave in waves))
 
 

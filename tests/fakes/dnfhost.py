@@ -1,4 +1,4 @@
-"""Hosts with dnf and rpm: programs of Debian, each in a file system of its own."""
+"""Hosts with dnf and rpm from Debian's packages, each in its own file system."""
 
 import os
 import subprocess
@@ -15,9 +15,9 @@ mkdir -p "$place/upper" "$place/work" "$place/root" || exit 99
 mount -t overlay overlay -o "lowerdir=$system,upperdir=$place/upper,workdir=$place/work" "$place/root" || exit 99
 for part in proc dev sys; do mount --rbind "/$part" "$place/root/$part" || exit 99; done
 mount -t tmpfs tmpfs "$place/root/run" || exit 99
-# Process ids begin anew, as after a boot, which removes these files, too.
+# Process IDs start over as after a boot, which also removes these files.
 rm -f "$place"/root/var/lib/dnf/*_lock.pid "$place"/root/var/cache/dnf/*_lock.pid "$place"/root/var/log/log_lock.pid
-chroot "$place/root" "$@" || exit  # not as process 1, whose end is that of all that the command leaves behind
+chroot "$place/root" "$@" || exit  # not as PID 1, whose exit would kill everything that the command leaves running
 """
 RELEASE = 'ID="rocky"\nID_LIKE="rhel centos fedora"\nPRETTY_NAME="Rocky Linux 9.6 (Blue Onyx)"\n'
 SPEC = """\
@@ -62,7 +62,7 @@ def _system(major):
 
 
 class DnfHost:
-    """A host with dnf 4 or 5, and the packages that a test gives it; one may begin like another."""
+    """A host with dnf 4 or 5 and the packages that a test gives it. It can start as a copy of another."""
 
     def __init__(self, place, like=None, major=4):
         place.mkdir(parents=True)
@@ -87,7 +87,7 @@ class DnfHost:
         (self.upper / path).write_text(text)
 
     def run(self, script, *words, before=""):
-        """What a script comes to."""
+        """Run a script, and return the result."""
         argv = with_timeout(["sh", "-c", script, "sh", *words], timeout_s=60.0)
         within = ["unshare", "--mount-proc", "--pid", "--fork", "--kill-child", "sh", "-c", WITHIN, "sh"]
         return subprocess.run(
@@ -95,13 +95,13 @@ class DnfHost:
         )
 
     def do(self, line):
-        """Somebody's work on the host."""
+        """Run a command on the host, as an administrator would."""
         done = self.run(line)
         assert done.returncode == 0, done.stderr
         return done.stdout
 
     def offer(self, version, packages, fixes="", script=":"):
-        """Offer a version of packages: name -> what each requires. One may fix a security hole.
+        """Offer a version of packages: name -> what each requires. It can be marked as a security fix.
 
         `script` runs after the installation of each.
         """

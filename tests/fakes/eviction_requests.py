@@ -35,11 +35,11 @@ class FakeRequests:
         self.requests = {key: each for key, each in self.requests.items() if each.name != request.name}
 
     def report(self, key, says):
-        """The responder whose turn it is sends a heartbeat."""
+        """The active responder sends a heartbeat."""
         self.change(key, says=says, heard_at=self._cluster.wall())
 
     def complete(self, key):
-        """It has done its part."""
+        """The responder completes."""
         responders = (*self._pods[key].responders, EVICTOR)
         self._activate(key, responders[responders.index(self.requests[key].responder) + 1])
 

@@ -1,6 +1,6 @@
-"""A server on 127.0.0.1 that writes down who asks, and proxies that lead to it whatever address they are asked for.
+"""A server on 127.0.0.1 that records each client's identity, and proxies that forward every address to it.
 
-So that a kubeconfig can name any host, and nothing leaves this machine.
+This lets a kubeconfig use any host name without any traffic leaving this machine.
 """
 
 import socket
@@ -10,18 +10,18 @@ from collections import defaultdict
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from socketserver import StreamRequestHandler, ThreadingTCPServer
 
-#: What says who asks, and as whom.
+#: The headers that identify a client, and whom it impersonates.
 TELLING = ("authorization", "impersonate-")
 
 
 class Front:
-    """Runs between `with` and its end.
+    """Runs as a context manager.
 
     Args:
         certificates: A `tests.fakes.certificates.Certificates`; None for plain http.
 
     Attributes:
-        seen: For each request the headers that tell who asks, each with all its values, and `certificate`, the name in
+        seen: For each request, the identity headers with all their values, and `certificate`, the name in
             the client's certificate, if there is one.
         refused: Values of `Authorization`, or names in certificates, that are answered with 401.
         port: Where it listens.
@@ -52,7 +52,7 @@ class _Server(ThreadingHTTPServer):
     daemon_threads = True
 
     def handle_error(self, request, client_address):
-        """A client that goes away in a handshake is nothing to tell."""
+        """Ignore a client that disconnects during the handshake."""
 
 
 class _Front(BaseHTTPRequestHandler):
@@ -86,18 +86,18 @@ class _Front(BaseHTTPRequestHandler):
         self.request.close()
 
     def log_message(self, *_):
-        """`seen` has it all."""
+        """Requests are recorded in `seen`."""
 
 
 class Proxy:
-    """Speaks SOCKS5 and HTTP's CONNECT, and leads to one port of 127.0.0.1. Runs between `with` and its end.
+    """A SOCKS5 and HTTP CONNECT proxy that forwards to one port of 127.0.0.1. Runs as a context manager.
 
     Args:
-        port: Where it leads to.
-        certificates: A `tests.fakes.certificates.Certificates`, for those who speak TLS with it.
+        port: The port that it forwards to.
+        certificates: A `tests.fakes.certificates.Certificates`, for clients that connect with TLS.
 
     Attributes:
-        asked: What it was asked for, such as `CONNECT api:6443`, with the credentials behind it, if there were any.
+        asked: The requests, such as `CONNECT api:6443`, each followed by its credentials, if any.
     """
 
     def __init__(self, port, certificates=None):
@@ -160,7 +160,7 @@ class _Proxy(StreamRequestHandler):
 
 
 def copy(source, target):
-    """Bytes from one socket to another, until either ends."""
+    """Copy bytes from one socket to another until either closes."""
     try:
         while chunk := source.recv(65536):
             target.sendall(chunk)

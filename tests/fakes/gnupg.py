@@ -1,4 +1,4 @@
-"""Keys and signed repositories by the machine's own gpg, at dates of the past."""
+"""Keys and signed repositories, created with this machine's gpg at dates in the past."""
 
 import subprocess
 import tempfile
@@ -14,7 +14,7 @@ _BEGIN = 1577880000
 
 
 class Gpg:
-    """One home of gpg. Keys are known by their names."""
+    """A gpg home directory. Keys are identified by name."""
 
     def __init__(self, home):
         self._home, self._now = home, _BEGIN
@@ -44,13 +44,13 @@ class Gpg:
         self("--local-user", f"={by}", "--quick-sign-key", self.fingerprint(name))
 
     def sign(self, directory, by):
-        """Sign the `Release` of a repository, and publish the key beside it."""
+        """Sign the `Release` of a repository, and publish the key next to it."""
         signed = self("--local-user", f"={by}", "--clearsign", stdin=(directory / "Release").read_bytes())
         (directory / "InRelease").write_bytes(signed)
         (directory / "Release.key").write_bytes(self.export(by, armored=True))
 
     def expires(self, keyring):
-        """Fingerprint -> the year in which gpg says that it ends."""
+        """Fingerprint -> the year in which it expires, according to gpg."""
         lines = [line.split(":") for line in self("--with-colons", "--show-keys", stdin=keyring).decode().splitlines()]
         return {
             following[9]: 1970 + int(line[6]) * 4 // (1461 * _DAY)
@@ -61,7 +61,7 @@ class Gpg:
 
 @contextmanager
 def running():
-    """A gpg with a short home, for its agent's socket."""
+    """A gpg with a short home directory path, so that its agent's socket path fits."""
     host.ensure_tools({"gpg": "gnupg"})
     with tempfile.TemporaryDirectory(prefix="gpg-") as home:
         try:

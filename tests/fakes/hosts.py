@@ -1,4 +1,4 @@
-"""Hosts for tests: whoever runs them counts as root, so that nobody needs sudo for them."""
+"""Hosts for tests. The current user counts as root, so the tests need no sudo."""
 
 import os
 from pathlib import Path
@@ -18,7 +18,7 @@ class HereAsRoot(LocalTransport):
     user = "root"
 
     def execute(self, argv, **how):
-        """Files that are meant for root go to whoever runs the tests."""
+        """Files meant for root are owned by the current user."""
         me = f"{os.getuid()}:{os.getgid()}"
         return super().execute([me if word == "root:root" else word for word in argv], **how)
 
@@ -35,7 +35,7 @@ def local(**how):
 
 
 def over_ssh(config: Path, alias="node-1", *, secrets=None, **how):
-    """A host that is reached as a file of settings says."""
+    """A host that is reached as a settings file specifies."""
     known = secrets or Secrets()
     board = ConnectionPool(Keyring(known))
     route = SshConfig(config, None).route(alias)

@@ -1,14 +1,14 @@
-"""The packages of an operating system on a host in memory: what apt would update, fetches and installs."""
+"""The OS packages of an in-memory host: what apt would update, download and install."""
 
 from dataclasses import dataclass, field
 
-#: `df` of the directories of downloads and of programs, which are on one disk.
+#: `df` of the directories for downloads and binaries, which are on one disk.
 DISK = "/dev/vda 9000000 1 8000000 1% /"
 
 
 @dataclass
 class FakeSystem:
-    """Packages of a host, beside those of Kubernetes.
+    """A host's packages, other than those of Kubernetes.
 
     Attributes:
         installed: Name -> version.
@@ -35,7 +35,7 @@ class FakeSystem:
         return 0
 
     def install(self, machine, wanted):
-        """One package after another. A power cut leaves the others as they were."""
+        """Install one package at a time. A power cut leaves the remaining ones unchanged."""
         for name, _, version in (each.partition("=") for each in wanted):
             yield 2.0
             if name in self.restarts:

@@ -55,14 +55,14 @@ class Joining:
         pem: The cluster's CA certificate.
 
     Attributes:
-        marks: Host -> how far a plan came there.
-        ran: Each script, with its host and its words.
+        marks: Host -> how far a plan got there.
+        ran: Each script, with its host and its arguments.
         files: What was written to hosts.
         tokens: Ids of tokens that exist.
-        fails: Script -> what it says when it fails.
+        fails: Script -> its error message.
         etcd: What etcd answers.
-        offers: What apt says of the package repository of control planes.
-        own_offers: What dnf says of the repository of a new host.
+        offers: What apt reports about the package repository of the control plane nodes.
+        own_offers: What dnf reports about the repository of a new host.
         kubelets: The settings that new kubelets get.
         clocks: Host -> how many seconds its clock is ahead.
         flags: Flags that the kubelet needs on the host, as the host answers.

@@ -112,7 +112,7 @@ def _public(content):
 
 
 class PkiHost:
-    """A host: its files, and what its programs read when they last started."""
+    """A host: its files, and what its components read when they last started."""
 
     def __init__(self, cluster, name, files):
         self.cluster, self.name, self.files = cluster, name, files

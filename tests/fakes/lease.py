@@ -1,4 +1,4 @@
-"""The cluster's lease in memory, with versions as the API has them."""
+"""The cluster's Lease in memory, with resource versions like the API's."""
 
 import threading
 from dataclasses import replace
@@ -7,16 +7,16 @@ from orchestrator.errors import ApiConflict, ApiNotFound, ApiUnreachable
 
 
 def unkept(keeper):
-    """For `beside`: no keeper, so that nothing in a test depends on how fast it runs. Steps and guards renew."""
+    """For `beside`: no renewal thread, so that tests do not depend on timing. Steps and guards renew the lease."""
 
 
 class FakeLeases:
-    """One lease. `requests` has what was asked for, in order.
+    """One Lease. `requests` lists the requests in order.
 
     Attributes:
-        down: While true, nobody is answered.
-        deaf: A write takes effect, and its answer is lost; counts down.
-        life: The process that asks; each write is a place to die at, and when it is dead, nothing is answered.
+        down: While true, no request gets a response.
+        deaf: How many more writes take effect but lose their response.
+        life: The calling process. Each write is a crash point, and a dead process gets no responses.
     """
 
     def __init__(self, clock, life=None):
@@ -54,7 +54,7 @@ class FakeLeases:
         self._lose_answer()
 
     def watch(self, since, timeout_s):
-        """In the test's own thread, time passes on the fake clock; beside it, waits for a change, or in vain."""
+        """In the test's thread, advance the fake clock. In other threads, wait for a change or a timeout."""
         self._asked("watch")
         if self.watch_fails:
             raise self.watch_fails
@@ -82,7 +82,7 @@ class FakeLeases:
     # ---- what others do -----------------------------------------------------------------------------------------
 
     def put(self, record):
-        """Somebody writes the lease, or deletes it with None; no request of ours."""
+        """Write the Lease as another client would, or delete it with None. This is not recorded as a request."""
         with self._changed:
             self._version += 1
             self.record = record and replace(
@@ -92,7 +92,7 @@ class FakeLeases:
         return self.record
 
     def later(self, after_s, change):
-        """Have `change` happen when time gets there during a watch in the test's thread."""
+        """Schedule `change` for when a watch in the test's thread reaches that time."""
         self.changes.append((self.clock.now() + after_s, change))
 
     def _asked(self, what):

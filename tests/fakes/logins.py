@@ -1,10 +1,10 @@
-"""Kubeconfigs of many kinds, with what a server sees of each: for this tool, and for kubectl beside it."""
+"""Many kinds of kubeconfig, and what a server sees of each from this tool and from kubectl."""
 
 import json
 from dataclasses import dataclass, field
 from pathlib import Path
 
-#: A plugin that gives what a file says, writes down what it was told, and counts how often it was asked.
+#: A plugin that prints a file's contents, records its input, and counts its calls.
 PLUGIN = """
 set -f
 echo $KUBERNETES_EXEC_INFO >> "$1/told"
@@ -15,14 +15,14 @@ printf '{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredentia
 
 @dataclass(frozen=True)
 class Login:
-    """One kind.
+    """One kind of login.
 
     Attributes:
         user: Its user's entry; `HERE` in it is the kubeconfig's directory.
-        cluster: What its cluster's entry has besides.
-        files: Name -> what is in them.
-        environ: What the environment names.
-        sees: What the server sees, as `Front.seen` has it.
+        cluster: Additional fields of its cluster entry.
+        files: Name -> contents.
+        environ: Environment variables.
+        sees: What the server sees, as `Front.seen` records it.
         asks: What the proxy is asked for.
         http: The server speaks plain http.
     """
@@ -108,7 +108,7 @@ LOGINS = {
 
 
 def write(login, directory, certificates, front, proxy):
-    """Write the kubeconfig of a login; gives its path and the environment to use it in."""
+    """Write the kubeconfig of a login. Return its path and the environment to use it in."""
     certificates.issue("jo")
     for name, text in login.files.items():
         (directory / name).write_text(text)

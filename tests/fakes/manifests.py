@@ -46,7 +46,7 @@ def owned_by(kind, name, api="apps/v1"):
 
 
 def pod(name, on, *, namespace="shop", owner=None, labels=None, annotations=None, ready=True, age_s=3 * 3600, **spec):
-    """A pod that got ready after 4 s. `cpu`, `requests`, `port` and `claim` stand for their longer forms."""
+    """A pod that became ready after 4 s. `cpu`, `requests`, `port` and `claim` are shorthands."""
     requests = {**({"cpu": spec.pop("cpu")} if "cpu" in spec else {}), **spec.pop("requests", {})}
     container = {"name": "c", "resources": {"requests": requests}, "ports": [spec.pop("port", {"containerPort": 80})]}
     volumes = [{"persistentVolumeClaim": {"claimName": spec.pop("claim")}}] if "claim" in spec else []
@@ -73,7 +73,7 @@ def deployment(name, *on, strategy="RollingUpdate", namespace="shop", owner=None
 
 
 def stateful_set(name, *on, claims=False, owner=None, **of):
-    """A StatefulSet. With `claims`, each pod has a claim that is called like the pod."""
+    """A StatefulSet. With `claims`, each pod has a PVC with the pod's name."""
     controller, labels = owned_by("StatefulSet", name), {"app": name, **of.pop("labels", {})}
     own = [{"claim": f"{name}-{i}"} if claims else {} for i in range(len(on))]
     return [
@@ -93,7 +93,7 @@ def job(name, *on, failed=0, **spec):
 
 
 def budget(name, needed, *, of, healthy=None, owner=None, app="", observed=True, **spec):
-    """A budget whose controller has counted `of` pods."""
+    """A PDB whose controller has counted `of` pods."""
     healthy = of if healthy is None else healthy
     status = {
         "currentHealthy": healthy, "desiredHealthy": needed, "expectedPods": of,
@@ -108,7 +108,7 @@ def among(key, *values, operator="In"):
 
 
 def volume(claim, *terms, labels=None, phase="Bound", **spec):
-    """The volume of a claim, for the nodes that match one of the terms."""
+    """The volume of a PVC, for the nodes that match one of the terms."""
     affinity = {"nodeAffinity": {"required": {"nodeSelectorTerms": list(terms)}}} if terms else {}
     spec = {"accessModes": ["ReadWriteOnce"], "claimRef": {"namespace": "shop", "name": claim}, **affinity, **spec}
     return made("v1", "PersistentVolume", f"pv-{claim}", "", spec=spec, status={"phase": phase}, labels=labels)

@@ -1,4 +1,4 @@
-"""Long matrices: `make test` tries a sample of each, `make lab-full` all of it (MATRICES=whole)."""
+"""Long matrices: `make test` runs a sample of each, `make lab-full` all cases (MATRICES=whole)."""
 
 import os
 import random
@@ -7,7 +7,7 @@ WHOLE = os.environ.get("MATRICES") == "whole"
 
 
 def sample(points, kind=lambda point: point):
-    """Of each kind of point one, by a draw that is the same each time, in their order."""
+    """Pick one point of each kind, deterministically, and keep their order."""
     if WHOLE:
         return list(points)
     kinds = {}
@@ -18,7 +18,7 @@ def sample(points, kind=lambda point: point):
 
 
 def variants(every, draw):
-    """All variants of a matrix's subject, or the one with the number `draw`: each matrix draws another."""
+    """Return all variants of a matrix's subject, or only number `draw`. Each matrix draws a different one."""
     every = list(every)
     return every if WHOLE else [every[draw % len(every)]]
 

@@ -1,4 +1,4 @@
-"""A piece of network between a client and a server on loopback, which can be away for a while."""
+"""A TCP relay between a client and a server on loopback, which can simulate an outage."""
 
 import contextlib
 import socket
@@ -6,7 +6,7 @@ import threading
 
 
 class Wire:
-    """Forwards connections to a port while the context lasts.
+    """Forwards connections to a port while the context is open.
 
     Args:
         to: The server's port.
@@ -29,7 +29,7 @@ class Wire:
         self.cut()
 
     def cut(self):
-        """Nothing goes through any more, connections that there were are broken."""
+        """Stop forwarding, and break the existing connections."""
         self._away = True
         for each in self._sockets:
             with contextlib.suppress(OSError):

@@ -23,7 +23,7 @@ class NewMachine:
     Attributes:
         heads: The sections that it reports, apart from names and versions.
         changes: Overrides for what it reports.
-        ran: Which scripts, with their words.
+        ran: The scripts that ran, with their arguments.
         files: Path -> contents, mode and owner.
         fails: The script that does not work.
     """

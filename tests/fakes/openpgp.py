@@ -19,7 +19,7 @@ def _number(content):
 
 
 class Signer:
-    """The owner of a key, which follows from the name."""
+    """The owner of a key, derived from its name."""
 
     def __init__(self, name):
         self.name = name.encode()
@@ -30,7 +30,7 @@ class Signer:
         self.fingerprint = hashlib.sha1(self.framed, usedforsecurity=False).hexdigest().upper()
 
     def key(self, expires=None, *, signed_by=(), revoked=False, signed=CREATED + 1):
-        """The public key, which ends then."""
+        """The public key, with the given expiry."""
         named = self.framed + b"\xb4" + len(self.name).to_bytes(4) + self.name
         lifetime = b"\x05\x09" + int(expires - CREATED).to_bytes(4) if expires else b""
         return b"".join([

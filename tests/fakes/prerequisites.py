@@ -6,7 +6,7 @@ from tests.fakes.services import section
 
 
 def prerequisites(*more, kubelet="LoadState=loaded\nSubState=running", runtimes="containerd", missing=()):
-    """Of a host that has everything, unless the arguments say otherwise. `more` are further sections."""
+    """The answer of a host that meets all prerequisites, unless overridden. `more` adds sections."""
     lacking = "".join(section("missing", name) for name in missing)
     return lacking + section("kubelet", text=kubelet) + section("runtimes", text=runtimes) + "".join(more)
 

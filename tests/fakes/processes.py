@@ -1,20 +1,20 @@
-"""The processes of a host: as one program tells them, or as a directory that reads like proc(5)."""
+"""A host's processes, as `pidof` reports them or as a directory that imitates proc(5)."""
 
 from tests.fakes import scripts
 
-#: In the place of processes.sh: what the host's own program `pidof` tells are the cluster's own ones.
+#: Replaces processes.sh: every process that the host's `pidof` reports belongs to the cluster.
 _TOLD = 'pids_of() { pidof "$1"; }\nruns() { pidof "$1" > /dev/null; }\nservices() { :; }\n'
 UUID = "3f2504e0-4f89-11d3-9a0c-0305e82c3301"
 HASH = "0123456789abcdef0123456789abcdef"
 
 
 def told_by_pidof(script):
-    """The script on a host whose fake program `pidof` knows what runs."""
+    """The script on a host whose fake `pidof` knows the running processes."""
     return script.replace(scripts.whole("cluster/facts/processes.sh"), _TOLD)
 
 
 class ProcessTable:
-    """A directory in the place of `/proc`; numbers are none that there could be."""
+    """A directory that replaces `/proc`. Its process IDs are outside the valid range."""
 
     def __init__(self, directory):
         self.directory = directory
@@ -22,7 +22,7 @@ class ProcessTable:
         self.last = 4_194_400
 
     def start(self, program, *argv, cgroup="0::/system.slice/etcd.service", environ=(), suffix=""):
-        """Its number."""
+        """Return its process ID."""
         self.last += 1
         place = self.directory / str(self.last)
         place.mkdir()
@@ -34,5 +34,5 @@ class ProcessTable:
         return self.last
 
     def within(self, script):
-        """The script, where this is `/proc`."""
+        """The script, with this directory as `/proc`."""
         return script.replace("/proc/", f"{self.directory}/")

@@ -19,7 +19,7 @@ SERVER, ETCD_ONLY, API_ONLY = ("control-plane", "etcd", "master"), ("etcd",), ("
 
 
 def lay_out(site: FakeSite, program, *roles):
-    """Make a cluster of k3s or RKE2 of a site. `roles` are those of its control planes, in order.
+    """Turn a site into a k3s or RKE2 cluster. `roles` are those of its control plane nodes, in order.
 
     The site gets the attribute `strays`: members of etcd that have no node.
     """

@@ -51,7 +51,7 @@ RUNTIME = "containerRuntimeEndpoint: unix:///run/containerd/containerd.sock\nrot
 
 
 def texts(name="cp-1", address="198.18.0.11", **changes):
-    """Path -> contents of a set that was taken on that control plane; `changes` by the last part of the path."""
+    """Path -> contents of a set that was taken on that node; `changes` is keyed by file name."""
     told = {"name": name, "address": address}
     found = {
         f"{MANIFESTS}/etcd.yaml": ETCD.format(**told),

@@ -1,4 +1,4 @@
-"""A cluster whose nodes can leave it: etcd lets a member go only while the others agree, and hosts can be reset."""
+"""A cluster whose nodes can be removed. etcd removes a member only with quorum, and hosts can be reset."""
 
 import json
 
@@ -15,13 +15,13 @@ class Shrinking(FakeSite):
     """The cluster.
 
     Attributes:
-        members: Id -> the control plane whose member it is.
+        members: Member ID -> its control plane node.
         clean: Hosts that were reset.
-        without_kubeadm: Hosts that another tool made nodes.
-        reset_rc: What `kubeadm reset` ends with.
+        without_kubeadm: Hosts that were joined by another tool.
+        reset_rc: The exit code of `kubeadm reset`.
         server: The API server of all kubelets.
         external: Whether etcd runs on other machines.
-        halted: Host whose kubelet is stopped -> its API server, which is, too.
+        halted: Host whose kubelet is stopped -> its API server, which is also stopped.
     """
 
     def __init__(self, clock, kept, **site):
@@ -50,7 +50,7 @@ class Shrinking(FakeSite):
         return 0
 
     def left(self, machine):
-        """What is on a host of Kubernetes."""
+        """The Kubernetes files on a host."""
         found = [] if machine.name in self.clean else [KUBELET, "/etc/cni/net.d/10-net.conflist", *machine.components]
         lacks = _section("lacks", "kubeadm", text="") if machine.name in self.without_kubeadm else ""
         halted = _section("halted", text="") if machine.name in self.halted else ""
@@ -68,11 +68,11 @@ class Shrinking(FakeSite):
     # ---- etcd ---------------------------------------------------------------------------------------------------
 
     def living(self):
-        """Members that run: one that was removed ends."""
+        """The running members. A member exits when it is removed."""
         return {n: name for n, name in self.members.items() if self.machines[name].up("etcd")}
 
     def tell(self, machine):
-        """What the member of a host tells of all."""
+        """The member list, as a host's member reports it."""
         if self.external:
             return ""
         living = self.living()
@@ -99,7 +99,7 @@ class Shrinking(FakeSite):
         return "".join(_section(name, text=json.dumps(part)) for name, part in parts.items())
 
     def change(self, speaker, words):
-        """What etcdctl asks for."""
+        """Handle an etcdctl request."""
         match words:
             case ["move-leader", heir]:
                 assert speaker == self.leader, "only the leader can give its place away"
@@ -143,12 +143,12 @@ class LeavingHost(FakeHost):
 
 
 class ShrinkingWorld(SiteWorld):
-    """Such a cluster, and all that a run needs."""
+    """Such a cluster, and everything that a run needs."""
 
     site_of = Shrinking
 
     def shortcomings(self, *removed):
-        """All that is not as it has to be when these nodes were removed; empty when nothing is."""
+        """Return everything that is wrong after these nodes were removed; empty if all is well."""
         site, found = self.site, []
         self.cluster.pass_time(60)
         found += [f"{name} is a node" for name in removed if name in site.nodes]

@@ -31,7 +31,7 @@ SCRIPTS = {
     replacement.ForgetMemberData.shell: "forget",
     replacement.UpdateManifest.shell: "keep",
 }
-#: Entries of its log that the leader sends between two looks at a learner.
+#: Log entries that the leader sends between two polls of a learner.
 SENT = 3000
 
 _PIDOF = r"""
@@ -39,7 +39,7 @@ _PIDOF = r"""
 manifest=ROOT/etc/kubernetes/manifests/$1.yaml
 [ -f "$manifest" ] || exit 1
 [ "$1" != etcd ] || [ ! -e ROOT/refuses ] || grep -q -F -- "$(cat ROOT/joins)" "$manifest" || exit 1
-echo 4194401  # none that there could be
+echo 4194401  # outside the valid range
 """
 
 
@@ -49,14 +49,14 @@ class Ring(FakeSite):
     Attributes:
         root: The host's own directory.
         listed: Members, by id: name, peer URL, whether it votes.
-        joined: The id as which the lost one runs; None while it does not.
+        joined: The member ID with which the lost member runs; None if it is not running.
         behind: Entries that it lacks.
         silent: Nodes whose members do not answer.
-        complaint: What etcd says to the next change of members instead of doing it.
-        refuses: The lost one does not start as it is.
+        complaint: The error with which etcd rejects the next membership change.
+        refuses: The lost member fails to start in its current state.
         room: Bytes that are free on its disk.
-        garbled: Nodes whose member answers in a form that nobody knows.
-        half: Of the lost one's host, answers are cut short.
+        garbled: Nodes whose member answers in an unknown format.
+        half: Answers from the lost member's host are truncated.
         etcd: The version of all members.
     """
 
@@ -98,7 +98,7 @@ spec:
         self.bin.mkdir(parents=True)
         self.program("pidof", _PIDOF.replace("ROOT", str(self.root)))
         self.program("mountpoint", f"[ -e {self.root}/mounted ]")
-        # Processes are as manifests are; the kubelet is stopped until it is started again.
+        # Processes follow the manifests. The kubelet stays stopped until it is started again.
         self.program(
             "systemctl",
             f'case "$1" in is-active) [ ! -e {self.root}/halted ];; stop) touch {self.root}/halted;; '
@@ -130,7 +130,7 @@ spec:
     # ---- what the host does by itself ---------------------------------------------------------------------------
 
     def turn(self):
-        """Its kubelet and its etcd go on."""
+        """Let its kubelet and its etcd make progress."""
         (self.root / "joins").write_text(f"--initial-cluster={self.cluster()}\n")
         refuses = self.root / "refuses"
         refuses.touch() if self.refuses else refuses.unlink(missing_ok=True)
@@ -145,7 +145,7 @@ spec:
         self.join(pods / "etcd.yaml")
 
     def join(self, manifest):
-        """etcd starts, where it would."""
+        """Start etcd if a real one would start."""
         if not manifest.exists():
             self.joined = None
             return
@@ -169,7 +169,7 @@ spec:
     # ---- what etcd does -----------------------------------------------------------------------------------------
 
     def change(self, words):
-        """A change of members, as etcdctl asks for it: rc, stdout, stderr."""
+        """Apply a membership change from etcdctl. Return rc, stdout and stderr."""
         if self.complaint:
             said, self.complaint = self.complaint, ""
             return 1, b"", said.encode()
@@ -209,7 +209,7 @@ spec:
         return {"Endpoint": endpoint, "Status": told | ({} if self.listed[number][2] else {"isLearner": True})}
 
     def told(self, name):
-        """What a member tells of all."""
+        """The member list, as a member reports it."""
         up = self.answering()
         mine = next((number for number, node in up.items() if node == name), None)
         if mine is None or not self.listed[mine][2] or len(up) <= len([m for m in self.listed.values() if m[2]]) // 2:
@@ -231,7 +231,7 @@ spec:
         return said + _section("alarms", text=json.dumps({"alarms": self.alarms}))
 
     def own(self, name):
-        """What a host tells of its member; the rest is as of any control plane."""
+        """What a host reports about its member; the rest is the same as on any control plane node."""
         manifest = self.at("/etc/kubernetes/manifests/etcd.yaml")
         text = manifest.read_text() if name == LOST and manifest.exists() else ""
         found = _section("manifest", "/etc/kubernetes/manifests/etcd.yaml", text=text) if text else ""
@@ -281,7 +281,7 @@ class Member(FakeHost):
         return done.returncode, done.stdout.replace(str(self._site.root).encode(), b""), done.stderr
 
     def _here(self, text):
-        """`text`, with the host's paths as they are here; those in a manifest are the host's own."""
+        """Translate the host's paths in `text` to local ones. Paths in a manifest are the host's own."""
         text = told_by_pidof(text)
         for place in PLACES:
             text = text.replace(place, f"{self._site.root}{place}")
@@ -317,7 +317,7 @@ class Member(FakeHost):
 
 
 class RingWorld(SiteWorld):
-    """Three control planes and all that a run needs."""
+    """Three control plane nodes and everything that a run needs."""
 
     site_of = Ring
 
@@ -325,7 +325,7 @@ class RingWorld(SiteWorld):
         super().__init__(root, planes=planes, workers=0)
 
     def left(self):
-        """What is beside the host's manifests and data, without the plan's name."""
+        """The files next to the host's manifests and data, without the plan's name."""
         found = [*self.site.at("/var/lib").iterdir(), *self.site.at("/etc/kubernetes").iterdir()]
         names = {path.name.replace("replace-1", "") for path in found}
         return sorted(names - {"etcd", "kubelet", "manifests", "pki"})

@@ -29,7 +29,7 @@ DEPLOYMENTS = resource("deployments", "Deployment", short=["deploy"])
 
 
 def item(name, namespace="", **fields):
-    """An object as lists have it: without its kind."""
+    """An object as it appears in a list: without its kind."""
     place = {"namespace": namespace} if namespace else {}
     metadata = {"name": name, **place, "uid": f"uid-{name}", "resourceVersion": "7", **fields.pop("metadata", {})}
     return {"metadata": metadata, **fields}
@@ -39,10 +39,10 @@ class ResourceApi(ApiServer):
     """Serves the groups and objects that it is given.
 
     Args:
-        groups: `v1` or `apps/v1` -> its kinds, as of `resource`. None for an API whose server does not answer.
+        groups: `v1` or `apps/v1` -> its kinds, from `resource`. None for an API whose server does not answer.
         objects: Path of a list for all namespaces -> its objects.
         expires: Each list expires once, after its first page.
-        tls: As of `ApiServer`.
+        tls: As for `ApiServer`.
     """
 
     def __init__(self, groups, objects=None, *, expires=False, tls=None):
@@ -68,7 +68,7 @@ class ResourceApi(ApiServer):
         return self._page([o for o in items if namespace in ("", o["metadata"].get("namespace"))], request)
 
     def _page(self, items, request):
-        """A token is the place where the rest begins."""
+        """A continue token is the offset of the next page."""
         begin, limit = int(request.query.get("continue") or 0), int(request.query["limit"])
         if begin and self._expires and request.path not in self._expired:
             self._expired.add(request.path)

@@ -1,7 +1,7 @@
-"""A control plane as the scripts of a restore meet it: directories below a root of its own, a kubelet that is at once.
+"""A control plane node for the restore scripts: directories under its own root, and a kubelet without delays.
 
-The scripts are the real ones, carried out by this machine's shell. Programs of etcd and the system's process table are
-stood in for; `mv`, `cp`, `rm` and the like are the machine's own, and can be told to kill the script that calls them.
+The real scripts run in this machine's shell. The etcd binaries and the process table are fakes.
+`mv`, `cp`, `rm` and the like are real, and can be made to kill the script that calls them.
 """
 
 import os
@@ -47,18 +47,18 @@ spec:
     name: etcd-data
 status: {{}}
 """
-#: Programs that change something, or make it last.
+#: Commands that change something, or flush it to disk.
 CHANGING = ("mv", "cp", "rm", "mkdir", "rmdir", "chmod", "chown", "sync", "find", "awk")
 STATIC = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
-#: In the place of the shell's own.
+#: Replaces the shell's builtin.
 KILL = "kill-there"
-#: No script makes so many of them.
+#: More calls than any script makes.
 MOST = 60
 MOVED = ("/etc/kubernetes", "/var/tmp", "/var/lib/etcd", "/var/lib/orchestrator", "/var/lib/new-etcd")
 
 
 class Below(HereAsRoot):
-    """This machine, where what a restore touches is below a root, and its own programs come first."""
+    """This machine, with the paths of a restore under a separate root, and the fake binaries first on PATH."""
 
     def __init__(self, root):
         super().__init__()
@@ -77,12 +77,12 @@ class Below(HereAsRoot):
 
 
 class RestoreHost:
-    """One host, `cp-1`, and hands that work on it.
+    """One host, `cp-1`, and a writer for it.
 
     Attributes:
         root: Where it is.
         data: Its data directory.
-        hands: As actions are handed them.
+        hands: What actions receive to work on the host.
     """
 
     def __init__(self, directory, *, mount=False):
@@ -106,10 +106,10 @@ class RestoreHost:
         self.kept = directory / "kept"
 
     def _programs(self, *, mount):
-        """A kubelet runs what is in its directory; what is stubborn runs until it is killed.
+        """The kubelet runs the manifests in its directory. A stubborn process runs until it is killed.
 
-        While the kubelet is stopped, what ran goes on until somebody ends it. Numbers of processes are none that there
-        could be.
+        While the kubelet is stopped, processes keep running until they are killed. Process IDs are outside the
+        valid range.
         """
         run = f"run={self.root}/run; "
         numbers = "".join(f"{name}) n={number};; " for number, name in enumerate(STATIC, 4_194_401))
@@ -136,7 +136,7 @@ class RestoreHost:
         self._program("mountpoint", "true" if mount else "false")
         self._program("sleep", "exec /bin/sleep 0.01")
         self._program("nice", 'shift 2; exec "$@"')
-        # Words: snapshot restore FILE --data-dir DIRECTORY …
+        # Arguments: snapshot restore FILE --data-dir DIRECTORY …
         self._program(
             "etcdutl.real",
             f'[ ! -e "$5" ] || exit 1; mkdir -p "$5/member/snap"; '
@@ -150,32 +150,32 @@ class RestoreHost:
         path.chmod(0o755)
 
     def bring_etcdutl(self, plan):
-        """etcd's program is where an earlier look left it."""
+        """The etcd binary is where an earlier probe left it."""
         there = self.root / "var/lib/orchestrator" / plan
         there.mkdir(parents=True, exist_ok=True)
         shutil.copy(self.root / "bin/etcdutl.real", there / "etcdutl")
 
     def stubborn(self, name):
-        """A process that does not end by itself."""
+        """A process that does not exit by itself."""
         (self.root / "run" / name).touch()
 
     @property
     def told(self):
-        """What systemd was told to do."""
+        """The commands that systemd received."""
         told = self.root / "run/told"
         return told.read_text().splitlines() if told.exists() else []
 
     def backs_off(self, name):
-        """The kubelet starts nothing until it is restarted, or the reason is gone, and says so of this one."""
+        """The kubelet starts nothing until it is restarted or the cause is gone, and reports that for this pod."""
         said = f'err="back-off 2m40s restarting failed container={name} pod={name}-cp-1_kube-system(1)"'
         (self.root / "run/backs-off").write_text(f"{said}\n")
 
     def spoil(self):
-        """etcd's program fails on the snapshot."""
+        """Make the etcd binary fail on the snapshot."""
         (self.root / "run/spoilt").touch()
 
     def kill_at(self, call):
-        """The script that makes that call of a program that changes something is killed by it, before its effect."""
+        """Kill the script at that call of a modifying command, before the call takes effect."""
         count = self.root / "run/calls"
         count.write_text("0")
         for name in CHANGING:
@@ -195,18 +195,18 @@ class RestoreHost:
             yield call
 
     def heal(self):
-        """Programs do nothing but their work again; how many calls there were."""
+        """Make the commands behave normally again, and return the number of calls."""
         for name in CHANGING:
             (self.root / "bin" / name).unlink()
         return int((self.root / "run/calls").read_text())
 
     def fail(self, program, pattern):
-        """A program fails on words that look so."""
+        """Make a command fail if its arguments match."""
         real = shutil.which(program, path=os.defpath)
         self._program(program, f'case "$*" in {pattern}) echo "{program}: no" >&2; exit 1;; esac; exec {real} "$@"')
 
     def tree(self):
-        """Every file and directory below the root that a restore may touch, with what files hold."""
+        """Every file and directory below the root that a restore may touch, with the files' contents."""
         found = {}
         for place in ("etc", "var"):
             for path in sorted((self.root / place).rglob("*")):

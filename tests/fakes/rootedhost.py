@@ -1,4 +1,4 @@
-"""A host that is a directory: scripts find its files and programs there, and then the programs of this machine."""
+"""A host that is a directory. Scripts look there for files and binaries, then fall back to this machine's binaries."""
 
 import os
 import subprocess
@@ -23,12 +23,12 @@ class RootedHost:
 
     def __init__(self, root):
         self.root = root
-        self._seen = root.parent / "root"  # what scripts take for the root: the same for all hosts
+        self._seen = root.parent / "root"  # the root as scripts see it: the same for all hosts
         for place in ("run", "var/lib/orchestrator", "etc/systemd/system"):
             (root / place).mkdir(parents=True, exist_ok=True)
 
     def program(self, name, text=""):
-        """`text` is for the shell, and has `ROOT` for the directory."""
+        """`text` is shell code, in which `ROOT` means the directory."""
         self.write(f"/bin/{name}", f"#!/bin/sh\n{text.replace('ROOT', str(self.root))}\n").chmod(0o755)
 
     def write(self, path, text=""):
@@ -44,7 +44,7 @@ class RootedHost:
         return self.path(path).read_text()
 
     def run(self, script, *words, check=True):
-        """Run a script for the shell. With `check`, it has to succeed."""
+        """Run a shell script. With `check`, it must succeed."""
         for place in PLACES:
             script = script.replace(place, f"{self._seen}{place}")
         self._seen.unlink(missing_ok=True)
@@ -56,7 +56,7 @@ class RootedHost:
         return done
 
 
-#: A bare host has no programs of a node, and none of a test may change this machine.
+#: A bare host has no node binaries, and no command in a test may change this machine.
 NOT_THERE = {
     "containerd", "ctr", "kubeadm", "kubelet", "kubectl", "apt-get", "apt-mark", "dpkg", "systemctl", "swapon",
     "swapoff", "modprobe", "update-ca-certificates", "ip", "nft", "iptables-restore", "ip6tables-restore",
@@ -64,7 +64,7 @@ NOT_THERE = {
 
 
 def _programs(directory):
-    """Make a directory of this machine's programs, but for those."""
+    """Create a directory with all of this machine's binaries except these."""
     if not directory.exists():
         directory.mkdir()
         found = {file.name: file for place in ("/sbin", "/bin") for file in Path(place).iterdir()}

@@ -1,4 +1,4 @@
-"""A host for scripts of an upgrade: programs that only note what they are told. What the real ones do the lab shows."""
+"""A host for upgrade scripts, with fake binaries that only record their arguments. The lab tests the real ones."""
 
 import os
 import subprocess
@@ -9,16 +9,16 @@ from tests.fakes.processes import told_by_pidof
 # What apt-get would have to fetch.
 NOT_FETCHED = """case "$*" in *" --print-uris "*) echo "'http://a/kubelet.deb' kubelet.deb 9"; exit ;; esac
 """
-# What a program does for which the time is over: timeout(1) leads the group of processes, and takes this signal for its
-# own clock.
+# How a fake simulates a timeout: timeout(1) leads the process group, and treats this signal as coming from its
+# own timer.
 TOO_LONG = "kill -ALRM $(cut -d ' ' -f 5 /proc/$$/stat); sleep 20"
 
 
 class ScriptHost:
-    """A directory of programs, which is all that a script finds before the system's own.
+    """A directory of fake binaries, which a script finds before the system's.
 
     Attributes:
-        fails: Program, with its first words -> what it ends with.
+        fails: Command, with its first arguments -> its exit code.
     """
 
     def __init__(self, directory):
@@ -43,7 +43,7 @@ class ScriptHost:
         return subprocess.run(argv, env={**os.environ, "PATH": path}, capture_output=True, check=False).returncode
 
     def did(self, *programs):
-        """What the programs were told, without their options; in order."""
+        """Return the recorded calls in order, without their options."""
         lines = [line.split() for line in self.log.read_text().splitlines()]
         found = [[word for word in line if not word.startswith("-") and "::" not in word] for line in lines]
         return [" ".join(line) for line in found if not programs or line[0] in programs]

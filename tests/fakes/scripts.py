@@ -1,4 +1,4 @@
-"""The program's scripts for hosts, by their paths below `orchestrator`."""
+"""The tool's host scripts, by their paths under `orchestrator`."""
 
 import re
 from pathlib import Path
@@ -13,5 +13,5 @@ def whole(path):
 
 
 def alone(path):
-    """A script without them: what they define is made up by the test."""
+    """A script without its sourced files; the test supplies their definitions."""
     return re.sub(r"(?m)^\. \./.*\n", "", (Path(orchestrator.__file__).parent / path).read_text())

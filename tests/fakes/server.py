@@ -22,7 +22,7 @@ PATIENCE_S = 120.0
 
 @dataclass(frozen=True)
 class Request:
-    """What was asked."""
+    """A received request."""
 
     method: str
     path: str
@@ -36,7 +36,7 @@ class Request:
 
 @dataclass(frozen=True)
 class Answer:
-    """A whole answer."""
+    """A complete response."""
 
     status: int
     body: bytes
@@ -44,18 +44,18 @@ class Answer:
 
 
 class HangUp:
-    """The connection ends without an answer."""
+    """The connection closes without a response."""
 
 
 class Silence:
-    """The request is taken and never answered."""
+    """The request is accepted and never answered."""
 
 
 class Stream:
-    """An answer that continues: events are pushed while it is read, from any thread.
+    """A streaming response: any thread can push events while it is being read.
 
     Attributes:
-        opened: Someone reads it.
+        opened: A client is reading it.
     """
 
     def __init__(self, *events):
@@ -106,7 +106,7 @@ def said(status, message="", *, reason="", kind="", causes=(), **headers):
 
 
 def page(status, text, content_type="text/html"):
-    """An answer that is no object of the API, such as a proxy's."""
+    """A response that is not an API object, such as one from a proxy."""
     return Answer(status, text.encode(), {"Content-Type": content_type})
 
 
@@ -115,13 +115,13 @@ def _named(headers):
 
 
 class ApiServer:
-    """Runs between `with` and its end. May be taken down, and up again on the same port.
+    """Runs as a context manager. It can be stopped, and restarted on the same port.
 
     Args:
         tls: A `tests.fakes.certificates.Certificates`, for HTTPS.
 
     Attributes:
-        requests: Every request in the order in which it came.
+        requests: All requests, in order.
         url: Where it listens.
     """
 
@@ -237,7 +237,7 @@ class ApiServer:
     # ---- for clients --------------------------------------------------------------------------------------------
 
     def kubeconfig(self, directory, *, context="stub", user=None):
-        """Writes a kubeconfig for this server and gives its path. `user` has the user's fields."""
+        """Write a kubeconfig for this server, and return its path. `user` contains the user's fields."""
         cluster = {"server": self.url}
         if self._tls:
             cluster["certificate-authority"] = str(self._tls.ca_file)
@@ -330,7 +330,7 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 class _Listener(ThreadingHTTPServer):
-    """Knows its connections, so that it can end them."""
+    """Tracks its connections, so that it can close them."""
 
     daemon_threads = True
     tls = stub = None
@@ -340,7 +340,7 @@ class _Listener(ThreadingHTTPServer):
         super().__init__(*args)
 
     def process_request_thread(self, request, client_address):
-        """In the connection's own thread, so that a handshake that fails holds up nobody."""
+        """Runs in the connection's own thread, so that a failing handshake blocks no other client."""
         try:
             if self.tls:
                 request = self.tls.wrap_socket(request, server_side=True)
@@ -351,7 +351,7 @@ class _Listener(ThreadingHTTPServer):
         super().process_request_thread(request, client_address)
 
     def handle_error(self, request, client_address):
-        """A client that went away is what many tests are about."""
+        """Ignore clients that disconnect: many tests cause that on purpose."""
 
     def end_connections(self):
         for connection in self._connections:

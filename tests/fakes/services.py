@@ -1,4 +1,4 @@
-"""Services of systemd, as hosts tell of them and as plans know them."""
+"""systemd services, as hosts report them and as plans store them."""
 
 from orchestrator.cluster.facts.services import SystemdService
 from orchestrator.etcd.members import EtcdFacts, Member, MemberStatus
@@ -11,7 +11,7 @@ def section(*head, text=""):
 
 
 def service_answer(component, *, version="1.33.4", pid="7", flags="", next_flags="", **more):
-    """What `SERVICES` says of one unit."""
+    """What `SERVICES` reports about one unit."""
     unit = f"{component}.service"
     facts = {
         "ActiveState": "active" if pid else "inactive", "SubState": "running" if pid else "dead", "Direct": "yes",

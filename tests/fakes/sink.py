@@ -1,8 +1,8 @@
-"""A sink that remembers."""
+"""A sink that records events."""
 
 
 class Recorder:
-    """Every event, in the order in which it came."""
+    """All events, in order."""
 
     def __init__(self):
         self.events = []

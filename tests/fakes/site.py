@@ -50,37 +50,37 @@ _ON_A_NODE = re.compile(r"([a-z][a-z0-9-]*):(/[^/].*)")
 
 
 class FakeSite(FakeCluster):
-    """The world.
+    """The cluster and its hosts.
 
     Args:
         clock: Its time.
-        kept: Where files go that were fetched from hosts.
+        kept: The directory for files fetched from hosts.
         planes: How many control plane nodes, `cp-1` and so on.
         workers: How many workers, `node-1` and so on.
-        version: Of everything.
+        version: The version of all components.
         max_unavailable: How many workers the run may have out of service at once.
 
     Attributes:
         machines: Name -> host.
         kubernetes: The version that kubeadm's configuration names. `stored` has the rest of it.
         addons: The version of kube-proxy.
-        leader: The control plane whose etcd member leads.
+        leader: The control plane node of the etcd leader.
         elects: Controller managers and schedulers hold elections.
-        hooks: Commands of the operator's that ran, and where.
+        hooks: The operator's hooks that ran, and where.
         hook_rc: Their exit code.
         last_asked: When a host was last asked for its state.
         cluster_name: As kubeadm wrote it into manifests.
         ca_sha256: SHA-256 of the cluster's CA certificate.
-        revision: Of etcd.
+        revision: etcd's revision.
         alarms: etcd's alarms, as etcdctl prints them.
         configured: kubeadm's configuration is in the cluster.
         external: `--etcd-servers` of API servers whose etcd is on other machines.
-        clients: Control planes that have a client of that one.
+        clients: Control plane nodes that have a client for that etcd.
         full: Destinations that have no room.
         ahead_s: The cluster's clocks are ahead of the operator's.
-        lagging_s: Node -> its clock is behind the cluster's others.
-        silent: Keys of pods that refuse connections of hosts.
-        breaks: Reads through the operator's endpoint, or that of the cluster as hosts ask it, that break.
+        lagging_s: Node -> how far its clock is behind the others.
+        silent: Keys of pods that refuse connections from hosts.
+        breaks: Reads that fail, through the operator's endpoint or the one that hosts use.
     """
 
     def __init__(self, clock, kept, *, planes=1, workers=2, version="1.36.3", max_unavailable=1):
@@ -125,7 +125,7 @@ class FakeSite(FakeCluster):
         self.add_budget("default", "web", max_unavailable=1, app="web")
         self.pass_time(1)
 
-    # ---- who uses it ------------------------------------------------------------------------------------------------
+    # ---- clients --- ------------------------------------------------------------------------------------------------
 
     def reader(self):
         return FakeSiteView(self)
@@ -145,7 +145,7 @@ class FakeSite(FakeCluster):
         """A host, for one process."""
         return FakeHost(self, machine, life)
 
-    # ---- what one asks ----------------------------------------------------------------------------------------------
+    # ---- queries ----- ----------------------------------------------------------------------------------------------
 
     def planes(self):
         return [m for m in self.machines.values() if m.plane]
@@ -223,7 +223,7 @@ class FakeSite(FakeCluster):
     # ---- hooks ------------------------------------------------------------------------------------------------------
 
     def hook(self, argv, where, life):
-        """A command of the operator's: rc, stdout, stderr."""
+        """Run one of the operator's hooks. Return rc, stdout and stderr."""
         with self.lock:
             life.effect(("hook", where, *argv[1:]), lambda: self.hooks.append((where, tuple(argv))))
         return self.hook_rc, b"", b"not today\n" if self.hook_rc else b""
@@ -234,7 +234,7 @@ class FakeSite(FakeCluster):
         """Wait until an API server responds, as the real client retries.
 
         Raises:
-            ApiUnreachable: None does within its patience.
+            ApiUnreachable: None responds before the timeout.
         """
         with self.lock:
             self.catch_up()
@@ -249,7 +249,7 @@ class FakeSite(FakeCluster):
         """Wait until a host can be reached.
 
         Raises:
-            HostUnreachable: It cannot.
+            HostUnreachable: It stays unreachable.
         """
         with self.lock:
             self.catch_up()
@@ -262,14 +262,14 @@ class FakeSite(FakeCluster):
                 self._wait(until, until)
 
     def wait_for_errand(self, errand):
-        """Until something happens, when it has not ended yet."""
+        """Wait for the next event, unless it has already finished."""
         with self.lock:
             self.catch_up()
             if errand.state == "running":
                 self._wait(self.next_at(), self.next_at())
 
     def _wait(self, moment, end):
-        """To a moment, or to what happens before it."""
+        """Advance the clock to a moment, or to the first event before it."""
         happens = self.next_at()
         moment = min(each for each in (moment, end, happens) if each is not None)
         self.pass_time(max(0.0, moment - self.clock.wall()))
@@ -485,7 +485,7 @@ class FakeHost:
     def _answer(self, query, words):
         now = self._site.clock.wall()
         lasting = query is queries.API and float(words[0]) > 0
-        # Those who look for a while begin at once, after a look; the clock may have moved for one of them by now.
+        # Observation starts right after a probe, but another observer may already have advanced the clock.
         since = min(now, self._site.last_asked) if lasting else now
         if not lasting:
             self._site.last_asked = now
@@ -545,8 +545,8 @@ class FakeStore:
     """A backup destination. Each change is an effect of the process.
 
     Args:
-        directory: What is behind it.
-        url: It, for display.
+        directory: The directory that backs it.
+        url: Its URL, for display.
         machine: The host that it is on, None for this machine.
     """
 

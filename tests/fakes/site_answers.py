@@ -1,4 +1,4 @@
-"""What a host of a cluster in memory answers to the questions of `cluster.facts.queries`, in their frame."""
+"""The framed answers of an in-memory host to the queries in `cluster.facts.queries`."""
 
 import hashlib
 import json
@@ -33,7 +33,7 @@ ID = 0x1BB1B1D9C4E2E6D0
 
 
 def answer(machine, query, words, since):
-    """The text; `since` is the moment from which on a question that takes time looks."""
+    """Return the answer. A query that observes the host for a while starts at `since`."""
     answers = {
         queries.LOOK: lambda: _look(machine),
         queries.EXAMINE: lambda: _look(machine) + _section("disk", "/", text="overlay 100000000000 1 90000000000 1% /"),
@@ -86,7 +86,7 @@ def without_restore_tool(tag, *, ctr=True, missing=()):
 
 
 def _services(machine):
-    """A host of kubeadm has none but the kubelet."""
+    """A kubeadm host has no services except the kubelet."""
     found = "".join(_section("manifest", name, text="") for name in machine.manifests)
     found += _section("hostname", text=machine.name) + _section("addresses", text=machine.address)
     return found + _section(
@@ -173,7 +173,7 @@ def _says(name, version):
 
 
 def _api(machine, lasts_s, since):
-    """The whole time is looked through at once: threads that share a fake clock see it jump."""
+    """Evaluate the whole period at once, because threads that share a fake clock see it jump."""
     end = since + lasts_s
     broken = machine.breaks("kube-apiserver", since, end)
     machine.site.pass_time(max(0.0, (end if broken is None else broken) - machine.site.wall()))
@@ -202,7 +202,7 @@ def _static_pods(machine):
 
 
 def _connect(machine, words):
-    """Pods of the same host answer whatever its network is like."""
+    """Pods on the same host respond regardless of network faults."""
     where = {endpoint: pod for pod in machine.site.pods.values() for endpoint in pod.endpoints}
 
     def error(address, port):
@@ -255,7 +255,7 @@ def _learner(machine):
 def _health(machine, endpoint):
     ill = machine.faults.get("etcd") == "unhealthy" or not machine.up("etcd")
     raised = "".join({1: "NOSPACE ", 2: "CORRUPT "}[each["alarm"]] for each in machine.site.alarms)
-    # Every member tells of every alarm. Source: seen on etcd 3.6.
+    # Every member reports every alarm. Source: seen on etcd 3.6.
     why = {"error": f"Active Alarm(s): {raised}"} if raised and not ill else {}
     return {"endpoint": endpoint, "health": not ill and not raised, "took": "7.902542ms", **why}
 
@@ -314,7 +314,7 @@ def _etcd_elsewhere(machine):
 
 
 def _etcd_manifest(machine):
-    """As kubeadm writes it when a member joins: with all that there were then."""
+    """As kubeadm writes it when a member joins: with all members at that time."""
     planes = machine.site.planes()
     there = planes[: planes.index(machine) + 1]
     flags = {
@@ -327,7 +327,7 @@ def _etcd_manifest(machine):
 
 
 def _etcd_host(machine):
-    """As captured ones are."""
+    """In the format of captured output."""
     site, local = machine.site, "https://127.0.0.1:2379"
     manifest = "etcd" in machine.manifests
     found = _section("manifest", f"{MANIFESTS}/etcd.yaml", text=_etcd_manifest(machine)) if manifest else ""

@@ -56,7 +56,7 @@ LEADS_FOR_S = 15.0
 FOLLOWERS = 10
 #: Live keys of etcd: the first changes ever made.
 KEYS = tuple(f"/registry/pods/default/web-{number}".encode() for number in range(3))
-#: What is secret in what new machines need.
+#: The secret in a recovery set.
 SECRET = b"-----BEGIN RSA PRIVATE KEY-----"
 EVER_S = 86400.0
 
@@ -81,7 +81,7 @@ def snapshot_of(node, revision):
 
 @lru_cache(maxsize=64)
 def recovery_of(node, without=""):
-    """What new machines need, as a host packs it; without one of its files."""
+    """A recovery set as a host packs it, optionally without one of its files."""
     found = {**recoverysets.texts(node), f"{PKI}/ca.crt": node, f"{PKI}/ca.key": SECRET.decode()}
     return recoverysets.archive({path: text for path, text in found.items() if path != without})
 
@@ -100,7 +100,7 @@ class FakePackage:
 
 @dataclass
 class FakeErrand:
-    """A command that was started: its state is as `cluster.protocols.JobStatus` has it."""
+    """A command that was started. Its state is that of `cluster.protocols.JobStatus`."""
 
     argv: tuple[str, ...]
     state: str = "running"
@@ -123,26 +123,26 @@ class FakeMachine:
         lacks: Packages that it does not have.
         requested: Lines of its API server's metrics on deprecated APIs.
         ahead_s: How far ahead its clock is.
-        lists: Minor -> those that apt knows of, since it read its lists last.
-        asks_itself: Its kubelet asks the API server of the same host only.
-        faults: What goes wrong, until someone mends it: `apt` is `refuses`, `lock`, `disk` or `hangs`, `kubeadm` is
+        lists: Minor -> versions that apt knows from its last update.
+        asks_itself: Its kubelet only uses the API server on the same host.
+        faults: Faults that last until they are cleared: `apt` is `refuses`, `lock`, `disk` or `hangs`, `kubeadm` is
             `refuses`, `fails` or `hangs`, `snapshot` is `refuses`, `damaged`, `truncated` or `empty`, `collect` is
             `refuses` or the path of what it does not give, `etcd` is `cut short`, `learner`, `unhealthy`, `differs` or
-            `mute` (it tells no members, no hash); `hash` is the revision that a hash is said to be of, None where it
+            `mute` (it reports no members and no hash); `hash` is the revision reported with a hash, None where it
             was compacted; `static pods` are the components that run as they did before; `network` is `firewall` (nobody
             reaches its kubelet and its pods) or `routes` (it reaches no pods of other nodes).
-        free_bytes: Of its disk.
-        db_size_bytes: What its member says of its database; 0 for the size of a snapshot.
-        private: Commands that ran so that nothing of them is recorded.
+        free_bytes: Free disk space.
+        db_size_bytes: The database size that its member reports; 0 for the size of a snapshot.
+        private: Commands that ran without being recorded.
         data_dir: Of its etcd. `written`: other directory -> when its data of etcd were last written.
-        server_flags: Of its API server, more than the usual ones.
+        server_flags: Additional flags of its API server.
         ca_sha256: Its CA, if that differs from the site's.
         taught: Command -> a generator like those here.
         answers: Query -> its answer on a host that kubeadm did not make. `suffix`: of its kubelet's version.
         started: How often each errand was started.
         system: The packages of its operating system.
-        needs_reboot: It says so, until it reboots.
-        readiness: What it says against a boot, as it answers to `READINESS`, and until when.
+        needs_reboot: It reports that it needs a reboot, until it reboots.
+        readiness: The reboot blockers that it reports to `READINESS`, and until when.
         down_s: How long it is off when it reboots; None if it does not come back.
         kept: What kubeadm kept of upgrades: when, version by component, whether it copied etcd's data.
         proxy_server: The API server in kube-proxy's kubeconfig, as this host reads it.
@@ -205,7 +205,7 @@ class FakeMachine:
 
     @property
     def behaves(self):
-        """The version like which its API server behaves."""
+        """The version that its API server emulates."""
         return self.emulates.get("kube-apiserver") or self.server
 
     @property
@@ -219,12 +219,12 @@ class FakeMachine:
     # ---- static pods ------------------------------------------------------------------------------------------------
 
     def gone(self, names, after_s, for_s):
-        """These do not run for a while."""
+        """Stop these static pods for a while."""
         at = self.site.wall() + after_s
         self._gone.append((frozenset(names), at, at + for_s))
 
     def up(self, name, since=None):
-        """Whether a static pod runs, and did since."""
+        """Whether a static pod has been running continuously since then."""
         now = self.site.wall()
         since = now if since is None else min(since, now)
         away = any(name in names and at <= now and end > since for names, at, end in self._gone)
@@ -236,7 +236,7 @@ class FakeMachine:
         return min(moments, default=None)
 
     def back_at(self, name):
-        """When it will run again, as things are."""
+        """When it will run again, if nothing else changes."""
         now = self.site.wall()
         return max((end for names, at, end in self._gone if name in names and at <= now < end), default=now)
 
@@ -249,7 +249,7 @@ class FakeMachine:
         return FOLLOWERS if now - max(ends, default=0.0) >= DEAF_FOR_S else FOLLOWERS - 4
 
     def led_at(self, name):
-        """When a component of this host that leads renewed its lease last."""
+        """When a leading component on this host last renewed its Lease."""
         now = self.site.wall()
         spans = [(at, max(end, at + LEADS_FOR_S)) for names, at, end in self._gone if name in names]
         return min((at for at, end in spans if at <= now < end), default=now)
@@ -264,7 +264,7 @@ class FakeMachine:
         self.site.change_node(self.name, ready=False, ready_reason="NodeStatusUnknown")
 
     def power_on(self):
-        """Static pods and the kubelet that is installed start."""
+        """Start the static pods and the installed kubelet."""
         self.on, self.boots, self.needs_reboot = True, self.boots + 1, False
         self.components = dict(self.manifests)
         self.gone(STATIC, 0.0, RESTARTS_FOR_S)
@@ -407,7 +407,7 @@ class FakeMachine:
         return 0
 
     def _listed(self, sources, wanted):
-        """Versions that lists have; they are read again unless all that is wanted was fetched."""
+        """The versions in apt's lists, which are updated unless all wanted packages were downloaded."""
         minors = [m for path in sources for m in self._minors(path)]
         at_hand = {v for m in minors for v in self.lists.get(m, ())} & {v.removeprefix("v") for v in self.fetched}
         if not all(self._found(each.partition("=")[2], at_hand) for each in wanted):
@@ -576,7 +576,7 @@ class FakeMachine:
         return 0, b"", b"Snapshot saved\n"
 
     def _drill(self, content):
-        """A temporary etcd on a snapshot: it has what the snapshot has, but for a fault."""
+        """A temporary etcd on a snapshot. It has the snapshot's contents, unless a fault is set."""
         fault = self.faults.get("drill")
         if fault == "no etcd":
             return 0, b"@@missing etcd\n", b""

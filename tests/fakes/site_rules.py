@@ -12,8 +12,8 @@ class Rules:
     """Fails the test at once.
 
     Attributes:
-        owner: Whose cordons are the run's.
-        broken: What was broken; a test looks at it in the end, for a run may have swallowed the error.
+        owner: The owner of the run's cordons.
+        broken: The rules that were violated. Tests check this at the end, because a run may swallow the error.
     """
 
     def __init__(self, site, owner, max_unavailable):
@@ -51,11 +51,11 @@ class Rules:
         self._demand(not self._site.evictable(machine.name), f"{machine.name} is not drained, and its kubelet goes")
 
     def disturbs(self, machine):
-        """The container runtime restarts, only on a node that is drained."""
+        """The container runtime may only restart on a drained node."""
         self._demand(not self._site.evictable(machine.name), f"{machine.name} has pods, and its runtime restarts")
 
     def kubeadm(self, machine, mode, version):
-        """Workers after all API servers; one control plane at a time."""
+        """Workers after all API servers; one control plane node at a time."""
         if not machine.plane:
             old = [m.name for m in self._site.planes() if minor_of(m.server) != minor_of(version)]
             self._demand(mode == "node", f"kubeadm upgrade {mode} on {machine.name}")

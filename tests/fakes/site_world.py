@@ -117,7 +117,7 @@ class SiteWorld(World):
         ]
 
     def upgrade(self, *versions, workers=True, new=False, hosts=(), **request):
-        """The plan of an upgrade over some versions; `hosts` is what else is done to them, as of `system.plan`."""
+        """Plan an upgrade through these versions. `hosts` lists other work on the hosts, as in `system.plan`."""
         asked = UpgradeOptions(
             **{
                 "name": "upgrade-1",
@@ -137,11 +137,11 @@ class SiteWorld(World):
     # ---- backups ----------------------------------------------------------------------------------------------------
 
     def destination(self, name):
-        """A directory of its own, as it is named."""
+        """The local directory of the destination with that name."""
         return self.root.parent / "at" / name
 
     def backup(self, *names, **request):
-        """The plan of a backup to destinations of these names; `a` without one."""
+        """Plan a backup to the destinations with these names; the default is `a`."""
         where = tuple(str(self.destination(name)) for name in names or ("a",))
         return planner.backup(
             BackupRequest(**{"name": "backup-1", "node": "cp-1", "destinations": where, "level": None, **request})
@@ -195,7 +195,7 @@ class SiteWorld(World):
     # ---- people -----------------------------------------------------------------------------------------------------
 
     def uncordon(self, node):
-        """Someone does."""
+        """An action by another user."""
         self.site.change_node(node, unschedulable=False, cordon=None)
 
     def hand_over(self, node, owner="bob@desk"):
@@ -203,14 +203,14 @@ class SiteWorld(World):
         there = self.site.nodes[node]
         self.site.change_node(node, cordon=replace(there.cordon, owner=owner, run=""))
 
-    # ---- what became of it ------------------------------------------------------------------------------------------
+    # ---- results --------- ------------------------------------------------------------------------------------------
 
     def started(self, node):
         """The commands that were started on a node, by step, in order."""
         return [of[2].rpartition("/")[2] for of in self.effects if of[:2] == ("start", node)]
 
     def order(self, *verbs):
-        """The nodes in the order in which something was first done to them."""
+        """The nodes, in the order in which they were first changed."""
         return list(dict.fromkeys(of[1] for of in self.effects if of[0] in verbs))
 
     def shortcomings(self, version, *, cordoned=()):
@@ -291,7 +291,7 @@ class Desk:
         return backups.prepare(self.app, self.wish(*names, **asked), self.said.append)
 
     def take(self, *names, life=None, stop=None, **asked):
-        """As the command does: a run, and the file of metrics; the run's id."""
+        """Run the plan and write the metrics file, as the command does. Return the run ID."""
         wish, run = self.wish(*names, **asked), ""
         attempt = monitoring.Attempt(self.metrics, wish.destinations, self.clock.wall())
         try:

@@ -1,4 +1,4 @@
-"""Clusters in order as they are before an upgrade, by hosts as real ones answered; a test says what is not in order."""
+"""Healthy clusters before an upgrade, built from real hosts' answers. Each test specifies what is wrong."""
 
 from dataclasses import replace
 from functools import cache
@@ -42,7 +42,7 @@ def worker(name="w1", **changes):
 
 
 def at(host, version, *, kubelet=None):
-    """The host with everything of its own at one version, its kubelet at another."""
+    """A host with all components at one version, and its kubelet at another."""
     kubelet = kubelet or version
     return replace(
         host,
@@ -82,7 +82,7 @@ def etcd(count=1, *, down=(), **changes):
 
 
 def situation(*hosts, to=(V137,), **changes):
-    """A cluster in order, on its way up; `changes` are what is not."""
+    """A healthy cluster that is about to be upgraded; `changes` introduces the problems."""
     hosts = hosts or (plane(), worker())
     names = tuple(h.node for h in hosts)
     planes = [h.node for h in hosts if h.control_plane]
@@ -111,7 +111,7 @@ def situation(*hosts, to=(V137,), **changes):
 
 
 def found(made, *checks):
-    """Findings of these checks, all but notes when none is named."""
+    """The findings of these checks. By default, all findings except notes."""
     return [
         f for f in all_checks.findings(made) if (f.check in checks if checks else f.severity is not Severity.NOTE)
     ]  # fmt: skip

@@ -1,4 +1,4 @@
-"""A file during whose reading something happens, so that what comes in the middle of a copy never comes after it."""
+"""A file that triggers an event while it is read, so that the event reliably happens in the middle of a copy."""
 
 from pathlib import Path
 
@@ -9,9 +9,9 @@ LONG_S = 30.0
 
 
 class Eventful(type(Path())):
-    """A file that does something, once, before its byte number `after_bytes`, when `arrived` says that some is there.
+    """A file that calls a function once, before byte `after_bytes`, when `arrived` confirms that data arrived.
 
-    With `goes_on` it then has no end (but for a bound, that a test which fails ends), until what happened ends the
+    With `goes_on`, the file is then endless (up to a limit, so that a failing test ends) until the event stops the
     reading.
     """
 

@@ -10,7 +10,7 @@ import paramiko
 
 
 class FakeSshd:
-    """Listens on loopback while the context lasts.
+    """Listens on loopback while the context is open.
 
     Args:
         key: Its host key; None for a new one.
@@ -21,11 +21,11 @@ class FakeSshd:
         subsystems: Name -> the program that serves it.
         refuses: Commands are not run.
         silent: Requests for a subsystem are not answered.
-        ended: It listens no longer.
-        code: What a login needs next to a key, when it is set. Source: sshd_config(5), AuthenticationMethods.
-        also: By which method that is asked for.
-        shell: What a command is handed to, as its last word.
-        sessions: How many commands a connection takes at once: sshd's own limit, unless a test sets another.
+        ended: It has stopped listening.
+        code: What a login needs in addition to a key, when it is set. Source: sshd_config(5), AuthenticationMethods.
+        also: The authentication method that asks for the code.
+        shell: The command line that receives a command as its last argument.
+        sessions: How many commands a connection allows at once: sshd's own limit, unless a test sets another.
     """
 
     def __init__(self, key=None, accepts=None, *, forwards=True):
@@ -62,7 +62,7 @@ class FakeSshd:
         self.cut()
 
     def cut(self):
-        """All connections that there are end now; later ones do not."""
+        """Close all current connections; later ones are not affected."""
         for transport in tuple(self.transports):
             transport.close()
             transport.join(5)
@@ -111,7 +111,7 @@ class _Session(paramiko.ServerInterface):
     def check_channel_request(self, kind, chanid):
         if kind != "session":
             return paramiko.OPEN_FAILED_UNKNOWN_CHANNEL_TYPE
-        # As sshd: one counts until its command has ended and both sides have closed it.
+        # As in sshd, a session counts until its command has exited and both sides have closed it.
         if sum(not channel.closed for channel in self._transport._channels.values()) >= self._server.sessions:
             return paramiko.OPEN_FAILED_CONNECT_FAILED
         return paramiko.OPEN_SUCCEEDED

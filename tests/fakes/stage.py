@@ -16,9 +16,9 @@ class Stage:
     """One action of a plan, outside of a run.
 
     Attributes:
-        plan: That of an upgrade, without one.
-        past: What the journal has.
-        life: The process; another one is a new process, with actions that remember nothing.
+        plan: Defaults to an upgrade plan.
+        past: The journal's contents.
+        life: The process. Replacing it simulates a new process, whose actions have no state.
     """
 
     world: SiteWorld
@@ -70,11 +70,11 @@ class Stage:
         return self.decide()
 
 
-# ---- how a cluster may stand when an action comes to it -------------------------------------------------------------
+# ---- states in which an action can find the cluster --- -------------------------------------------------------------
 
 
 def installed(world, node, version, *names):
-    """Packages, as somebody else installed them; all when none is named."""
+    """Install packages as someone else would; all of them by default."""
     packages = world.machine(node).packages
     for name in names or packages:
         packages[name] = FakePackage(version)
@@ -91,7 +91,7 @@ def upgraded(world, *nodes, to="1.37.2"):
 
 
 def moved(world, node):
-    """Its repository is of the next minor."""
+    """Its repository is that of the next minor version."""
     files = world.machine(node).files
     files[LIST] = files[LIST].replace(b"v1.36", b"v1.37")
 
@@ -105,7 +105,7 @@ def drained(world, node):
 
 
 def lost(world, node):
-    """Its API server does not run, and its manifest does not tell a version."""
+    """Its API server does not run, and its manifest does not show a version."""
     machine = world.machine(node)
     machine.components.pop("kube-apiserver")
     machine.manifests["kube-apiserver"] = "latest"

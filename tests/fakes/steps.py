@@ -1,4 +1,4 @@
-"""Steps as plans have them, made of the parameters that a test is about."""
+"""Plan steps, built from only the parameters that a test cares about."""
 
 import typing
 

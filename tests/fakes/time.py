@@ -1,4 +1,4 @@
-"""Time that passes when somebody sleeps, and a crew that works in the caller's thread."""
+"""A clock that advances on `sleep`, and workers that run in the caller's thread."""
 
 import threading
 from collections import deque
@@ -35,12 +35,12 @@ class FakeClock:
             raise AssertionError("fake time ran away: this test waits for something that never happens")
 
     def step_wall(self, seconds):
-        """Somebody sets the wall clock, or the machine was suspended."""
+        """Change the wall clock, as an administrator or a suspend does."""
         self._wall += seconds
 
 
 class FakeWorkers:
-    """A crew that does one thing after another when something is taken, and lets time pass only when nothing is left.
+    """Workers that run one task at a time when a result is requested, and advance the clock only when idle.
 
     Args:
         clock: A FakeClock.
@@ -93,7 +93,7 @@ class FakeWorkers:
         return None
 
     def _wait(self, end):
-        """To the end, or to the next thing that happens by itself before it."""
+        """Advance to the end, or to the first scheduled event before it."""
         happens = self._next_at()
         if happens is not None:
             end = min(end, self._clock.now() + max(0.0, happens - self._clock.wall()))

@@ -1,4 +1,4 @@
-"""A cluster with all that a run needs around it: time, lease, journals on disk, and processes that can die."""
+"""A cluster with everything that a run needs: a clock, a lease, journals on disk, and processes that can crash."""
 
 import msgspec
 
@@ -39,10 +39,10 @@ class World:
         root: The directory of the runs.
 
     Attributes:
-        hands: Those of the last process.
-        crews: Of all drains, in order.
-        effects: Of all processes, in order.
-        meta: Of the runs that are started.
+        hands: What the actions of the last process worked with.
+        crews: The workers of all drains, in order.
+        effects: The effects of all processes, in order.
+        meta: The metadata of new runs.
     """
 
     def __init__(self, root):
@@ -100,7 +100,7 @@ class World:
                 self._execute(record, life, resumed=True, **how)
 
     def go_on(self, plan, life=None):
-        """What a person does after a crash: resume the last run, or, if not even the plan was written, start again."""
+        """Recover as a user does after a crash: resume the last run, or start again if no plan was written."""
         begun = len(tuple(self.root.iterdir()))
         try:
             self.resume(f"run-{begun}", life=life)

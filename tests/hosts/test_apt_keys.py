@@ -37,7 +37,7 @@ class Quiet(SimpleHTTPRequestHandler):
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory):
-    """Mirrors by who signs them. Hosts know the key `known` as it was until it ended in 2021."""
+    """Mirrors by signer. Hosts have the copy of the key `known` that expired in 2021."""
     top = tmp_path_factory.mktemp("signed")
     repository(top / "packages", "1.37")
     with gnupg.running() as gpg, ThreadingHTTPServer(("127.0.0.1", 0), partial(Quiet, directory=top)) as server:

@@ -14,7 +14,7 @@ from tests.fakes.updating import Node, apply, chosen
 pytestmark = pytest.mark.root
 
 LIST = "/etc/apt/sources.list.d/lab.list"
-#: Name -> what the package is like, beside its version.
+#: Name -> the package's properties other than its version.
 PACKAGES = {
     "plain": {"files": {"/etc/apt/plain.conf": "plain {version}\n"}},
     "lock": {"depends": "lock-data (= {version})"},

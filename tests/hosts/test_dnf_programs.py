@@ -1,4 +1,4 @@
-"""Kubernetes from signed rpm repositories, with a real dnf 4 or 5. The programs only tell their versions."""
+"""Kubernetes from signed rpm repositories, with a real dnf 4 or 5. The binaries only print their versions."""
 
 import threading
 from functools import partial
@@ -99,7 +99,7 @@ def install(node, version, names=KUBERNETES):
 
 
 def state(node):
-    """The versions that rpm knows and that the programs tell, and what is held."""
+    """The versions that rpm and the binaries report, and the held packages."""
     found = host_facts(node, "n").packages
     told = node.machine.do("kubeadm; kubelet; kubectl").replace("Kubernetes ", "").split()
     return {*(f"v{package.revision.partition('-')[0]}" for package in found.values()), *told}, [

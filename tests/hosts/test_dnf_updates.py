@@ -103,7 +103,7 @@ def test_unreachable_repository_is_an_error_despite_skip_if_unavailable(node):
         changes(node, "all")
 
 
-#: What Amazon Linux has beside dnf.
+#: What Amazon Linux has in addition to dnf.
 RELEASES = """
 import dnf
 

@@ -33,7 +33,7 @@ tmpfs /srv/tmp tmpfs defaults 0 0
 /swap.old none swap sw,noauto 0 0
 # /swap.out none swap sw 0 0
 """
-#: A machine that is no container.
+#: A machine that is not a container.
 BARE = """
 mkdir /run/bin; ln -s /bin/false /run/bin/systemd-detect-virt; PATH=/run/bin:$PATH; export PATH
 mount -t tmpfs tmpfs /var/lib; mkdir /var/lib/etcd /var/lib/kubelet; mount -t tmpfs tmpfs /var/lib/etcd

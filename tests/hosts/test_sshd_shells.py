@@ -1,4 +1,4 @@
-"""Login shells that people have, behind a real server: what they print is no output, and they read each word alike."""
+"""Common login shells behind a real server: their noise is not output, and all parse arguments the same way."""
 
 import hashlib
 import shlex

@@ -118,7 +118,7 @@ def token_secret(site):
 
 
 class Person(ApiClient):
-    """Asks from outside, and reads the kubeconfig for each request, as kubectl does."""
+    """Polls the API from outside, and reads the kubeconfig for each request, as kubectl does."""
 
     def __init__(self, site):
         super().__init__(site.access, every_s=0.1, timeout_s=10.0)
@@ -131,7 +131,7 @@ class Person(ApiClient):
 
 
 def start_pods(site):
-    """A pod on a worker and one on a control plane ask through the Service `kubernetes`."""
+    """A pod on a worker and one on a control plane node poll the API through the `kubernetes` Service."""
     here = Path(asking.__file__).parent
     files = "".join(
         f"cat > {_INSIDE}/{name} <<'PROGRAM'\n{(here / name).read_text()}PROGRAM\n"

@@ -1,4 +1,4 @@
-"""The cluster that the tests on real nodes share; it goes when they end, however they end."""
+"""The cluster that the tests on real nodes share. It is always removed afterwards."""
 
 import re
 from contextlib import ExitStack, contextmanager
@@ -23,7 +23,7 @@ def _running():
     """Three real nodes, for one run of the tests at a time."""
     with state.lock(f"tests-{NAME}"):
         if state.load(NAME):
-            cluster.down(NAME)  # of a run that was killed
+            cluster.down(NAME)  # left by a killed run
         try:
             yield Real(cluster.up(Request(NAME, Shape(1, 2), VERSION, versions.USUAL)))
         finally:
@@ -70,7 +70,7 @@ def place(real, request):
 
 @pytest.fixture
 def orchestrator(real, tmp_path):
-    """The command, as a person runs it against the cluster."""
+    """The command, as a user runs it against the cluster."""
     command = Command(real.cluster.kubeconfig, tmp_path)
     yield command
     command.end()

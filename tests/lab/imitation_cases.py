@@ -39,7 +39,7 @@ def state_of(site):
 
 
 def run(site, *words):
-    """The JSON result of a command that succeeds. A refusal must have changed nothing; any other failure is one."""
+    """The JSON result of a command that succeeds. A refusal must have changed nothing; other errors fail the test."""
     before = state_of(site)
     process = site.command.start(*words, "-o", "json")
     process.wait(PATIENCE_S)

@@ -1,4 +1,4 @@
-"""Objects that Kubernetes 1.33 has, and 1.34 cannot read or refuses: by real differences, and by damage.
+"""Objects that are valid in Kubernetes 1.33, but that 1.34 cannot read or rejects: real differences, and damage.
 
 Source: the difference of `pkg/apis` and of k8s.io/pod-security-admission between 1.33.4 and 1.34.3.
 """
@@ -25,14 +25,14 @@ LEFT = (
 
 @dataclass(frozen=True)
 class Planted:
-    """An object, and what has to be said about it."""
+    """An object, and the expected finding."""
 
     key: str  # in etcd, below /registry/
     check: str
     field: str
     words: str  # in the message
     value: dict | bytes
-    by_api: bool = False  # 1.33 takes it; others are written to etcd
+    by_api: bool = False  # 1.33 accepts it; others are written directly to etcd
 
     def into_etcd(self):
         """The command that writes it. An API server reads JSON as well as protobuf."""
@@ -47,7 +47,7 @@ def described(version, kind, name, namespace=NAMESPACE, **fields):
 
 
 def pod_spec(container=None, **fields):
-    """Of a pod that is never scheduled."""
+    """The spec of a pod that is never scheduled."""
     containers = [{"name": "app", "image": "app:1", **(container or {})}]
     return {"containers": containers, "schedulingGates": [{"name": "example.com/never"}], **fields}
 
@@ -165,7 +165,7 @@ DAMAGE = (
 
 @contextmanager
 def planting(real, node, planted):
-    """The cluster has these objects for a while."""
+    """Create these objects for the duration of the block."""
     baseline = {"pod-security.kubernetes.io/enforce": "baseline"}
     places = [
         {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}},

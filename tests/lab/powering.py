@@ -1,6 +1,6 @@
-"""A shop for `cluster stop` and `cluster start`: a database on a volume, a queue before it, and a customer who counts.
+"""A shop for `cluster stop` and `cluster start`: a database on a volume, a queue in front, and a counting client.
 
-The database confirms a write when it is on the disk. The queue confirms from memory, and hands all to the database when
+The database confirms a write when it is on the disk. The queue confirms from memory, and flushes to the database when
 it is terminated. Each pod logs its start and its end to a file on its node.
 """
 
@@ -94,7 +94,7 @@ def namespaces(real, name):
 
 
 def take_diary(access):
-    """What pods have noted since the last call, such as `end database`, in order. All nodes have one clock."""
+    """What pods have logged since the last call, such as `end database`, in order. All nodes have one clock."""
     take = f"cat {DIARY}/notes 2> /dev/null || true; rm -f {DIARY}/notes"
     lines = [line.split(" ", 1) for node in access.workers() for line in access.ssh(node.name, take).splitlines()]
     return [note for _, note in sorted(lines, key=lambda line: float(line[0]))]
@@ -125,7 +125,7 @@ class Customer:
         self._thread.join()
 
     def until_served(self):
-        """Return when some more writes were confirmed."""
+        """Wait until some more writes are confirmed."""
         before = len(self.confirmed)
         until(f"writes to {self._name}", lambda: len(self.confirmed) >= before + 3)
 

@@ -1,4 +1,4 @@
-"""A cluster of the lab: looked at and changed behind the tool's back, and the lab's own command."""
+"""A lab cluster that tests inspect and change without going through the tool, and the lab's own command."""
 
 import json
 import os
@@ -24,13 +24,13 @@ WORKER, WORKER2, CONTROL_PLANE = f"{NAME}-worker", f"{NAME}-worker2", f"{NAME}-c
 
 
 def begin(*words, env=None, **streams):
-    """The lab's command, going on beside the test in a process group of its own."""
+    """The lab's command, running in the background in its own process group."""
     argv = [sys.executable, "-m", "lab", *words]
     return subprocess.Popen(argv, cwd=ROOT, env=env, start_new_session=True, **streams)
 
 
 def lab(*words, code=0, stdin=b"", env=None, timeout_s=600):
-    """What the lab's command said, which has to end with `code`, if it is one, and without a traceback."""
+    """Return the output of the lab's command. It must exit with `code`, if given, and print no traceback."""
     process = begin(*words, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
     out, err = process.communicate(stdin, timeout=timeout_s)
     assert code in (None, process.returncode), (
@@ -41,7 +41,7 @@ def lab(*words, code=0, stdin=b"", env=None, timeout_s=600):
 
 
 def until(what, ready, timeout_s=300):
-    """Returns once `ready` says yes."""
+    """Wait until `ready` returns true."""
     wait_for(what, ready, timeout_s=timeout_s, pause_s=0.1, remedy="")
 
 
@@ -51,7 +51,7 @@ def guard():
 
 
 def since(started):
-    """Seconds, for people to read."""
+    """Format seconds for display."""
     return round(time.monotonic() - started, 1)
 
 
@@ -67,24 +67,24 @@ class Real:
         return [str(program), "--kubeconfig", str(self.cluster.kubeconfig), *words]
 
     def attempt(self, *words, stdin=None):
-        """The outcome of a kubectl command, whatever it is."""
+        """Run kubectl and return the result, even if it fails."""
         return subprocess.run(self.argv(*words), input=stdin, capture_output=True, text=True, timeout=300, check=False)
 
     def kubectl(self, *words, stdin=None):
-        """What kubectl said, which has to end well."""
+        """Run kubectl, which must succeed, and return its output."""
         done = self.attempt(*words, stdin=stdin)
         assert done.returncode == 0, f"kubectl {words}: {done.stderr}"
         return done.stdout
 
     def read(self, *words):
-        """What kubectl found."""
+        """Return the objects that kubectl finds."""
         return json.loads(self.kubectl("get", *words, "-o", "json"))
 
     def node(self, name):
         return self.read("node", name)
 
     def ready(self, name):
-        """`True`, `False` or `Unknown`, as the API server has it; what it says instead when it does not tell.
+        """Return `True`, `False` or `Unknown` from the API server, or its error message if it gives no status.
 
         One that has just come back answers 403 until it knows its roles, and load balancers ask it too early for that.
         """
@@ -96,12 +96,12 @@ class Real:
         return self.node(name)["status"]["nodeInfo"]["bootID"]
 
     def ssh(self, name, *words, code=0):
-        """What a command on a node said."""
+        """Run a command on a node, and return its output."""
         return lab("ssh", name, "--", *words, code=code).stdout.decode()
 
     @contextmanager
     def ahead_of(self, name, program, script):
-        """On a node, a shell script that comes before a program of the system's, which goes on unless it exits."""
+        """On a node, wrap a system binary in a shell script. The binary runs afterwards unless the script exits."""
         over = f"/usr/local/bin/{program}"  # found first
         whole = shlex.quote(f'#!/bin/sh\n{script}\nexec /usr/bin/{program} "$@"')
         self.ssh(name, f"printf '%s\\n' {whole} > {over}; chmod 755 {over}")
@@ -117,7 +117,7 @@ class Real:
         until(f"{names} to be Ready", lambda: all(self.ready(name) == "True" for name in names), timeout_s)
 
     def reboot(self, name):
-        """Reboot a node from within; seconds until the API server knows of a new boot and calls the node Ready."""
+        """Reboot a node from within. Return the seconds until the API reports a new boot ID and a Ready node."""
         before, started = self.boot_id(name), time.monotonic()
         lab("ssh", name, "--", "systemctl reboot; true")
         until(f"{name} to boot", lambda: self.boot_id(name) != before)
@@ -127,7 +127,7 @@ class Real:
 
 @dataclass
 class Place:
-    """A namespace of a test's own."""
+    """A test's own namespace."""
 
     real: Real
     name: str
@@ -140,7 +140,7 @@ class Place:
         self.kubectl("apply", "-f", "-", stdin=json.dumps(everything))
 
     def read(self, *words):
-        """What kubectl found here."""
+        """Return the objects that kubectl finds in this namespace."""
         return json.loads(self.kubectl("get", *words, "-o", "json"))
 
     def pods(self):
@@ -151,12 +151,12 @@ class Place:
         until(f"{number} pods of {self.name}", lambda: sum(map(ready, self.pods().values())) == number)
 
     def attempt(self, pod, *command):
-        """The outcome of a command in a pod, whatever it is."""
+        """Run a command in a pod and return the result, even if it fails."""
         return self.real.attempt("--namespace", self.name, "exec", pod, "--", "/bin/busybox", *command)
 
     def until_named(self, pod, *names):
-        """Returns once every DNS server of the cluster knows these Services: each has a watch of its own, and one that
-        lost it when the API server was away comes back to it after up to a minute."""
+        """Wait until every DNS server in the cluster knows these Services. Each has its own watch, and takes up to a
+        minute to reconnect after API downtime."""
         found = self.real.read("pods", "--namespace=kube-system", "--selector=k8s-app=kube-dns")["items"]
         servers = [entry["status"]["podIP"] for entry in found]
         services = {name: self.read("service", name)["spec"]["clusterIP"] for name in names}
@@ -167,22 +167,22 @@ class Place:
         until(f"DNS to know {names}", lambda: all(knows(server, name) for server in servers for name in names))
 
     def said(self, pod, *command):
-        """All that a command in a pod said."""
+        """Run a command in a pod, and return all of its output."""
         done = self.attempt(pod, *command)
         return done.stdout + done.stderr
 
     def fetched(self, pod, address):
-        """What a pod gets from an address; why not, when it gets nothing."""
+        """Fetch an address from a pod. Return the response, or the error."""
         done = self.attempt(pod, "timeout", "10", "/bin/busybox", "wget", "-q", "-O-", f"http://{address}:8080/")
         return done.stdout or done.stderr
 
     def clear(self):
-        """No pods, and nothing that would bring them back."""
+        """Remove all pods, and anything that would recreate them."""
         self.kubectl("delete", "deployments,poddisruptionbudgets,pods", "--all", "--cascade=foreground")
 
 
 def starts(pod):
-    """How often the containers of a pod have started anew."""
+    """How often the containers of a pod have restarted."""
     return sum(entry["restartCount"] for entry in pod["status"].get("containerStatuses", ()))
 
 
@@ -192,7 +192,7 @@ def ready(pod):
 
 
 def serving(text, *, ending="", grace_s=1):
-    """A pod's specification: it serves a text, and does what `ending` says before it goes."""
+    """A pod spec that serves a text, and runs `ending` before it exits."""
     serve = f"echo {text} > /www/index.html; /bin/busybox httpd -p 8080 -h /www"
     waiting = f"trap '{ending} exit 0' TERM; while :; do /bin/busybox sleep 3600 & wait; done"
     container = {
@@ -234,7 +234,7 @@ def controller(kind, name, spec, **more):
 
 
 def claimed(namespace, name, source):
-    """A volume that one node at a time may mount, and its claim."""
+    """A ReadWriteOnce volume, and its PVC."""
     common = {"accessModes": ["ReadWriteOnce"], "storageClassName": ""}
     volume = {**common, "capacity": {"storage": "1Mi"}, "claimRef": {"namespace": namespace, "name": name}, **source}
     claim = {**common, "volumeName": name, "resources": {"requests": {"storage": "1Mi"}}}
@@ -248,7 +248,7 @@ def on_node(node):
 
 
 def rather_on(node):
-    """A pod's affinity: on this node, if the node takes the pod."""
+    """An affinity that prefers this node."""
     wishes = [{"weight": 100, "preference": on_node(node)}]
     return {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": wishes}}
 
@@ -259,7 +259,7 @@ def disk_of(node):
 
 
 def mounting(spec, claim):
-    """A pod's specification with the volume of a claim."""
+    """A pod spec that mounts a PVC."""
     container = {**spec["containers"][0], "volumeMounts": [{"name": "data", "mountPath": "/data"}]}
     volume = {"name": "data", "persistentVolumeClaim": {"claimName": claim}}
     return {**spec, "containers": [container], "volumes": [volume]}

@@ -67,7 +67,7 @@ def test_the_story_is_true_on_a_cluster_that_the_lab_is_pointed_at(real, deploye
     assert "make demo-upgrade" in told
 
 
-def test_a_step_that_does_not_end_as_told_ends_the_story(real):
+def test_a_step_with_an_unexpected_result_stops_the_demo(real):
     kubectl = programs.kubectl(real.cluster.version)
     own = (str(kubectl), "--context", real.cluster.context)
     story = Story(Place(str(real.cluster.kubeconfig), real.cluster.context, own, images.TEST_IMAGE))

@@ -155,7 +155,7 @@ class TestOneClusterThroughItsLife:
 
 @pytest.mark.parametrize("packages", ["dnf", "none"])
 def test_a_machine_gets_unpackaged_binaries_and_is_put_back_and_then_replaces_a_worker(tmp_path, packages):
-    """The cluster has packages, or has none. A machine beside the second kind has apt."""
+    """A cluster with or without packages. In the second case, the spare machine has apt."""
     files = ("--files", str(releasefiles.directory([OLD, NEW])))
     with (
         own_cluster("files", tmp_path, shape=Shape(1, 1), packages=packages) as site,

@@ -111,7 +111,7 @@ def test_snapshot_has_a_cpu_quota_under_systemd(real, orchestrator, store, old):
     assert left_on_the_host(real) == []
 
 
-def test_a_plain_file_on_the_control_planes_own_disk_is_one_that_etcd_s_own_tool_restores(real, orchestrator):
+def test_etcds_own_tool_restores_a_plain_file_from_the_control_plane_nodes_disk(real, orchestrator):
     orchestrator("etcd", "backup", "--to", f"node:{NODE_FILE}")
 
     said = real.ssh(

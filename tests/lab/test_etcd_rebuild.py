@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 VERSION, OFFERED = "1.33.4", ("1.33.4", "1.34.3")
 LONG_S = 600
 
-# As a person switches encryption at rest on: a key, a flag, a mount; then what is stored is written anew. The host has
+# Enable encryption at rest as an administrator does: add a key, a flag and a mount, then rewrite the data. The host has
 # it elsewhere than the flag says.
 ENCRYPT = r"""
 mkdir -p -m 700 /opt/keys
@@ -58,7 +58,7 @@ STATE = r"""
 ls /var/lib/orchestrator 2> /dev/null || true
 pidof etcd kube-apiserver kube-controller-manager kube-scheduler || true
 """
-# The same of a machine whose kubelet and etcd go on writing.
+# The same, for a machine whose kubelet and etcd keep writing.
 SETTLED = "find /etc/kubernetes -type f -exec sha256sum {} + | sort; ls -A /var/lib/orchestrator 2> /dev/null || true"
 # A static pod with a directory that its host does not have is not started. Source: Kubernetes, "hostPath volume types".
 STOPPED = r"""
@@ -140,7 +140,7 @@ class Site:
             self.access.ssh(name, ERASE)
 
     def new_host_keys(self, name):
-        """A machine that was installed anew shows other keys: refused until somebody vouches for them."""
+        """A reinstalled machine has different host keys, and is refused until someone confirms them."""
         self.access.ssh(name, "rm /etc/ssh/ssh_host_*; ssh-keygen -q -A; systemctl restart ssh")
         refused = self.rebuild("--yes", code=11)
         assert "hosts trust" in refused.stderr
@@ -199,7 +199,7 @@ def aescbc():
 
 
 def encrypted(site, provider=None, stored="k8s:enc:aescbc:v1:k"):
-    """Encryption at rest switched on, on every control plane with one key, and secrets written anew."""
+    """Enable encryption at rest with one key on every control plane node, and rewrite the Secrets."""
     configuration = json.dumps(kms.configuration(provider or aescbc(), {"identity": {}}))
     for name in site.planes:
         before = site.access.ssh(name, "pidof kube-apiserver")
@@ -456,7 +456,7 @@ def test_snapshot_is_read_with_the_hosts_image_and_keys_while_the_api_server_is_
 
 @contextmanager
 def reaching(site, plugin):
-    """The plugin's socket, on the control plane's host beside its API server's configuration."""
+    """The plugin's socket on the control plane node, next to the API server's configuration."""
     plane, there = site.planes[0], "/opt/keys/kms.sock"
     site.access.ssh(plane, f"mkdir -p -m 700 /opt/keys; rm -f {there}")
     argv = ["ssh", "-F", str(ssh.config(site.real.cluster)), "-N", "-o", "ExitOnForwardFailure=yes"]

@@ -72,7 +72,7 @@ class Replacing:
         return self.access.ssh(node, f"{_ETCDCTL}\nctl {words}")
 
     def members(self):
-        """Node -> member, as `etcd status` has them; none while etcd just restarts, and tells half."""
+        """Node -> member from `etcd status`; empty while etcd is restarting and its answer is incomplete."""
         argv = [PROGRAM, "etcd", "status", "--ssh", "-o", "json"]
         done = subprocess.run(argv, env=self.command.environ, capture_output=True, timeout=120, check=False)
         return {m["node"]: m for m in json.loads(done.stdout)["members"]} if done.returncode == 0 else {}

@@ -131,7 +131,7 @@ def test_restore_brings_the_state_back_and_cleanup_deletes_the_old_data(real, pl
     assert "comparison" in orchestrator.json("resume", orchestrator.json("runs")["runs"][1]["id"])["restore"]["unknown"]
 
 
-#: What controllers and kubelets write all the time, or have to write anew after a restore.
+#: What controllers and kubelets write all the time, or have to rewrite after a restore.
 LIVELY = ("componentstatuses", "endpoints", "endpointslices.discovery.k8s.io", "events", "events.events.k8s.io")
 LIVELY += ("leases.coordination.k8s.io", "nodes", "pods")
 

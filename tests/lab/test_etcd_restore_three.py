@@ -17,14 +17,14 @@ LONG_S = 600
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory):
-    """Three control planes and a worker, for the tests of this module one after another."""
+    """Three control plane nodes and a worker, shared by the tests of this module."""
     with own_cluster("rs-three", tmp_path_factory.mktemp("rs"), shape=Shape(3, 1)) as made:
         yield made
 
 
 @pytest.fixture
 def orchestrator(site, tmp_path):
-    """The command; nodes are containers of the lab's own daemon. There is a snapshot, and a world that went on."""
+    """The command. Nodes are containers of the lab's daemon. The cluster has changed since a snapshot was taken."""
     command = Command(site.real.cluster.kubeconfig, tmp_path, {"DOCKER_HOST": f"unix://{docker.current().socket}"})
     site.real.attempt("delete", "configmap", "kept", "later")
     site.real.kubectl("create", "configmap", "kept", "--from-literal=a=b")
@@ -40,7 +40,7 @@ def names(site):
 
 
 def beside(site):
-    """What restores left on control planes."""
+    """What restores left on control plane nodes."""
     look = "ls -d /var/lib/etcd.* /etc/kubernetes/orchestrator-* /etc/kubernetes/etcd.yaml.* 2> /dev/null; true"
     return {name: found for name in site.planes if (found := site.real.ssh(name, look).split())}
 
@@ -68,7 +68,7 @@ def confirmed(site, command):
 
 # ---- failed on purpose ------------------------------------------------------------------------------------------
 
-#: Barrier -> the program that fails on one of three hosts, and on which words.
+#: Barrier -> the command that fails on one of three hosts, and with which arguments.
 BARRIERS = {
     "restored beside": ("nice", "*snapshot*restore*"),
     "servers stop": ("mv", "*manifests/kube-scheduler.yaml*orchestrator-*"),
@@ -212,7 +212,7 @@ def test_node_that_joined_after_the_snapshot_is_reported_and_registers_again(sit
     confirmed(site, orchestrator)
 
 
-# ---- dead for good: the last test, for the cluster has two members afterwards -----------------------------------
+# ---- permanently dead: the last test, because the cluster has two members afterwards ----------------------------
 
 
 def test_skipping_a_dead_node_restores_a_cluster_of_two(site, orchestrator):

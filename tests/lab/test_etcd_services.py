@@ -1,4 +1,4 @@
-"""etcd as a service of systemd: on control planes that are no nodes, and on hosts of its own beside kubeadm."""
+"""etcd as a systemd service: on control plane hosts that are not nodes, and on dedicated hosts with kubeadm."""
 
 import json
 import shlex
@@ -113,7 +113,7 @@ def test_the_only_member_is_backed_up_and_restored(tmp_path):
         assert site.settings() == before
 
 
-# ---- three control planes, whose members are set up in three ways -------------------------------------------------
+# ---- three control plane nodes, whose members are set up in three ways --------------------------------------------
 
 BY_FILE = "/usr/local/bin/etcd --config-file /etc/etcd/etcd.conf.yml"
 #: For each host, a drop-in as people have it. The API server depends on etcd. `systemctl start` waits for a quorum for
@@ -137,7 +137,7 @@ def site():
 
 @pytest.fixture
 def command(site, tmp_path):
-    """There is a snapshot, and a world that went on. Afterwards units, settings and owners are as before."""
+    """The cluster has changed since a snapshot. Afterwards, units, settings and owners must be as before."""
     made, before = site.operator(tmp_path / "operator"), site.settings()
     site.go_on_after_backup(made)
     yield made
@@ -160,7 +160,7 @@ class TestOnControlPlanes:
         assert drill["ok"]
         assert drill["apiServer"]["counts"]["configmaps"]
 
-    def test_a_restore_is_undone_by_a_release(self, site, command):
+    def test_a_restore_can_be_undone(self, site, command):
         command("etcd", "restore", "last", "--yes", timeout_s=LONG_S)
         assert site.names() == {"kept"}
 
@@ -236,7 +236,7 @@ class TestOnControlPlanes:
 # ---- as Kubespray has it, on hosts of its own ---------------------------------------------------------------------
 
 
-def test_etcd_on_hosts_of_its_own_beside_kubeadm(tmp_path):
+def test_etcd_on_dedicated_hosts_with_kubeadm(tmp_path):
     with from_scratch("es-own", Shape(1, 0), "mixed", own_etcd_hosts=3) as site:
         command, before = site.operator(tmp_path), site.settings()
         site.go_on_after_backup(command)

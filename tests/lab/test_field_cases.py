@@ -179,7 +179,7 @@ def test_a_machine_that_returns_while_its_pods_move_is_named_until_it_is_taken_b
     assert taints(real, WORKER2) == []
 
 
-# ---- all certificates have ended ------------------------------------------------------------------------------------
+# ---- all certificates have expired ----------------------------------------------------------------------------------
 
 SHORT = """
 export KUBECONFIG=/etc/kubernetes/admin.conf
@@ -264,7 +264,7 @@ def on_terminal(command, *words, answer):
         while True:
             try:
                 shown += os.read(screen, 1 << 16).decode(errors="replace")
-            except OSError:  # how Linux tells the end
+            except OSError:  # how Linux signals EOF
                 break
             if question := re.search(r"(sudo password of .*): $", shown):
                 os.write(screen, f"{answer(question[1])}\n".encode())

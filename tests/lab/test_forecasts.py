@@ -88,7 +88,7 @@ class Generated:
         spread = {**own, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
         apart = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [own]}}
         soft = {"topologySpreadConstraints": [{**spread, "whenUnsatisfiable": "ScheduleAnyway"}]}
-        # A Job whose pod ends with 0 when it is told to end may count as complete.
+        # A Job whose pod exits with code 0 when it is terminated may count as complete.
         server = serving(self.name, ending="exit 143;")
         spec = {**server, **({"affinity": rather_on(node)} if self.together else soft)}
         rules = {
@@ -188,7 +188,7 @@ class Outcome:
 
 
 class Drain:
-    """The drain of one node, as the watch of the pods tells it."""
+    """The drain of one node, as seen by the pod watch."""
 
     def __init__(self, place, watch, node):
         self._place, self._watch, self._node = place, watch, node

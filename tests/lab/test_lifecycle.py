@@ -23,7 +23,7 @@ def daemon(real):
 
 @pytest.fixture
 def crash(real, tmp_path):
-    """Begins a cluster, beside the shared one; whatever is left of it goes with the test."""
+    """Starts a cluster in addition to the shared one, and removes what is left of it after the test."""
     started = []
 
     def start():
@@ -80,7 +80,7 @@ def processes_of(name):
 
 
 def free(daemon, name):
-    """Whether a container can have a name: one that is being made has it before the daemon tells of it."""
+    """Whether a container name is free. A container that is being created holds its name before it is listed."""
     image = daemon.inspect(WORKER)[0]["Config"]["Image"]
     made = daemon.succeeds("create", f"--name={name}", "--network=none", image)
     return made and daemon.succeeds("rm", name)
@@ -133,12 +133,12 @@ def test_what_cannot_be_meant_is_refused_with_a_remedy(real, words, said):
 @pytest.mark.parametrize(
     "words", [("power", "wrong", "off"), ("network", "wrong", "cut"), ("ssh", "wrong", "--", "true")]
 )
-def test_of_a_node_that_is_not_there_those_that_are_there_are_told(real, words):
+def test_error_for_an_unknown_node_lists_the_existing_ones(real, words):
     done = lab(*words, code=1)
 
     error, _, remedy = done.stderr.partition("hint: ")
     assert "error: " in error
-    told = remedy.partition("nodes are: ")[2]  # of other clusters, too, which may stand beside
+    told = remedy.partition("nodes are: ")[2]  # including those of any other running clusters
     assert {CONTROL_PLANE, WORKER, WORKER2} <= set(told.strip().split(", "))
     assert state.load("wrong") is None
 

@@ -1,4 +1,4 @@
-"""A bare machine beside a cluster has what `node add` expects; nodes have system packages that can be upgraded."""
+"""A bare machine next to a cluster has what `node add` expects; nodes have system packages that can be upgraded."""
 
 import pytest
 
@@ -12,7 +12,7 @@ PROGRAMS = "containerd runc kubeadm kubelet kubectl"
 
 @pytest.fixture(scope="module")
 def bare(real):
-    """A machine beside the shared cluster."""
+    """A machine next to the shared cluster."""
     lab("machine", "add", BARE, "--cluster", NAME)
     yield BARE
     lab("machine", "remove", BARE)
@@ -62,7 +62,7 @@ def test_nodes_have_a_route_to_the_pods_of_a_machine_as_long_as_it_is_there(real
     assert f"198.19.{last}.0/24 via " in real.ssh(WORKER2, "ip route")
 
 
-def test_apt_upgrades_the_older_packages_and_tells_security_updates(real, older):
+def test_apt_upgrades_the_older_packages_and_identifies_security_updates(real, older):
     found = upgradable(real, older)
 
     lab("packages", older, "newer")

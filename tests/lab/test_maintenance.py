@@ -35,7 +35,7 @@ def naked(place):
 
 @pytest.fixture
 def healthy_seen(real, shop, tmp_path):
-    """How many pods of the shop were healthy by its budget, at every change since the test began."""
+    """The shop's healthy pods according to its PDB, at every change since the test began."""
     seen = tmp_path / "seen"
     path = 'jsonpath={.status.currentHealthy}{"\\n"}'
     with seen.open("wb") as out:
@@ -75,7 +75,7 @@ def test_a_drain_rehearsed_on_the_server_changes_nothing(real, shop, orchestrato
     assert (cordon(real, WORKER), on(shop, WORKER)) == before
 
 
-def test_a_drain_moves_pods_as_their_budget_allows_and_lets_each_end_by_itself(real, shop, orchestrator, healthy_seen):
+def test_a_drain_respects_the_pdb_and_lets_each_pod_terminate_gracefully(real, shop, orchestrator, healthy_seen):
     real.ssh(WORKER, f"rm -f {ENDED}/pods")
     gone = set(on(shop, WORKER))
 

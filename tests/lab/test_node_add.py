@@ -71,7 +71,7 @@ def test_a_worker_behind_a_firewall_is_not_added_until_the_rule_goes(real, comma
     assert f"node/{spare} added" in ended(command, adding)
 
 
-def test_a_control_plane_joins_though_the_program_is_killed_and_a_worker_is_put_back(tmp_path):
+def test_a_control_plane_node_joins_despite_a_kill_and_adding_a_worker_is_undone(tmp_path):
     with own_cluster("joining", tmp_path, shape=Shape(2, 0)) as site:
         real, command = site.real, site.command
         with (

@@ -346,7 +346,7 @@ def test_a_machine_that_returns_late_ends_its_old_pods_and_the_rest_moves(alone)
     assert all(line.at(kind, "restarted") for kind in ("daemonset", "static"))
 
 
-def test_the_forecast_tells_when_each_pod_is_given_up(alone):
+def test_the_forecast_predicts_when_each_pod_is_evicted(alone):
     said = {kind: each["givenUpSeconds"] for kind, each in alone.said.items()}
 
     seen = {kind: alone.away.at(kind, "told to end") for kind in (*KINDS, *SPECIAL)}
@@ -356,7 +356,7 @@ def test_the_forecast_tells_when_each_pod_is_given_up(alone):
     assert seen == {kind: seconds and pytest.approx(seconds, abs=15) for kind, seconds in said.items()}
 
 
-def test_the_forecast_tells_what_runs_elsewhere_what_hangs_and_what_is_lost(alone):
+def test_the_forecast_predicts_what_runs_elsewhere_what_hangs_and_what_is_lost(alone):
     said = alone.said
 
     replaced = {kind for kind in said if new_pod(alone.away, kind)}
@@ -368,7 +368,7 @@ def test_the_forecast_tells_what_runs_elsewhere_what_hangs_and_what_is_lost(alon
     assert replaced == {kind for kind in said if "starts" in said[kind]["why"] and "elsewhere" in said[kind]["why"]}
 
 
-def test_the_forecast_tells_what_the_node_has_when_it_is_back(alone):
+def test_the_forecast_predicts_what_runs_on_the_node_when_it_returns(alone):
     returning = {kind for kind, each in alone.said.items() if each["returns"]}
     hanging = {kind for kind, each in alone.said.items() if each["hangs"]}
 

@@ -7,7 +7,7 @@ from tests.lab.real import WORKER, lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 SOURCES = "/etc/apt/sources.list.d/kubernetes.list"
-# A repository in the node's own file system, copied from the real one; lists and sources of its own beside the node's.
+# A copy of the real repository on the node's file system, with its own lists and sources next to the node's.
 COPY = f"""
 set -eu
 rm -rf /tmp/copy && mkdir -p /tmp/copy/deb /tmp/copy/lists/partial && cd /tmp/copy/deb

@@ -223,7 +223,7 @@ def test_a_run_resumes_after_a_fault_at_a_random_moment(site, operator, fault, p
 
 
 def test_a_worker_that_does_not_come_back_stops_the_run(site, operator):
-    """The other worker stays in service, and the run goes on when somebody has found the power button."""
+    """The other worker stays in service, and the run continues once someone powers the node on."""
     first, second = site.workers
     older(first, second)
     before = boots(site.real)

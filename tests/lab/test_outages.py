@@ -16,7 +16,7 @@ GRACE_S, OVERDUE_S = 3, 2
 
 @pytest.fixture(scope="module")
 def story(real, place, tmp_path_factory):
-    """One outage, told once: a worker loses its power in the middle of a drain, the other one its network; both return.
+    """One outage for all tests: one worker loses power during a drain, the other its network; both return.
 
     Pods that take longer to end than they have would be ended by their kubelet, which is gone.
     """
@@ -53,7 +53,7 @@ def story(real, place, tmp_path_factory):
 
 
 def leaving(place):
-    """Pods that were told to end and have not."""
+    """Pods that are still terminating."""
     return {name for name, found in place.pods().items() if "deletionTimestamp" in found["metadata"]}
 
 
@@ -87,7 +87,7 @@ def test_status_shows_the_others_as_they_are(story):
     assert shown(story, CONTROL_PLANE)["ready"] is True
 
 
-def test_lab_status_tells_a_node_without_power_from_one_without_network(story):
+def test_lab_status_distinguishes_power_loss_from_network_loss(story):
     conditions = {line.split()[0]: line.split(maxsplit=3)[3] for line in story.lab.splitlines() if f"{NAME}-" in line}
 
     assert conditions[CONTROL_PLANE] == "on"
@@ -100,7 +100,7 @@ def test_a_lost_node_does_not_answer(story, name):
     assert "timed out" in story.ssh[name] or "No route to host" in story.ssh[name]
 
 
-def test_a_node_without_network_went_on_with_its_pods(story):
+def test_a_node_without_network_keeps_running_its_pods(story):
     witness = story.pods["witness"]
 
     assert witness["status"]["containerStatuses"][0]["restartCount"] == 0

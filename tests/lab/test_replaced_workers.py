@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 KILLED_IN = ("kubeadm.upgrade", "machine.prepare", "machine.join", "node.drain", "remove.reset")
 
 
-def test_an_upgrade_that_replaces_a_worker_goes_on_after_each_kill(tmp_path):
+def test_an_upgrade_that_replaces_a_worker_continues_after_each_kill(tmp_path):
     with (
         own_cluster("replacing", tmp_path, shape=Shape(1, 1)) as site,
         machine("replacing-new", site.real.cluster, site.command) as new,

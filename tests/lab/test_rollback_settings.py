@@ -72,7 +72,7 @@ def edits_seen_by_kubeadm(site):
     return [line for line in diff if line.startswith(("+ ", "- "))]
 
 
-def test_encryption_that_began_in_a_trial_survives_release_and_rollback(site):
+def test_encryption_that_began_in_a_trial_survives_undo_and_rollback(site):
     # As on kind without a registry: containerd has its own pause image, and kubeadm's cannot be pulled.
     for node in site.nodes:
         site.access.ssh(node, "echo 127.0.0.1 registry.k8s.io >> /etc/hosts")

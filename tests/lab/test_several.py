@@ -1,4 +1,4 @@
-"""Several clusters beside each other, and one with several control planes."""
+"""Several clusters side by side, and one with several control plane nodes."""
 
 import pytest
 
@@ -13,7 +13,7 @@ HA = "ha-test"
 
 @pytest.fixture
 def made(real):
-    """Makes clusters beside the shared one, which go with the test."""
+    """Creates additional clusters, which are removed after the test."""
     names = []
 
     def make(name, shape, version="1.33.4"):
@@ -39,7 +39,7 @@ def members(real, *, by):
     ).splitlines()  # fmt: skip
 
 
-def test_two_clusters_of_two_versions_run_beside_each_other_and_go_alone(real, made):
+def test_clusters_of_two_versions_run_side_by_side_and_are_removed_separately(real, made):
     other = made("other", "1+1", "1.34.3")
 
     both = lab("status").stdout.decode()
@@ -59,7 +59,7 @@ def test_two_clusters_of_two_versions_run_beside_each_other_and_go_alone(real, m
     assert "1.33.4-1.1" in real.ssh(CONTROL_PLANE, "apt-cache", "madison", "kubeadm")
 
 
-def test_three_control_planes_go_on_without_one_and_take_it_back(made):
+def test_three_control_plane_nodes_survive_the_loss_and_return_of_one(made):
     ha = made(HA, "3+1")
     first, second, third = (f"{HA}-control-plane{number}" for number in ("", "2", "3"))
 
@@ -89,7 +89,7 @@ def test_up_starts_what_was_stopped(made):
     ha.until_ready("stopped-control-plane", "stopped-worker")
 
 
-def test_the_load_balancer_has_a_power_button_but_is_no_node_to_log_in_to(made):
+def test_the_load_balancer_can_be_powered_off_but_not_logged_in_to(made):
     ha = made(HA, "2+0")
     balancer = f"{HA}-external-load-balancer"
 

@@ -1,4 +1,4 @@
-"""An upgrade of a real node whose copy of the repository's key has ended, and that has no gpg."""
+"""An upgrade of a real node whose copy of the repository's key has expired, and that has no gpg."""
 
 import base64
 import os

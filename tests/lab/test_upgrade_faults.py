@@ -345,7 +345,7 @@ def test_only_control_plane_node_is_rolled_back_without_the_api(site, old_plane,
     assert f"orchestrator upgrade rollback {old_plane}" in stopped
     assert "already down" in shown.stderr
     assert {name: running[name] for name in COMPONENTS} == dict.fromkeys(COMPONENTS, f"v{OLD}")
-    parts = [part for part in AT_A_VERSION if part != "left"]  # that is of the upgrade, which nobody went on with
+    parts = [part for part in AT_A_VERSION if part != "left"]  # it belongs to the upgrade, which was never resumed
     assert {part: host[part] for part in parts} == {part: as_wanted(OLD)[part] for part in parts}
     assert {version for version, _ in site.kubelets().values()} == {f"v{OLD}"}
     assert site.real.read("namespace", "kube-system")["metadata"]["uid"] == known

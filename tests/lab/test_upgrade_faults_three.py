@@ -1,6 +1,6 @@
-"""Faults while one of three control planes is upgraded: the others serve, and etcd keeps its quorum.
+"""Faults while one of three control plane nodes is upgraded: the others serve, and etcd keeps its quorum.
 
-One cluster, and one way from the old version to the new: each of its control planes meets a fault in its turn.
+One cluster is upgraded once, and each control plane node in turn hits a fault.
 """
 
 import signal
@@ -92,7 +92,7 @@ def test_first_node_fails_and_is_rolled_back(site, tmp_path):
 
 def test_one_breaks_another_loses_its_power_a_member_is_lost_and_a_network_is_cut(site, tmp_path):
     operator = site.operator(tmp_path / "operator")
-    before = {node: site.host(node)["left"] for node in site.planes}  # of a run that nobody went on with
+    before = {node: site.host(node)["left"] for node in site.planes}  # from a run that was never resumed
     with looked_on(site):
         process = operator.start(*APPLY)
         first = at_work(operator, process)
@@ -108,7 +108,7 @@ def test_one_breaks_another_loses_its_power_a_member_is_lost_and_a_network_is_cu
         down = ended(operator, process, code=11)
         site.real.until_ready(second)
 
-        # It goes on up to the drain. Then two of three are well: the new kubelet there would leave one.
+        # It runs up to the drain. Then two of three are healthy, and the new kubelet there would leave only one.
         process = operator.start(*RESUME)
         until_told(operator, process, "node.cordon", node=second)
         process.send_signal(signal.SIGTERM)

@@ -52,7 +52,7 @@ def apply(*more):
 
 
 def processes(site):
-    """Host and component -> process and version, as the hosts tell them."""
+    """Host and component -> process and version, as the hosts report them."""
     hosts = [node.name for node in site.real.cluster.nodes() if node.role != "load-balancer"]
     lines = ((host, *line.split()) for host in hosts for line in site.access.ssh(host, _RUNNING).splitlines())
     return {(host, component): (pid, version) for host, component, pid, version in lines}
@@ -127,7 +127,7 @@ def test_refusals_change_nothing_and_a_killed_upgrade_of_etcd_is_resumed(tmp_pat
 
 @contextmanager
 def in_use(site):
-    """A client asks the API, another one the application, and somebody watches its budget."""
+    """Poll the API and the application, and watch the application's PDB."""
     app = application.deploy(site.access, replicas=4, needed=3)
     with ExitStack() as stack:
         api = stack.enter_context(ApiClient(site.access, timeout_s=15.0))

@@ -1,4 +1,4 @@
-"""Upgrades of other shapes: three control planes behind a load balancer, and two minors in one run."""
+"""Upgrades of other shapes: three control plane nodes behind a load balancer, and two minors in one run."""
 
 import pytest
 
@@ -31,7 +31,7 @@ def steps(said):
     )
 
 
-def test_three_control_planes_serve_all_the_time(tmp_path):
+def test_three_control_plane_nodes_serve_all_the_time(tmp_path):
     with own_cluster("uf-three", tmp_path, shape=Shape(3, 1)) as site:
         app = application.deploy(site.access, anywhere=True)
         with (

@@ -59,7 +59,7 @@ def web(place):
 
 
 def evict(place, pod):
-    """As a drain does it, the budget asked."""
+    """Evict a pod as a drain does, subject to the PDB."""
     asked = {
         "apiVersion": "policy/v1",
         "kind": "Eviction",
@@ -69,7 +69,7 @@ def evict(place, pod):
     place.kubectl("create", "--raw", path, "-f", "-", stdin=json.dumps(asked))
 
 
-def test_nobody_notices_an_eviction_that_the_budget_allows(access, app, place, client, watch):
+def test_nobody_notices_an_eviction_that_the_pdb_allows(access, app, place, client, watch):
     began, pod = time.time(), web(place)[0]
 
     evict(place, pod)

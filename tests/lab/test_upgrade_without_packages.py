@@ -1,4 +1,4 @@
-"""Upgrades of nodes like kind's own: plain programs, no packages, and all that is new comes from a newer node image."""
+"""Upgrades of nodes like kind's: unpackaged binaries, with all new files taken from a newer node image."""
 
 from types import SimpleNamespace
 
@@ -46,12 +46,12 @@ def with_docker(site):
 
 
 def versions(site, node):
-    """Of the programs on a node, and of the kubelet that runs."""
+    """The versions of the binaries on a node, and of the running kubelet."""
     return set(site.access.ssh(node, _LOOK).split())
 
 
 def kept(site, node):
-    """`VERSION/PROGRAM` of what lies beside the programs."""
+    """`VERSION/PROGRAM` for each copy kept next to the binaries."""
     return site.access.ssh(node, "cd /usr/bin/.orchestrator; ls -d */*").split()
 
 

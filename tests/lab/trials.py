@@ -1,4 +1,4 @@
-"""A trial on a real cluster that is taken back: what was written meanwhile, and who missed the API."""
+"""A trial on a real cluster that is rolled back: what was written meanwhile, and which API requests failed."""
 
 import json
 from collections import Counter
@@ -71,7 +71,7 @@ spec:
 
 
 def create_objects(real, prefix):
-    """Create 200 objects of 20 kinds. Return the words of `kubectl get` that list them."""
+    """Create 200 objects of 20 kinds. Return the `kubectl get` arguments that list them."""
     real.kubectl("apply", "-f", "-", stdin=_WIDGETS)
     real.kubectl("wait", "--for=condition=Established", "crd/widgets.example.org")
     items, labels = [], {"trial": prefix}
@@ -85,7 +85,7 @@ def create_objects(real, prefix):
 
 
 def undisturbed(command, words):
-    """Run a command to its end."""
+    """Run a command to completion."""
     command(*words, timeout_s=3 * PATIENCE_S)
 
 
@@ -110,7 +110,7 @@ def killed_at_each_step(command, words):
 
 
 def trial_and_roll_back(site, prefix, carry_out=undisturbed):
-    """Begin a trial, create objects, roll back, and check all. Return the answers of the API in both runs."""
+    """Begin a trial, create objects, roll back, and check everything. Return the API's responses in both runs."""
     real, command, export = site.real, site.command, str(site.command.home / prefix)
     served, before = real.kubectl("api-versions").split(), site.running()
     command("resources", "export", export)
@@ -140,7 +140,7 @@ def trial_and_roll_back(site, prefix, carry_out=undisturbed):
 
 
 def asked_meanwhile(site, carry_out, words):
-    """Carry a command out. Return the answers to a client that asks the API ten times a second."""
+    """Run a command. Return the responses to a client that polls the API ten times a second."""
     with ApiClient(site.access, every_s=0.1) as client:
         carry_out(site.command, words)
         answers = client.stop()

@@ -45,7 +45,7 @@ LIST = "/etc/apt/sources.list.d/kubernetes.list"
 FRONTEND = "/var/lib/dpkg/lock-frontend"
 FILL = f"mount -t tmpfs -o size=1m,mode=755 full {ARCHIVES}"
 
-# What a worker was before, kept there; and dpkg, which stops half-way once when /run/slow says for how long.
+# Saves a worker's original state on it, and makes dpkg pause once half-way, for as long as /run/slow says.
 PREPARE = r"""
 mkdir -p /root/before
 cd /var/lib/kubelet
@@ -80,7 +80,7 @@ cp -a /root/before/. /var/lib/kubelet/
 systemctl daemon-reload
 systemctl restart kubelet
 """
-# Holds dpkg's lock, as apt does, until it is told to let go.
+# Holds dpkg's lock, as apt does, until it is asked to release it.
 HOLDER = f"""
 cat > /run/holder.py <<'PROGRAM'
 import fcntl, os, time
@@ -99,7 +99,7 @@ cat /run/holds
 
 @dataclass
 class Site:
-    """A cluster of a test's own, and the command of whoever upgrades it."""
+    """A test's own cluster, and the command that upgrades it."""
 
     real: Real
     access: Access
@@ -136,7 +136,7 @@ class Site:
         return found
 
     def running(self):
-        """Component of the control plane -> the version that runs, by the API, once it tells: it may just restart."""
+        """Control plane component -> running version. Waits for the API, which may be restarting."""
         said = []
 
         def told():
@@ -174,16 +174,16 @@ def join_again(access, node, through):
     key = access.ssh(through, "kubeadm init phase upload-certs --upload-certs").split()[-1]
     join = access.ssh(through, f"kubeadm token create --print-join-command --certificate-key {key}").strip()
     access.ssh(node, "kubeadm reset --force", timeout_s=300)
-    # A machine of the lab shares the kernel and the swap of this one.
+    # A lab machine shares this machine's kernel and swap.
     access.ssh(node, f"{join} --ignore-preflight-errors=all", timeout_s=600)
 
 
 @contextmanager
 def own_cluster(name, home, *, shape=ONE_AND_TWO, version=OLD, offered=(OLD, NEW), **form):
-    """A cluster at the old version; it goes with the test, however that ends. `form` has more fields of `Request`."""
+    """A cluster at the old version, always removed after the test. `form` has more fields of `Request`."""
     with state.lock(f"tests-{name}"):
         if state.load(name):
-            cluster.down(name)  # of a run that was killed
+            cluster.down(name)  # left by a killed run
         try:
             real = Real(cluster.up(Request(name, shape, version, offered, **form)))
             site = Site(real, Access(real.cluster), Command(real.cluster.kubeconfig, home))
@@ -209,7 +209,7 @@ def machine(name, cluster, command):
 
 @contextmanager
 def stale_mirror(directory):
-    """The address of a mirror of the old minor, which says that it is the new one, too."""
+    """The address of a mirror of the old minor version that also claims to be the new one."""
     there = directory / "old"
     there.mkdir()
     for name in ("InRelease", "Packages.gz"):
@@ -226,7 +226,7 @@ def stale_mirror(directory):
 
 
 def as_wanted(version=NEW, *, moved=True):
-    """A host as it should be at a version, whether it came there by an upgrade or was made so."""
+    """Check that a host is as it should be at a version, whether it was upgraded or created that way."""
     minor = version.rpartition(".")[0]
     copy = ["kubernetes.list.v1.33.bak"] if moved else []
     return {
@@ -267,7 +267,7 @@ def until_told(command, process, action, *, event="step.started", node="", but=(
 
 
 def until_in_the_middle_of_kubeadm(command, process, component="kube-apiserver", *, node=""):
-    """Return when it has replaced what comes before that component, and comes to it."""
+    """Wait until it has replaced the earlier components and reaches this one."""
     middle = f'Preparing for "{component}"'
 
     def so():
@@ -301,7 +301,7 @@ def unharmed(client, watch):
 
 
 def seen(command, *actions):
-    """What became of those actions, for people."""
+    """A readable summary of what happened to those actions."""
     for each in events(command):
         if each["event"] in {"step.finished", "step.failed", "retry.scheduled"} and (
             not actions or each.get("action") in actions

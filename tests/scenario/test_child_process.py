@@ -28,7 +28,7 @@ def test_program_is_terminated_with_its_descendants():
 
 
 def test_the_program_can_clean_up():
-    """As Helm does, which otherwise takes its release for one that is still in progress."""
+    """Helm needs this, or it considers its release still in progress."""
     assert killed("trap 'echo unlocked; exit' TERM; echo begun; sleep 600 & wait") == "begun\nunlocked\n"
 
 

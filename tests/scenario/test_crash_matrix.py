@@ -1,4 +1,4 @@
-"""Runs that are killed at every effect, lease request and journal write, before, in and after it; and then go on."""
+"""Runs are killed before, during and after every effect, lease request and journal write, and then resumed."""
 
 import os
 import tempfile
@@ -45,7 +45,7 @@ PLANS = {
 
 
 def a_world(root):
-    """Three nodes to drain, one of them cordoned by somebody else; budgets, a stateful set, pods that stay."""
+    """Three nodes to drain, one of them cordoned by somebody else; PDBs, a StatefulSet, pods that stay."""
     world = World(root)
     cluster = world.cluster
     for node in NODES:
@@ -183,7 +183,7 @@ def test_whatever_point_a_run_was_killed_at_its_undo_leaves_the_nodes_as_they_we
         assert world.read().state == "released", death
 
 
-# ---- release --------------------------------------------------------------------------------------------------
+# ---- undo -----------------------------------------------------------------------------------------------------
 
 
 def stopped(world):
@@ -194,7 +194,7 @@ def stopped(world):
 
 
 def failed(world):
-    """A run that a pod held up for ever."""
+    """A run that a pod blocked indefinitely."""
     world.cluster.change_budget("default/web", max_unavailable=0)
     world.cluster.pass_time(1)
     with pytest.raises(GoalNotReached):

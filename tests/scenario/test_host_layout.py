@@ -1,4 +1,4 @@
-"""The real script reads where things are, and other scripts are told. Hosts are directories."""
+"""The real script discovers the paths, and other scripts receive them. Hosts are directories."""
 
 import pytest
 

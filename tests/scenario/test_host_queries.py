@@ -36,7 +36,7 @@ PROXY = """\
 
 
 class Host:
-    """A control plane's files, and programs that only say something."""
+    """A control plane node's files, and fake binaries that only print fixed output."""
 
     def __init__(self, root):
         self.root = root

@@ -74,7 +74,7 @@ def test_neither_a_service_nor_another_static_pod_is_kubeadm_s(host):
 
 @pytest.mark.parametrize("group", [GROUPS["v2, cgroupfs"], GROUPS["v2, systemd, CRI-O"]])
 def test_one_whose_manifest_states_a_uid_has_that(host, group):
-    """As where someone made the manifest of what `kubectl get pod -o yaml` told."""
+    """As if the manifest was created from the output of `kubectl get pod -o yaml`."""
     (host.manifests / "etcd.yaml").write_text(f"metadata:\n  name: etcd\n  uid: {UUID}\n")
     own = host.pod("etcd", UUID.replace("-", "_") if "slice" in group else UUID, group=group)
     host.pod("etcd", f"{UUID[:-1]}2")
@@ -82,7 +82,7 @@ def test_one_whose_manifest_states_a_uid_has_that(host, group):
     assert host.run("pids_of etcd") == [own]
 
 
-def test_one_whose_logs_were_deleted_or_whose_program_was_replaced_still_counts(host):
+def test_process_with_deleted_logs_or_a_replaced_binary_still_counts(host):
     """Else its data would be moved while it runs."""
     old = host.pod("etcd", HASH, suffix=" (deleted)")
     new = host.pod("etcd", OTHER, "kube-system_etcd-cp-1")

@@ -82,7 +82,7 @@ def described(option):
     }
 
 
-def test_released_commands_take_what_they_took():
+def test_released_commands_still_accept_their_arguments():
     commands, released = tree(get_command(app)), json.loads((RELEASED / "commands.json").read_text())
 
     assert set(released) <= set(commands)
@@ -269,7 +269,7 @@ def series(metrics):
 
 
 def test_a_released_settings_file_and_its_metrics_still_work(run, data):
-    """There is no cluster: the backup fails, and the metrics keep what they had of the last good one."""
+    """Without a cluster the backup fails, and the metrics keep the values of the last successful one."""
     before = (data / "etcd.prom").read_text()
 
     pruned = run("etcd", "prune", "--dry-run", "--inventory", data / "settings.yaml", "-o", "json")

@@ -88,7 +88,7 @@ def test_undo_that_undoes_nothing_keeps_the_run_open_until_it_is_abandoned(cli, 
     assert read(runs.directory(run)).state == "released"
 
 
-def test_drain_whose_node_was_uncordoned_by_hand_is_released(cli):
+def test_drain_whose_node_was_uncordoned_by_hand_is_undone(cli):
     run, _ = failed_run("drain", CORDON, HOST_WORK)
 
     assert cli("undo", run).code == 0

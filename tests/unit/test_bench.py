@@ -57,13 +57,13 @@ def test_a_request_counts_once_whatever_stages_of_it_were_logged():
     assert len(audit.parse(lines)) == 1
 
 
-def test_a_path_that_is_no_resource_is_counted_by_its_path_without_its_query():
+def test_non_resource_request_is_counted_by_its_path_without_the_query():
     (asked,) = audit.parse([event("get", uri="/api/v1?timeout=32s")])
 
     assert (asked.verb, asked.resource) == ("get", "/api/v1")
 
 
-def test_clients_are_told_apart_by_the_first_word_of_their_user_agent():
+def test_clients_are_distinguished_by_the_first_word_of_their_user_agent():
     lines = [event("get", resource="nodes", agent="orchestrator"), event("get", resource="nodes")]
 
     assert [each.agent for each in audit.parse(lines)] == ["orchestrator", "kubectl"]
@@ -90,7 +90,7 @@ def test_a_percentile_is_one_of_the_values(percent, expected):
     ("scenario", "pods", "allowed"),
     [("free", 50, 0), ("tenth", 50, 5), ("tenth", 51, 6), ("tenth", 250, 25), ("single", 500, 1)],
 )
-def test_a_budget_in_percent_allows_the_part_rounded_up_as_its_controller_does(scenario, pods, allowed):
+def test_percentage_in_a_pdb_is_rounded_up_as_its_controller_does(scenario, pods, allowed):
     assert SCENARIOS[scenario].allowed(pods) == allowed
 
 
@@ -111,7 +111,7 @@ def test_the_table_of_drains_shows_both_figures_and_the_ratio():
     )
 
 
-def test_each_target_is_told_as_reached_or_missed_and_the_worst_row_counts():
+def test_each_target_is_reported_as_reached_or_missed_and_the_worst_row_counts():
     good, bad = {"wall_s": 1.0}, {"wall_s": 5.0, "requests": {"list pods": 60}}
     figures = Figures(
         (row(KUBECTL), row(OURS, **good), row(KUBECTL, scenario="tenth"), row(OURS, scenario="tenth", **bad))
@@ -147,7 +147,7 @@ def test_the_latency_of_others_is_that_of_all_runs_together():
     assert "| 1.0 / 1.0 | 2.0 / 2.0 | 5.0 / 5.0 |" in report.others(figures)
 
 
-def test_a_sweep_is_no_comparison():
+def test_a_sweep_is_not_a_comparison():
     figures = Figures((row(OURS, parallel=4, pods=250), row(OURS, parallel=1, pods=250)))
 
     assert figures.compared() == ()
@@ -257,14 +257,14 @@ def restored(tool, away_s, **changed):
 
 
 @pytest.mark.parametrize(("ours_s", "verdict"), [(35.0, "<= 0.5: reached"), (36.0, "<= 0.5: **missed**")])
-def test_a_restore_is_judged_by_how_long_the_api_was_away_beside_the_textbook_s(ours_s, verdict):
+def test_a_restore_is_judged_by_its_api_downtime_compared_with_the_manual_procedure(ours_s, verdict):
     told = restores.text([restored("textbook", 70.0), restored("orchestrator", ours_s, took_s=45.0)])
 
     assert f"| 3+1 | API downtime, s | 70.0 | {ours_s} | **{ours_s / 70:.2f}** | {verdict} |" in told
     assert "| 3+1 | whole time, s | 90.0 | 45.0 | **0.50** |  |" in told
 
 
-def test_one_tool_alone_is_no_comparison():
+def test_one_tool_alone_is_not_a_comparison():
     assert "3+1" not in restores.text([restored("textbook", 70.0)])
 
 
@@ -286,7 +286,7 @@ def test_an_update_of_nodes_is_judged_by_its_whole_time_and_by_how_long_workers_
 
 
 @pytest.mark.parametrize("program", [ssh._CLIENT, backup._FETCH])
-def test_programs_that_run_apart_import_what_there_is(program):
+def test_imports_of_standalone_programs_exist(program):
     imports = [node for node in ast.parse(program).body if isinstance(node, ast.ImportFrom)]
 
     assert imports

@@ -1,6 +1,6 @@
 """Plans of the commands, against the ones kept in `plans/`.
 
-After a change that is meant, `REWRITE_PLANS=1 .venv/bin/pytest tests/unit/test_planners.py` writes them anew; what a
+After an intended change, `REWRITE_PLANS=1 .venv/bin/pytest tests/unit/test_planners.py` rewrites them; what a
 command will do to a cluster differently is then in the diff, for review.
 """
 
@@ -62,7 +62,7 @@ def test_each_command_plans_what_was_reviewed(name):
     assert planned == path.read_text()
 
 
-def test_every_plan_that_is_kept_is_of_a_command():
+def test_every_stored_plan_belongs_to_a_command():
     assert {path.stem for path in KEPT.iterdir()} == set(PLANS)
 
 

@@ -7,7 +7,7 @@ from tests.api.differential.generator import DRAINED_ZONE, SPARE_NODES, Workload
 
 HOSTNAME = "kubernetes.io/hostname"
 ZONE = "topology.kubernetes.io/zone"
-#: Tells the pods of a workload from those of a rival controller, which has the same selector.
+#: Distinguishes the pods of a workload from those of a rival controller, which has the same selector.
 COMPONENT = "component"
 MAIN = "main"
 RIVAL = "rival"

@@ -104,7 +104,7 @@ def test_bad_input_changes_nothing(operate, words):
 # ---- renew ----------------------------------------------------------------------------------------------------------
 
 
-def test_control_planes_are_renewed_in_turn_with_a_detour_and_healthy_workers_are_left_alone(operate):
+def test_control_plane_nodes_are_renewed_in_turn_with_a_detour_and_healthy_workers_are_left_alone(operate):
     cluster = PkiCluster()
     [old] = cluster.hosts["cp-1"].certificates(SERVER)
 

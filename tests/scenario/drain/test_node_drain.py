@@ -1053,7 +1053,7 @@ def test_a_pod_that_only_a_finalizer_keeps_does_not_hold_a_drain_up_and_is_repor
     assert "finalizer example.com/hold" in warning.fields["why"]
 
 
-def test_a_finalizer_of_a_pod_that_still_runs_is_no_reason_to_continue(world, cluster):
+def test_a_finalizer_of_a_pod_that_still_runs_is_not_a_reason_to_continue(world, cluster):
     web(cluster, 1, stuck=True, finalizers=("example.com/hold",))
 
     with pytest.raises(GoalNotReached, match="default/web-1: still terminating"):

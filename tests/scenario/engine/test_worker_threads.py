@@ -1,4 +1,4 @@
-"""The crew of threads: work beside, sources followed, everything in one place."""
+"""Worker threads: running tasks in the background, following sources, and collecting all results in one place."""
 
 import queue
 import threading

@@ -474,7 +474,7 @@ def test_data_directory_of_a_service_is_resolved(host, given, data):
 
 
 @pytest.mark.parametrize(("flag", "fact"), [("--force-new-cluster", "forced"), ("--initial-cluster=a=b", "wrapped")])
-def test_flags_behind_a_shell_that_forbid_a_new_member_are_found(host, flag, fact):
+def test_flags_behind_a_shell_that_block_a_new_member_are_found(host, flag, fact):
     unit(host, "etcd.service", f"/bin/sh -c /usr/bin/etcd {flag} --log-level=warn", variables(host, SERVICE))
 
     assert getattr(parse_host("cp-1", host.ask(ETCD_HOST)).service, fact)

@@ -50,7 +50,7 @@ def survey(desk, *named, library=None):
 
 
 def hold(desk, *names, ago_s=3600.0, **changes):
-    """A destination has a snapshot of when the members were on these control planes."""
+    """Store a snapshot from when the members were on these control plane nodes."""
     return desk.world.hold(desk.world.destination("a"), ago_s, members=desk.peers(*names), **changes)
 
 

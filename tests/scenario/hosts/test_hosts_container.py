@@ -12,7 +12,7 @@ LONG_S = 30.0
 
 @pytest.fixture
 def runtime(tmp_path):
-    """Makes a program that stands for docker; gives its path."""
+    """Create a fake docker binary, and return its path."""
 
     def of(script):
         path = tmp_path / "docker"

@@ -1,4 +1,4 @@
-"""The node that this program runs on is worked on without SSH; every other one is not taken for it."""
+"""The local node is accessed without SSH, and no other node is mistaken for it."""
 
 import platform
 

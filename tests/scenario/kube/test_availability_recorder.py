@@ -1,4 +1,4 @@
-"""What a recorder tells of applications and budgets, whatever happens to the API server."""
+"""What a recorder reports about applications and PDBs, whatever happens to the API server."""
 
 import queue
 

@@ -573,9 +573,7 @@ def test_a_run_of_another_cluster_is_not_continued_on_this_one(run, cluster, tmp
     assert second.changes() == []
 
 
-def test_a_run_is_resumed_by_the_kubeconfig_that_it_was_started_with_where_there_is_no_other(
-    run, cluster, tmp_path, monkeypatch
-):
+def test_a_run_is_resumed_with_its_original_kubeconfig_if_no_other_is_given(run, cluster, tmp_path, monkeypatch):
     api = cluster(pods=[wire.pod("a")])
     failed_drain(run, api)
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "nothing"))
@@ -751,7 +749,7 @@ def all_of(screen):
     while select.select([screen], [], [], 120)[0]:
         try:
             shown += os.read(screen, 1 << 16)
-        except OSError:  # how Linux tells the end
+        except OSError:  # how Linux signals EOF
             break
     os.close(screen)
     return shown.decode()
@@ -891,7 +889,7 @@ def test_a_status_needs_no_permission_for_events(run, cluster):
 # ---- status for CI and monitoring -----------------------------------------------------------------------------
 
 
-def test_a_check_tells_in_one_line_what_needs_attention_and_exits_with_20(run, cluster):
+def test_a_check_reports_in_one_line_what_needs_attention_and_exits_with_20(run, cluster):
     cluster(nodes=[wire.node("n1"), wire.node("n2", unschedulable=True)])
 
     plain, checked = run("status"), run("status", "--check")
@@ -1042,7 +1040,7 @@ def test_roles_of_all_commands_are_printed_by_default(run):
         ("status --all", "--all", ""),
     ],
 )
-def test_there_are_no_roles_for_what_needs_no_permission(run, command, error, remedy):
+def test_no_roles_are_printed_if_no_permission_is_needed(run, command, error, remedy):
     fails(run("doctor", "--roles", "--for", command), 2, error, remedy)
 
 

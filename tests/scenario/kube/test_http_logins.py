@@ -60,7 +60,7 @@ def ask(session):
 
 
 def test_a_connection_that_is_idle_is_kept_alive(asking):
-    """Else a firewall forgets a watch, and nobody is told."""
+    """Otherwise a firewall silently drops a watch."""
     options = asking(Login({"token": "t"}, {}))._client.rest_client.pool_manager.connection_pool_kw["socket_options"]
 
     assert (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1) in options
@@ -185,7 +185,7 @@ def test_the_token_of_an_oidc_provider_is_sent_while_it_is_good_and_renewed_by_k
     assert front.seen == [bearer(new)]
 
 
-# ---- what a plugin is told, and how it fails ------------------------------------------------------------------
+# ---- what a plugin receives, and how it fails -----------------------------------------------------------------
 
 
 def test_plugin_gets_the_cluster_info_on_request(asking, front, tmp_path):

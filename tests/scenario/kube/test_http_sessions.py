@@ -151,7 +151,7 @@ def test_a_kubeconfig_without_a_current_context_needs_one_named(tmp_path, top, r
         ("just words", "not a kubeconfig"),
     ],
 )
-def test_a_file_that_is_no_kubeconfig_is_named(tmp_path, text, why):
+def test_a_file_that_is_not_a_kubeconfig_is_reported(tmp_path, text, why):
     path = tmp_path / "k"
     path.write_text(text)
 

@@ -12,7 +12,7 @@ PROGRAMS = ("kubeadm", "systemctl", "dpkg", "dpkg-query", "apt-mark", "apt-get",
 
 @pytest.fixture
 def host(tmp_path):
-    """A host that is prepared, with programs that do nothing."""
+    """A prepared host, with fake binaries that do nothing."""
     made = RootedHost(tmp_path / "host")
     for name in PROGRAMS:
         made.program(name)

@@ -70,7 +70,7 @@ def test_leadership_is_transferred_before_the_member_is_removed(world):
     assert ["cp-2, cp-3" in warning for warning in prepared.warnings] == [True]
 
 
-def test_two_of_three_control_planes_are_removed_one_after_another(world):
+def test_two_of_three_control_plane_nodes_are_removed_one_after_another(world):
     world.start(prepare(world, "cp-1", "cp-2").plan)
 
     assert world.shortcomings("cp-1", "cp-2") == []

@@ -21,7 +21,7 @@ COMMIT
 
 
 class Host:
-    """The directory, with programs that write down how they were called."""
+    """The directory, with fake binaries that record their arguments."""
 
     def __init__(self, root):
         self.root = root

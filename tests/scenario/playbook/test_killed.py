@@ -94,7 +94,7 @@ def test_a_new_run_after_it_names_the_commands_that_continue_and_undo_the_old_on
 
 
 def test_lock_is_held_while_an_orphaned_command_still_runs(desk, api, states, draining):
-    """Somebody killed the shells, too, which end programs."""
+    """The shells that would terminate the programs were killed, too."""
     children = Path(f"/proc/{draining.pid}/task/{draining.pid}/children").read_text().split()
     shells = [int(child) for child in children if Path(f"/proc/{child}/cmdline").read_text().startswith("/bin/sh")]
     for pid in (*shells, draining.pid):

@@ -121,7 +121,7 @@ def test_last_lines_of_a_stop_and_a_start(machine, cluster, capsys, screen):
 # ---- the order ------------------------------------------------------------------------------------------------------
 
 
-def test_applications_stop_before_their_storage_then_workers_control_planes_etcd_and_hosts(run):
+def test_applications_stop_before_their_storage_then_workers_control_plane_nodes_etcd_and_hosts(run):
     cluster = shop(planes=3)
     cluster.hosts["worker-1"].mounts = ["/var/lib/kubelet/pods/1/volumes/kubernetes.io~csi/one/mount"]
 

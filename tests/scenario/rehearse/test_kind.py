@@ -1,4 +1,4 @@
-"""kind and container engines, as programs that answer like them."""
+"""Fake binaries for kind and the container engines."""
 
 import pytest
 

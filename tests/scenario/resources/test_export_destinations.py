@@ -264,7 +264,7 @@ def test_a_file_or_directory_is_preferred_to_an_export_of_that_name(run, store, 
     assert "nothing to restore" not in run("restore", "last", "--from", store, "--dry-run").err
 
 
-def test_a_name_that_is_missing_or_is_of_several_exports_is_refused(run, store):
+def test_a_name_that_matches_no_export_or_several_is_refused(run, store):
     names = sorted(stored_name(run("export", "--to", store)) for _ in range(2))
 
     wrong, several = (run("diff", name, "--live", "--from", store) for name in ("prdo", names[0][:3]))

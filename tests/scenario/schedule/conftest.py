@@ -1,4 +1,4 @@
-"""Fake programs that keep schedules. Nothing is installed on this machine."""
+"""Fake scheduler binaries. Nothing is installed on this machine."""
 
 import os
 import shutil
@@ -21,7 +21,7 @@ users: [{name: u, user: {token: x}}]
 
 @pytest.fixture
 def programs(tmp_path, monkeypatch):
-    """The directory of the programs, which has their state, too."""
+    """The directory with the fake binaries and their state."""
     directory = tmp_path / "bin"
     shutil.copytree(FAKES, directory)
     monkeypatch.setenv("PATH", f"{directory}{os.pathsep}/usr/bin{os.pathsep}/bin")

@@ -1,4 +1,4 @@
-"""`reboot` and `os-upgrade` on k3s and RKE2 in memory, and on control planes that nobody has labelled."""
+"""`reboot` and `os-upgrade` on k3s and RKE2 in memory, and on unlabelled control plane nodes."""
 
 import re
 
@@ -201,7 +201,7 @@ def test_an_update_that_stops_nothing_needs_no_quorum(tmp_path):
     assert prepared(desk, "cp-1", policy=RebootPolicy.NEVER).findings == ()
 
 
-def test_control_planes_without_a_label_are_found_by_their_services(tmp_path):
+def test_control_plane_nodes_without_a_label_are_found_by_their_services(tmp_path):
     desk = Desk(tmp_path, planes=3, workers=2, max_unavailable=2)
     for machine in desk.site.planes():
         desk.site.change_node(machine.name, roles=())

@@ -47,7 +47,7 @@ def test_each_node_boots_once_and_is_back_in_service(tmp_path):
     assert world.order("cordon") == ["node-1", "node-2", "cp-1"]
 
 
-def test_of_three_control_planes_the_leader_is_last_and_etcd_keeps_its_quorum(tmp_path):
+def test_leader_is_the_last_of_three_control_plane_nodes_and_etcd_keeps_its_quorum(tmp_path):
     """The fake site's rules check this."""
     world = SiteWorld(tmp_path, planes=3, workers=1)
 

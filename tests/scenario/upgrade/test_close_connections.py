@@ -1,4 +1,4 @@
-"""What runs on a control plane's host beside kubeadm: which connections are closed, and which are left alone."""
+"""The helper that runs alongside kubeadm on a control plane node: which connections it closes, and which not."""
 
 import os
 import subprocess

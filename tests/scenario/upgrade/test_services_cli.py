@@ -21,7 +21,7 @@ ELF = b"\x7fELF\x02\x01" + bytes(12) + b"\x3e\x00"
 
 
 class ServicesSite(FakeSite):
-    """Three control planes and a worker. `services` has host and component -> version; kubeadm runs the others."""
+    """Three control plane nodes and a worker. `services` has host and component -> version; kubeadm runs the others."""
 
     def reader(self):
         return ServicesView(self)

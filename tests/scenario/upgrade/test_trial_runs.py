@@ -73,7 +73,7 @@ def test_trial_upgrades_only_the_control_plane_and_moves_no_pod(three):
     assert (three.world.started("node-1"), three.world.order("cordon"), set(three.site.pods)) == ([], [], pods)
 
 
-def test_a_rollback_leaves_control_planes_and_configuration_as_before(three):
+def test_a_rollback_leaves_control_plane_nodes_and_configuration_as_before(three):
     three.run(*BEGIN)
 
     three.run(*ROLLBACK)

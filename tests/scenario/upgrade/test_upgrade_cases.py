@@ -547,7 +547,7 @@ def test_rollback_of_a_single_etcd_member_reports_the_data_loss(site):
 
 
 def test_rollback_uses_the_data_from_the_first_of_two_kubeadm_runs(site):
-    """It was cut short once: what the second one copied is of the new etcd already."""
+    """It was interrupted once, so the second attempt copied data of the new etcd."""
     machine = upgraded(site, "cp-1")
     old = machine.kept[0][1]
     first, second = ("etcd", "kube-apiserver"), ("kube-controller-manager", "kube-scheduler")

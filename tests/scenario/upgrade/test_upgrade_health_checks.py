@@ -245,7 +245,7 @@ def test_custom_etcd_tag_is_ignored(world):
 
 
 def test_outdated_static_pod_is_waited_for(world):
-    """Its image may be the same: only its hash tells."""
+    """Its image may be the same, so only its hash shows the change."""
     done(world, "cp-1")
     world.machine("cp-1").faults["static pods"] = ("etcd",)
 
@@ -469,7 +469,7 @@ def test_watches_that_never_return_time_out(three):
 
 
 def test_watches_are_ignored_without_a_count(three):
-    """An API server that is away tells none: that it is away is for other checks to say."""
+    """An API server that is down reports none. Other checks report that it is down."""
     stage = noted(three, "cp-1", "watches")
     three.machine("cp-2").gone(["kube-apiserver"], 0.0, 60.0)
 
@@ -478,7 +478,7 @@ def test_watches_are_ignored_without_a_count(three):
 
 @pytest.mark.parametrize("needed", [1, 4])
 def test_pdb_that_was_already_violated_is_ignored(world, needed):
-    """An application scaled to nothing keeps its budget; one that has been down for weeks is nobody's fault here."""
+    """An application scaled to zero keeps its PDB, and one that has been down for weeks is not the upgrade's fault."""
     world.site.add_controller("ReplicaSet", "default", "old", 0)
     world.site.add_budget("default", "old", min_available=1, app="old")
     world.site.pass_time(1)

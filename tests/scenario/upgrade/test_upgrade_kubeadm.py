@@ -155,7 +155,7 @@ def test_first_control_plane_node_is_done_only_after_kubeadm_succeeded(world):
 
 
 def test_other_control_plane_node_is_done_once_its_kubelet_is_new(world):
-    """The cluster's settings tell that another one led, and its kubelet that kubeadm came to its end there."""
+    """The cluster's settings show that another node went first, and its kubelet shows that kubeadm finished there."""
     upgraded(world, "cp-1")
     stage = Stage(world, "kubeadm.upgrade", "cp-1")
     stage.change(mode="node")

@@ -57,7 +57,7 @@ def test_etcd_leader_is_upgraded_last(root, asks_itself):
     assert world.order("cordon") == ["cp-2", "cp-3", "cp-1", "node-1"]
 
 
-def test_kubelets_of_control_planes_that_may_ask_any_api_server_wait_for_all_of_them(root):
+def test_control_plane_kubelets_that_may_use_any_api_server_wait_for_all_of_them(root):
     world = SiteWorld(root, planes=3, workers=1)
     for machine in world.site.planes():
         machine.asks_itself = False

@@ -1,6 +1,6 @@
-"""The scripts that an upgrade has a host carry out, with programs that only note what they are told.
+"""The host scripts of an upgrade, with fake binaries that only record their arguments.
 
-What the real programs do with that, the lab shows.
+The lab tests them with the real binaries.
 """
 
 import pytest
@@ -30,7 +30,7 @@ def test_packages_are_installed_from_their_sources_and_held_again(host, held, ho
 
 
 def asked(host):
-    """What apt-get was told to do, without questions for what it would have to fetch."""
+    """The calls of apt-get, except those that only ask what it would download."""
     lines = [line for line in host.log.read_text().splitlines() if line.startswith("apt-get ")]
     return [told for line, told in zip(lines, host.did("apt-get"), strict=True) if " --print-uris " not in line]
 
@@ -111,7 +111,7 @@ def test_failed_kubelet_restart_is_reported(host, script):
     assert host.run(script, "kubelet", "/etc/apt/a.list", WANTED) == 5
 
 
-# ---- beside the host's own lists --------------------------------------------------------------------------------
+# ---- separate from the host's own lists -------------------------------------------------------------------------
 
 PREFETCH = (apt_scripts.PREFETCH, "1.37", "v1.37.2", "no", WANTED)
 OFFERS = (apt_scripts.OFFERS.script, "1.37")

@@ -30,7 +30,7 @@ def actions(plan):
     return " ".join(step.action.removeprefix("certificates.") for step in plan.steps())
 
 
-def test_control_planes_restart_one_after_another_and_then_the_workers_in_ten_waves():
+def test_control_plane_nodes_restart_one_after_another_and_then_the_workers_in_ten_waves():
     plan = renew(ROLLOUT, ALL)
 
     assert restarts(plan)[:3] == [["cp-2"], ["cp-1"], ["n0", "n10", "n20"]]

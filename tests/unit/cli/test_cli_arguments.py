@@ -78,7 +78,7 @@ def test_invalid_label_selector_is_refused(selector):
         parse_selector("--selector", selector)
 
 
-def test_progress_is_lines_or_json_where_there_is_no_terminal():
+def test_progress_is_lines_or_json_without_a_terminal():
     assert isinstance(sink(LogFormat.TEXT), Lines)
     assert isinstance(sink(LogFormat.JSON), JsonLines)
 

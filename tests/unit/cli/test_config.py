@@ -150,7 +150,7 @@ def test_a_tab_after_the_dash_of_a_list_is_a_space(file):
     assert settings_file.settings(file("backup:\n  to:\n  -\t/srv\n")) == {"ORCHESTRATOR_BACKUP_TO": ["/srv"]}
 
 
-def test_a_check_goes_on_after_a_key_that_is_given_twice(file):
+def test_a_check_continues_after_a_duplicate_key(file):
     mistakes = settings_file.mistakes(file("ssh: true\nssh: true\nowner: 2026-13-45\n"))
 
     assert [mistake.partition(":")[0] for mistake in mistakes] == ["line 1", "line 2"]
@@ -177,11 +177,11 @@ def test_a_rule_for_a_deployment_that_names_none_is_refused_with_its_line(file, 
     assert re.match(rf':3: .*"{rule}"', told)
 
 
-def test_a_wait_for_jobs_that_is_no_duration_is_refused_with_its_line(file):
+def test_invalid_wait_for_jobs_duration_is_refused_with_its_line(file):
     assert re.match(":2: .*long", refused(file("ssh: true\nwait-for-jobs: long\n")))
 
 
-def test_a_group_that_is_no_selector_is_refused_with_its_line(file):
+def test_invalid_group_selector_is_refused_with_its_line(file):
     assert re.match(":3: .*a b", refused(file("evict-last:\n  - app=db\n  - a b\n")))
 
 
@@ -199,7 +199,7 @@ def test_missing_oversized_or_binary_file_is_refused(file, tmp_path):
     assert "UTF-16" in refused(binary)
 
 
-def test_the_schema_beside_it_is_that_of_the_code():
+def test_checked_in_schema_matches_the_code():
     assert json.loads((ROOT / "orchestrator" / "settings.schema.json").read_text()) == settings_file.schema()
 
 
@@ -223,7 +223,7 @@ def test_the_example_of_the_page_is_understood(file):
 
 
 def place(tmp_path, name):
-    """A destination that can be told from others by its name in what `prune` prints."""
+    """A destination that can be recognized by its name in the output of `prune`."""
     made = tmp_path / name
     made.mkdir()
     return made
@@ -243,7 +243,7 @@ def test_a_flag_wins_over_a_variable_and_a_variable_over_the_file(run, file, tmp
     assert str(two) not in said
 
 
-def test_a_flag_that_must_be_given_may_stand_in_the_file(run, file):
+def test_required_flag_can_be_set_in_the_file(run, file):
     assert run("etcd", "prune", "--inventory", file("ssh: true\n"))[0] == 2
     code, out, _ = run("etcd", "prune", "--inventory", file("backup:\n  keep: last=3\n"))
 

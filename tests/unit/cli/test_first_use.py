@@ -67,7 +67,7 @@ def test_old_spelling_of_an_option_is_not_in_the_help(cli):
 
 
 def test_texts_name_no_file_of_the_checkout():
-    """Whoever installed the program has neither `docs` nor a Makefile."""
+    """An installed copy has neither `docs` nor a Makefile."""
     for path in (ROOT / "orchestrator").rglob("*.py"):
         for line in path.read_text().splitlines():
             if re.search(r"(?<![\w/`])docs/[a-z-]+\.md(?!`)|\bmake (?:setup|demo|lab)\b", line):
@@ -102,7 +102,7 @@ def test_the_completion_script_is_printed(cli, shell, begins):
         (["drain", "--ignore"], {"--ignore-daemonsets"}),
     ],
 )
-def test_kubectl_is_told_what_may_come_next(typed, words, tmp_path):
+def test_kubectl_receives_completions(typed, words, tmp_path):
     start = "from orchestrator.__main__ import complete_for_kubectl; complete_for_kubectl()"
 
     done = subprocess.run(

@@ -22,7 +22,7 @@ def server(etcd):
 
 
 class Network:
-    """Hosts by the names and addresses under which SSH reaches them, and an API that tells some addresses."""
+    """Hosts by their SSH names and addresses, and an API that reports some addresses."""
 
     def __init__(self, addresses, reached, **settings):
         self.addresses, self.reached, self.places = addresses, {"worker": host("worker", "10.0.0.9"), **reached}, {}
@@ -83,7 +83,7 @@ def test_a_host_of_the_settings_is_not_asked_again_by_its_address():
 
 
 @pytest.mark.parametrize(("ca_sha256", "hosts"), [("ours", ["worker", "server"]), ("theirs", ["worker"])])
-def test_a_host_of_the_settings_that_is_of_another_cluster_is_left_alone(ca_sha256, hosts):
+def test_configured_host_of_a_different_cluster_is_left_alone(ca_sha256, hosts):
     reached = {"server": host("server", "10.1.0.1", server(""), section("authority", text=f"{ca_sha256}  ca.crt"))}
 
     assert list(find_services(Network(None, reached, service_hosts=("server",)), [WORKER]).hosts) == hosts

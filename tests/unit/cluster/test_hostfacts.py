@@ -144,7 +144,7 @@ def test_trouble_on_a_host_is_found():
     assert (found.control_plane, found.server) == (True, None)
 
 
-def test_a_program_that_is_used_in_place_of_the_packages_is_known():
+def test_binary_that_shadows_the_packaged_one_is_detected():
     found = host.parse_host("n", "@@stranger kubeadm /usr/local/bin/kubeadm\n@@stranger kubelet\n")
 
     assert found.other_programs == {"kubeadm": "/usr/local/bin/kubeadm"}
@@ -197,7 +197,7 @@ def test_malformed_section_is_an_error(answer, what):
         host.parse_host("n", answer)
 
 
-def test_a_line_of_du_that_is_no_size_does_not_count():
+def test_a_line_of_du_without_a_size_is_ignored():
     assert host.parse_host("n", "@@sizes\n 5\t/a\n du: cannot read\n").sizes_bytes == {"/a": 5}
 
 

@@ -81,7 +81,7 @@ def test_connections_are_reported_with_their_errors():
     assert parse_connections(answer) == {("10.0.0.1", 6443): "", ("10.0.0.2", 6443): "Connection refused"}
 
 
-def test_a_host_is_of_one_version_when_all_its_packages_are():
+def test_a_host_has_one_version_if_all_its_packages_agree():
     packages = {name: Package(name, "1.34.3-1.1", held=True, whole=True) for name in ("kubeadm", "kubelet")}
     facts = HostFacts("n1", running=parse("v1.34.3"), packages=packages)
     mixed = replace(facts, packages={**packages, "kubectl": Package("kubectl", "1.33.4-1.1", held=True, whole=True)})

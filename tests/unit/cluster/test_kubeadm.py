@@ -44,7 +44,7 @@ def test_certificates_are_sorted_by_expiry():
 
 
 def test_missing_certificate_has_no_expiry():
-    """Control planes that joined have no super-admin.conf: kubeadm 1.36 gives it a null there."""
+    """Control plane nodes that joined have no super-admin.conf: kubeadm 1.36 gives it a null there."""
     missing = {"name": "super-admin.conf", "expirationDate": None, "residualTime": 0, "missing": True}
     there = {"name": "apiserver", "expirationDate": "2027-11-24T10:25:00Z", "missing": False}
 
@@ -99,7 +99,7 @@ def test_recovery_by_kubeadm_is_detected():
         ("a: [broken\n", "kubernetes"),
     ],
 )
-def test_a_cluster_that_does_not_tell_its_name_has_kubeadms_default(configuration, name):
+def test_a_cluster_that_reports_no_name_has_kubeadms_default(configuration, name):
     assert kubeadm.cluster_name(configuration) == name
 
 

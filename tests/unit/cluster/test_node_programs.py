@@ -36,7 +36,7 @@ class Host:
         return file
 
     def start(self, program, *words):
-        """A process of a program below the root."""
+        """A process whose binary is under the root."""
         process = self.processes.start(program, *words)
         exe = self.processes.directory / str(process) / "exe"
         exe.unlink()
@@ -71,7 +71,7 @@ def host(tmp_path):
     return Host(tmp_path)
 
 
-def test_units_are_known_by_their_programs_and_not_by_their_names(host):
+def test_units_are_recognized_by_their_binaries_and_not_by_their_names(host):
     host.unit("k3s-edge", "/opt/bin/k3s", 7)
     host.unit("rke2-agent", "/usr/bin/rke2", enabled="disabled")
     host.unit("snapshot", "/opt/bin/k3s", type="oneshot", state="failed")
@@ -148,7 +148,7 @@ def readiness(host):
 
 
 def test_a_newer_rke2_that_the_boot_would_start_is_named(host):
-    """rancher/rke2#9305: `dnf update` had installed it. Here, two other programs stand for the two versions."""
+    """rancher/rke2#9305: `dnf update` had installed it. Here, two other binaries represent the two versions."""
     (host.root / "rke2").symlink_to("/bin/bash")
     host.unit("rke2-server", "/usr/bin/rke2", host.start("rke2"))
     host.units = host.units.replace("/usr/bin/rke2", str(host.root / "new/rke2"))

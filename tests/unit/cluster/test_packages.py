@@ -1,4 +1,4 @@
-"""What a host tells of its packages, out of captured answers."""
+"""What a host reports about its packages, from captured output."""
 
 from dataclasses import replace
 from pathlib import Path

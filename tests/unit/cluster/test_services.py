@@ -39,7 +39,7 @@ def test_a_service_has_the_flags_of_its_process_and_knows_those_of_its_next_star
     assert (host.etcd_servers, host.addresses) == (("https://a:2379", "https://b:2379"), ("10.0.0.1",))
 
 
-def test_a_stopped_service_has_the_flags_of_its_unit_and_the_version_of_its_program():
+def test_a_stopped_service_has_the_flags_of_its_unit_and_the_version_of_its_binary():
     etcd = parse_services("cp", service_answer("etcd", version="3.5.21", pid="", next_flags="name=one")).of("etcd")
 
     assert (etcd.runs, etcd.running, etcd.version, etcd.flags) == (False, None, parse("3.5.21"), {"name": "one"})

@@ -17,7 +17,7 @@ ENOUGH = 500
 
 
 class Server:
-    """Pods and PDBs as they are, and what its watches have not told yet, in the order in which it happened."""
+    """The actual pods and PDBs, and the events that the watches have not delivered yet, in order."""
 
     def __init__(self, subjects, budgets):
         self.pods = {p.uid: p for p in subjects}

@@ -41,7 +41,7 @@ def look(queue, now, *all_pods):
 
 
 def seen(queue, now, *others, gone=False):
-    """The watch told of pods that are not on the node."""
+    """The watch reported pods that are not on the node."""
     for other in others:
         assert not queue.pod_changed(PodChange(other, gone=gone), now)
 

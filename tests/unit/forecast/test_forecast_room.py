@@ -170,7 +170,7 @@ def test_what_only_the_scheduler_knows_is_unknown_and_stops_nothing(objects, unr
 
 
 @pytest.mark.parametrize("own", [{"cpu": "3", "preemptionPolicy": "Never"}, {"cpu": "5"}])
-def test_a_priority_is_no_help_where_the_pod_may_not_preempt_or_would_not_fit(own):
+def test_priority_does_not_help_if_the_pod_may_not_preempt_or_would_not_fit(own):
     found = drain(N1, N2, db(priority=10, **own), stateful_set("filler", "n2", cpu="2", priority=-1))["db"]
 
     assert found.fate.verdict is Verdict.NEVER

@@ -359,7 +359,7 @@ def test_ssh_is_asked_once_for_a_host_and_once_for_the_jump_of_many(home):
     assert started() == 9
 
 
-def test_without_an_ssh_program_a_simpler_parser_reads_them_and_that_is_reported_once(home):
+def test_without_an_ssh_binary_a_simpler_parser_reads_them_and_that_is_reported_once(home):
     said = []
     text = "Host 10.0.*\n User core\nHost cp-9\n Port 9\nHost cp-2 !cp-1\n Port 7\nMatch host cp-7\n Port 5\n"
     config = SshConfig(saved(text), None, program="no-such-ssh", log=said.append)

@@ -120,7 +120,7 @@ def test_a_pipe_is_read_once_and_known_from_then_on(file):
     assert first.login.token == "0123456"
 
 
-def test_a_directory_is_no_kubeconfig(tmp_path, file):
+def test_a_directory_is_not_a_kubeconfig(tmp_path, file):
     with pytest.raises(BadUsage, match=f"{tmp_path}: Is a directory"):
         kubeconfig.choose(str(tmp_path), None)
 

@@ -1,4 +1,4 @@
-"""Which proxy is taken, as Go decides it. The same table stands in golang.org/x/net/http/httpproxy."""
+"""Which proxy is used, by Go's rules. The same table is in golang.org/x/net/http/httpproxy."""
 
 import pytest
 

@@ -57,7 +57,7 @@ def test_the_same_inputs_are_built_once(root):
     assert left(root) == [first.name]
 
 
-def test_other_inputs_are_built_beside_them(root):
+def test_different_inputs_get_a_separate_build(root):
     build = Build()
 
     first, second = (cache.artifact("thing", [version], build) for version in ("1.36.3", "1.37.2"))
@@ -67,7 +67,7 @@ def test_other_inputs_are_built_beside_them(root):
 
 
 @pytest.mark.parametrize("error", [ValueError("no"), Died()])
-def test_a_build_that_fails_leaves_nothing_and_the_next_one_begins_anew(root, error):
+def test_a_build_that_fails_leaves_nothing_and_the_next_one_starts_over(root, error):
     with pytest.raises(type(error)):
         cache.artifact("thing", ["x"], Build(error))
     assert left(root) == []
@@ -132,7 +132,7 @@ def test_two_that_want_the_same_build_it_once(root, capsys):
     assert made[0] == made[1]
 
 
-def test_texts_and_files_are_told_apart_and_their_order_counts(tmp_path):
+def test_texts_and_files_are_distinguished_and_their_order_counts(tmp_path):
     file, other = tmp_path / "a", tmp_path / "b"
     file.write_text("x")
     other.write_text("x")
@@ -141,7 +141,7 @@ def test_texts_and_files_are_told_apart_and_their_order_counts(tmp_path):
     assert len({cache.digest(each) for each in inputs}) == len(inputs)
 
 
-def test_a_files_digest_is_of_its_name_and_contents_and_not_of_its_place(tmp_path):
+def test_file_digest_depends_on_name_and_contents_but_not_on_the_directory(tmp_path):
     (tmp_path / "sub").mkdir()
     here, there = tmp_path / "a", tmp_path / "sub" / "a"
     here.write_text("x")

@@ -22,7 +22,7 @@ def control_plane(home):
     return place
 
 
-def test_down_all_takes_control_planes_of_the_api_tier_too(control_plane, capsys):
+def test_down_all_removes_control_planes_of_the_api_tier_too(control_plane, capsys):
     code = cli.main(["down", "--all"])
 
     assert code == 0

@@ -33,7 +33,7 @@ def test_a_release_lists_each_index_with_its_digest_and_size(tmp_path):
     assert all(digest == hashlib.sha256((tmp_path / name).read_bytes()).hexdigest() for digest, _, name in listed)
 
 
-def test_a_package_is_laid_out_with_programs_that_run_and_units_that_do_not(tmp_path):
+def test_package_has_executable_binaries_and_non_executable_units(tmp_path):
     tree, source = tmp_path / "tree", tmp_path / "source"
     tree.mkdir(mode=0o700)
     source.write_text("x")
@@ -143,7 +143,7 @@ def test_a_file_of_mirrors_stands_for_its_first(tmp_path, monkeypatch):
     assert debian_mirror(sources(tmp_path, text, "sources.list.d/x.list")) == "http://first/debian"
 
 
-def test_a_machine_without_debians_archive_is_told_how_to_name_one(tmp_path, monkeypatch):
+def test_missing_debian_archive_gets_a_hint_on_how_to_set_one(tmp_path, monkeypatch):
     monkeypatch.delenv("ORCHESTRATOR_LAB_MIRROR", raising=False)
 
     with pytest.raises(LabError, match="is Debian's archive") as caught:

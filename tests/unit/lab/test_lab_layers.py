@@ -30,14 +30,14 @@ def entries(layer):
         return {m.name: m for m in archive.getmembers()}
 
 
-def test_a_layers_digest_is_that_of_its_tar_file_and_kept_beside_it(tmp_path, program):
+def test_layer_digest_matches_its_tar_file_and_is_stored_next_to_it(tmp_path, program):
     layer = packed(tmp_path, "a", {"/bin/program": program})
 
     assert layer.digest == hashlib.sha256(layer.tar.read_bytes()).hexdigest()
     assert Layer.of(tmp_path / "a") == layer
 
 
-def test_a_layer_that_was_sealed_again_has_the_digest_of_what_is_in_it_now(tmp_path):
+def test_repacked_layer_has_the_digest_of_its_new_contents(tmp_path):
     (tmp_path / "layer.tar").write_bytes(b"one")
     before = seal(tmp_path)
 

@@ -1,4 +1,4 @@
-"""Bare machines beside a cluster, and the packages that nodes can upgrade."""
+"""Bare machines next to a cluster, and the packages that nodes can upgrade."""
 
 import subprocess
 

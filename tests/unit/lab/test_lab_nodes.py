@@ -1,4 +1,4 @@
-"""What nodes are told: by kind, and by the lab after kind."""
+"""How nodes are configured: first by kind, then by the lab."""
 
 import ipaddress
 import json

@@ -1,4 +1,4 @@
-"""Programs out of conda-forge."""
+"""Prebuilt binaries from conda-forge."""
 
 import pytest
 

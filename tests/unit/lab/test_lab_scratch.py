@@ -18,7 +18,7 @@ def names(nodes):
     return [node.name for node in nodes]
 
 
-def test_control_planes_are_nodes_and_run_etcd():
+def test_control_plane_hosts_are_nodes_and_run_etcd():
     made = cluster("1+1", "services")
 
     assert names(made.kubelets()) == ["c-control-plane", "c-worker"]

@@ -41,7 +41,7 @@ def test_a_shape_that_was_written_is_read(control_planes, workers):
 
 
 @pytest.mark.parametrize("text", ["", "1", "1+", "+2", "0+2", "10+2", "1+100", "-1+2", "1 + 2", "1+2+3", "a+b"])
-def test_what_is_no_shape_is_refused_with_one_that_is(text):
+def test_invalid_shape_is_refused_with_an_example(text):
     with pytest.raises(LabError, match="is no shape") as caught:
         Shape.parse(text)
 
@@ -58,7 +58,7 @@ def test_nodes_bear_kinds_names_and_addresses_of_the_clusters_own_slot():
     ]
 
 
-def test_several_control_planes_stand_behind_a_load_balancer():
+def test_several_control_plane_nodes_get_a_load_balancer():
     nodes = cluster(shape="3+0").nodes()
 
     assert [n.name for n in nodes] == [

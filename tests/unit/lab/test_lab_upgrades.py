@@ -1,4 +1,4 @@
-"""What is made of what was seen of an upgrade: gaps, quorum, budgets, kubeadm's own steps, tables."""
+"""The analysis of an observed upgrade: gaps, quorum, PDBs, kubeadm's own steps, tables."""
 
 import json
 from dataclasses import asdict, replace
@@ -27,7 +27,7 @@ def answers(*each):
     ("seen", "failed", "gap_s", "outage_s"),
     [("......", 0, 1, 0), ("..x...", 1, 2, 1), (".xxx..", 3, 4, 3), ("x....x", 2, 1, 1), ("....xx", 2, 2, 1.5)],
 )
-def test_gaps_and_outages_are_told_apart(seen, failed, gap_s, outage_s):
+def test_gaps_and_outages_are_distinguished(seen, failed, gap_s, outage_s):
     found = answers(seen)
 
     assert (len(found.failures), found.longest_gap_s, found.longest_outage_s) == (failed, gap_s, outage_s)
@@ -64,7 +64,7 @@ def test_a_log_that_ends_in_the_middle_of_a_line_gives_what_is_whole():
     assert found["api"].failures[0].said == "TimeoutError: timed out"
 
 
-def test_failures_are_told_with_their_times():
+def test_failures_are_reported_with_their_times():
     assert str(answers(".xx..")) == "2 of 5 requests failed, longest gap 3.0 s: 2 times no from 1.0 s"
     assert str(answers("...")) == "3 requests, none failed; longest gap 1.0 s"
 
@@ -91,11 +91,11 @@ def test_a_late_answer_is_a_failure_unless_the_machine_was_late(service, machine
     ("spec", "status", "wanted"),
     [({"minAvailable": 3}, {}, 3), ({"minAvailable": "50%"}, {"desiredHealthy": 2}, 2), ({"maxUnavailable": 1}, {}, 0)],
 )
-def test_what_a_budget_wants(spec, status, wanted):
+def test_number_of_pods_that_a_pdb_requires(spec, status, wanted):
     assert needed({"spec": spec, "status": status}) == wanted
 
 
-def test_kubeadm_tells_by_its_lines_what_took_how_long():
+def test_durations_are_read_from_kubeadms_output():
     lines = [
         (0.0, ""),
         (2.0, '[upgrade/staticpods] Preparing for "etcd" upgrade'),

@@ -18,7 +18,7 @@ def machine(name, role="worker"):
     return NewMachine(name, f"10.0.0.{name[-1]}", role, f"root@{name}")
 
 
-def test_workers_join_together_and_control_planes_one_after_another():
+def test_workers_join_together_and_control_plane_nodes_one_after_another():
     machines = [machine("cp-2", "control-plane"), machine("w-1"), machine("cp-3", "control-plane"), machine("w-2")]
 
     plan = add_nodes("node-add-1", machines, REQUEST)

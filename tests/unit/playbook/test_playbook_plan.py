@@ -1,4 +1,4 @@
-"""The plan of a playbook, and of its release."""
+"""The plan of a playbook, and of its undo."""
 
 from orchestrator.playbook.file import Playbook, Task
 from orchestrator.playbook.plan import play, undo

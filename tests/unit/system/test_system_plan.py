@@ -132,7 +132,7 @@ def test_a_drained_node_needs_no_second_drain_for_such_a_reboot():
     assert [step for step in found if step.endswith("?")] == ["system.reboot?"]
 
 
-def test_workers_come_in_groups_then_control_planes_one_by_one_the_leader_last():
+def test_workers_come_in_groups_then_control_plane_nodes_one_by_one_the_leader_last():
     names = ("cp-1", "cp-2", "cp-3")
 
     subject = plan(
@@ -214,7 +214,7 @@ def new_workers(*old, reboots=True, machines=Machines(hosts=("x", "y"))):  # noq
     return NewWorkers(pairs, machines, request, UpdateSelection(("security",), ("curl",)), reboots=reboots)
 
 
-def test_workers_are_replaced_one_by_one_and_control_planes_updated_in_place():
+def test_workers_are_replaced_one_by_one_and_control_plane_nodes_updated_in_place():
     subject = plan(plane("cp-1"), worker(), worker("node-2"), new=new_workers("node-1", "node-2"))
 
     assert work(subject) == [["cp-1"], ["new-node-1"], ["node-1"], ["new-node-2"], ["node-2"], ["cp-1"]]

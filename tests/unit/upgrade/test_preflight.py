@@ -282,7 +282,7 @@ def test_database_near_its_quota_is_reported(used, quota, flag, severity):
     assert all(f.text == Mentions("2.1 GB", "300 MB") for f in reported)
 
 
-# ---- versions beside one another --------------------------------------------------------------------------------
+# ---- version skew -----------------------------------------------------------------------------------------------
 
 
 def test_kubelet_with_a_newer_minor_version_is_an_error():

@@ -146,7 +146,7 @@ BEFORE = {
 
 
 def release(made, last, before=BEFORE):
-    """Plan the release of a run that began every step up to the action `last`."""
+    """Plan the undo of a run that began every step up to the action `last`."""
     begun = list(made.steps())[: actions(made).index(last) + 1]
     return undo("run-1", made, {step.id: before.get(step.action, {}) for step in begun})
 

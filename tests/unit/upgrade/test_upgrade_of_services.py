@@ -29,7 +29,7 @@ NODE = ("kubelet", "kube-proxy")
 
 
 def layout(*changed, planes=("a", "b", "c"), workers=("w",), without=(), **more):
-    """Control planes of which only the first is a node, and workers. `changed` replaces or adds services."""
+    """Control plane hosts of which only the first is a node, and workers. `changed` replaces or adds services."""
     usual = [placed(h, c) for c in PLANE for h in planes] + [placed(h, c) for c in NODE for h in (planes[0], *workers)]
     services = {(p.host, p.component): p for p in (*usual, *changed) if p.component not in without}
     known = {"selected": frozenset(h for h, _ in services), "nodes": frozenset({planes[0], *workers})}

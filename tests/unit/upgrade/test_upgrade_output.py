@@ -167,7 +167,7 @@ def test_durations_fall_back_to_a_node_with_the_same_role():
     assert "(7s)" in " ".join(table(took=known).split())
 
 
-def test_a_plan_without_control_planes_has_only_workers():
+def test_a_plan_without_control_plane_nodes_has_only_workers():
     step = steps.step("node.cordon", "a")
 
     assert report.node_kind(step, Plan("x", "x", (Wave((Lane("a", (step,)),)),))) == "worker"

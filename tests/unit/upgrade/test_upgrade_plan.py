@@ -148,7 +148,7 @@ def test_the_control_plane_whose_etcd_member_leads_comes_last_and_workers_after_
     ]
 
 
-def test_kubelets_of_control_planes_that_may_ask_any_api_server_come_after_all_static_pods():
+def test_control_plane_kubelets_that_may_use_any_api_server_come_after_all_static_pods():
     made = PLANS["three that ask anyone"]
 
     assert waves(made)[1:] == [["p1"], ["p2"], ["p3"], ["p3", "a"], ["p1"], ["p2"], ["p3"], ["a"]]
@@ -240,7 +240,7 @@ def test_upgraded_worker_is_not_drained():
     assert waves(plan(there[:1])) == []
 
 
-def test_images_are_fetched_for_control_planes_only():
+def test_images_are_fetched_for_control_plane_nodes_only():
     assert dict(params(PLANS["small"], "packages.prefetch", "images")) == {"cp": True, "a": False}
 
 
@@ -442,7 +442,7 @@ def test_invalid_workers_value_is_refused():
 
 @pytest.mark.parametrize("asks_itself", [True, False])
 def test_control_plane_node_with_a_new_kubelet_is_not_drained_again(asks_itself):
-    """kubeadm runs once more, for it may have failed late; that harms nobody."""
+    """kubeadm runs once more, because it may have failed late. That is harmless."""
     done = planes("p1", at=V137.to, uses_own_api_server=asks_itself)
     found = plan([*done, *planes("p2", uses_own_api_server=asks_itself)])
 

@@ -69,7 +69,7 @@ def desk(root, monkeypatch):
 
 @pytest.fixture
 def three(root, monkeypatch):
-    """With three control planes; the member of cp-1 leads."""
+    """With three control plane nodes; the member on cp-1 is the leader."""
     monkeypatch.setenv("XDG_STATE_HOME", str(root))
     return Desk(root, planes=3, workers=1)
 

@@ -56,7 +56,7 @@ def identity():
 
 
 class Backups:
-    """A world with three control planes, three old snapshots at two destinations, and a plan.
+    """A world with three control plane nodes, three old snapshots at two destinations, and a plan.
 
     Attributes:
         fewest: For each directory, the lowest number of good snapshots at any time.
@@ -281,7 +281,7 @@ def test_a_snapshot_that_was_restored_once_says_so_in_its_record_though_it_is_en
     ("fault", "says", "recorded"),
     [
         ("loses", "the drill on cp-2 failed: all: 2 keys", False),
-        ("no etcd", "etcd not found on cp-2", None),  # which is no fault of the snapshot
+        ("no etcd", "etcd not found on cp-2", None),  # which is not the snapshot's fault
     ],
 )
 def test_a_snapshot_that_does_not_restore_is_stored_and_fails_the_run_once(root, identity, fault, says, recorded):

@@ -1,4 +1,4 @@
-"""Snapshots at `NODE:/PATH` while the API server cannot tell where the node is."""
+"""Snapshots at `NODE:/PATH` while the API server cannot provide the node's address."""
 
 from types import SimpleNamespace
 

@@ -55,7 +55,7 @@ class Telling(FakeSiteView):
 
 
 class Desk:
-    """An operator, three control planes, and a snapshot with its record."""
+    """An operator, three control plane nodes, and a snapshot with its record."""
 
     def __init__(self, root):
         self.site = FakeSite(FakeClock(), root / "kept", planes=3, workers=1)
@@ -147,7 +147,7 @@ def staged(found):
 # ---- the plan ---------------------------------------------------------------------------------------------------
 
 
-def test_a_snapshot_of_this_cluster_is_restored_on_all_control_planes(desk):
+def test_a_snapshot_of_this_cluster_is_restored_on_all_control_plane_nodes(desk):
     found = desk.prepare()
 
     assert found.plan.nodes() == ("cp-1", "cp-2", "cp-3")

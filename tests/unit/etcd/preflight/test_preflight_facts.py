@@ -60,7 +60,7 @@ def test_certificate_for_an_old_address_matters_only_with_other_members(members,
 @pytest.mark.parametrize(
     "error", ["", REFUSED, "not ready (failing: etcd)", "read: Error from server (Forbidden)", "curl: (7) Failed"]
 )
-def test_api_server_that_is_down_or_has_bad_data_is_no_obstacle(error):
+def test_api_server_that_is_down_or_has_bad_data_does_not_block(error):
     assert of_api_check(prerequisites(missing=["kubectl"]), error) == []
 
 

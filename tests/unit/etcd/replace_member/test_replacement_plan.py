@@ -60,7 +60,7 @@ def test_alarm_is_cleared_right_after_its_member_is_removed():
     order = steps(made)
 
     assert order[order.index("cp-3 member.remove") + 1] == "cp-2 etcd.disarm"
-    assert any(s.params.without_api for s in made.steps())  # its lock is no Lease
+    assert any(s.params.without_api for s in made.steps())  # its lock is not a Lease
 
 
 def test_learner_in_sync_is_only_promoted():
