@@ -2,14 +2,14 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
 .DEFAULT_GOAL := help
-# Compiled modules are kept: compiling them again costs each process of the tests seconds.
+# Keep the bytecode cache: recompiling costs each test process several seconds.
 unexport PYTHONDONTWRITEBYTECODE
 
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
-# What the program and the demo need, without the tools of developers.
+# The runtime and demo dependencies, without the development tools.
 RUNS := $(VENV)/.runs
 CONTEXT ?=
 PIN := $(BIN)/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-header --no-strip-extras \
@@ -24,7 +24,7 @@ WITHOUT_ROOT := not ($(PRIVILEGED) or lab_full)
 NEWEST = $$($(BIN)/python -c 'from lab.versions import NEWEST; print(NEWEST)')
 .PHONY: help setup demo demo-upgrade test test-nodes lab-full check lint types unit api lab lab-down bench screens picture docs image lock clean
 
-help: ## this list
+help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  \1\t\2/' | expand -t 16
 
 $(READY): requirements/dev.txt pyproject.toml orchestrator/__init__.py
@@ -35,41 +35,41 @@ $(RUNS): requirements/demo.txt pyproject.toml orchestrator/__init__.py
 	@bash lab/files/setup-venv.sh "$(PYTHON)" "$(VENV)" requirements/demo.txt
 	@touch $@
 
-setup: $(READY) ## the virtual environment, with locked dependencies
+setup: $(READY) ## create the virtual environment, with locked dependencies
 
-demo: $(RUNS) ## a drain, step by step, on simulated nodes: about a minute (CONTEXT=… your own kind or minikube cluster)
+demo: $(RUNS) ## show a drain on simulated nodes, in about a minute (CONTEXT=… uses your own kind or minikube cluster)
 	@$(BIN)/python -m lab demo $(if $(CONTEXT),--context $(CONTEXT))
 
-demo-upgrade: $(RUNS) ## the same and an upgrade, on real nodes; asks first (YES=1; IMAGE=… TO=… node images)
+demo-upgrade: $(RUNS) ## show a drain and an upgrade on real nodes (YES=1 skips the prompt; IMAGE=… TO=… set the node images)
 	@$(BIN)/python -m lab demo-upgrade $(if $(IMAGE),--image $(IMAGE)) $(if $(TO),--to $(TO)) $(if $(YES),--yes)
 
-test: ## everything that needs no root, Go or Docker
+test: ## run all checks and tests that need no root, Go or Docker
 	+@$(STAGES) setup lint types covered without-root
 
-test-nodes: ## the exercises, and a short case for each command that changes a host; needs root on Debian
+test-nodes: ## run the exercises and a short test for each command that changes a host; needs root on Debian
 	+@$(STAGES) setup node-images with-root
 
-lab-full: ## everything else; takes hours, and continues where it stopped on the same commit
+lab-full: ## run all remaining tests; takes hours, and continues where it stopped on the same commit
 	+@KEEP_GOING=1 $(STAGES) setup full-matrices full-api full-nodes full-newest-api full-newest-etcd
 
-check: lint types unit ## lint, types and the quick tests: before each commit
+check: lint types unit ## run lint, types and the quick tests; use before each commit
 
-lint: $(READY) ## format, lint, import contracts and ShellCheck
+lint: $(READY) ## check formatting, lint and import contracts, and run ShellCheck
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/lint-imports --no-cache --no-logo
 	$(BIN)/python -m lab.shellcheck
 
-types: $(READY) ## mypy, for Linux and for macOS
+types: $(READY) ## run mypy for Linux and for macOS
 	+@$(MAKE) --no-print-directory -j2 types-linux types-darwin
 
 types-%:
 	$(BIN)/mypy --platform $* --cache-dir .mypy_cache/$*
 
-unit: $(READY) ## unit and scenario tests, without the matrices
+unit: $(READY) ## run the unit and scenario tests, without the matrices
 	$(PYTEST) tests/unit tests/scenario --dist worksteal -m "not matrix"
 
-api: $(READY) ## contract and API tests, on a prebuilt control plane
+api: $(READY) ## run the contract and API tests on a prebuilt control plane
 	$(PYTEST) tests/contract tests/api $(BY_MODULE) -m "$(WITHOUT_ROOT)"
 
 # The stages of `test`, `test-nodes` and `lab-full`.
@@ -102,13 +102,13 @@ full-newest-api: $(READY)
 full-newest-etcd: $(READY)
 	LAB_VERSION=$(NEWEST) $(BIN)/pytest --resume $@ tests/lab/test_etcd_backups.py tests/lab/test_etcd_restore.py
 
-lab: $(READY) ## start the real cluster: 1 control plane, 2 workers
+lab: $(READY) ## start a real cluster: 1 control plane node, 2 workers
 	$(BIN)/python -m lab up
 
 lab-down: $(RUNS) ## stop every cluster, control plane and daemon that the lab started
 	$(BIN)/python -m lab down --all
 
-bench: $(READY) ## drains beside kubectl's, as ratios (docs/reference/measurements.md)
+bench: $(READY) ## benchmark drains against kubectl (docs/reference/measurements.md)
 	$(BIN)/python -m lab bench
 
 screens: $(READY) ## regenerate the snapshots of all screens; then review the diff
@@ -117,22 +117,22 @@ screens: $(READY) ## regenerate the snapshots of all screens; then review the di
 picture: $(READY) ## record a drain on real nodes as the picture in the README; needs root on Debian
 	$(BIN)/python -m lab.picture
 
-docs: $(READY) ## docs/reference/commands.md, docs/reference/output.md, its JSON Schema and the README's support table, from the code
+docs: $(READY) ## regenerate the command and output references, the JSON Schema and the support tables
 	@$(BIN)/python -m lab.commands_page
 	@$(BIN)/python -m lab.output_page
 	@$(BIN)/python -m lab.support
 
-image: $(READY) ## the container image for `orchestrator schedule manifest` (IMAGE=… its name, BASE=… another base image)
+image: $(READY) ## build the container image for `orchestrator schedule manifest` (IMAGE=… sets its name, BASE=… the base image)
 	@rm -rf build/image && mkdir -p build/image
 	@cp requirements/image.txt build/image
 	@$(BIN)/pip wheel -q --no-deps --no-build-isolation -w build/image .
 	$(or $(DOCKER),$(error install docker or podman)) build $(if $(BASE),--build-arg BASE=$(BASE)) $(BUILD_FLAGS) \
 	  -t $(or $(IMAGE),orchestrator) -f orchestrator/schedule/Dockerfile build/image
 
-lock: $(READY) ## pin the dependencies again, with hashes
+lock: $(READY) ## update the locked dependencies, with hashes
 	$(PIN) --upgrade --extra dev --extra demo -o requirements/dev.txt pyproject.toml
 	$(PIN) --constraint requirements/dev.txt --extra demo -o requirements/demo.txt pyproject.toml
 	$(PIN) --constraint requirements/dev.txt -o requirements/image.txt pyproject.toml
 
-clean: ## the virtual environment and caches of this directory; `python -m lab clean` for the lab's
+clean: ## delete the virtual environment and local caches (for the lab's cache, run `python -m lab clean`)
 	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .coverage dist build
