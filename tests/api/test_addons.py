@@ -45,7 +45,7 @@ def policy():
     yield {"apiVersion": version, "kind": f"{kind}Binding", "metadata": metadata, "spec": binding}
 
 
-def test_lost_settings_and_a_policys_sentence_come_from_the_api_server(plane, world, tmp_path):
+def test_lost_settings_and_a_policy_message_come_from_the_api_server(plane, world, tmp_path):
     host, programs, kubernetes = machine(Below(tmp_path), name="cp-1"), tmp_path / "bin", tmp_path / "etc/kubernetes"
     for directory in (programs, kubernetes / "manifests", tmp_path / "var/tmp"):
         directory.mkdir(parents=True)

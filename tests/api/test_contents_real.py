@@ -137,7 +137,7 @@ def inside(value):
     return parts[0x0A], parts[0x12]
 
 
-def test_the_kind_that_a_key_reports_is_the_kind_of_its_value(quiet, tmp_path):
+def test_kind_derived_from_a_key_matches_its_value(quiet, tmp_path):
     path = save(quiet, tmp_path / "s.db")
 
     found = {entry.key: (parse_key(entry.key), inside(entry.value)) for entry in entries(path, prefix=b"/registry/")}
@@ -252,7 +252,7 @@ def test_a_running_etcd_differs_from_a_snapshot_by_what_was_done_since(quiet, lo
     assert after.revision > unchanged.revision >= examine(before).revision
 
 
-def test_etcd_leaves_values_out_of_the_answer_for_keys(quiet):
+def test_keys_only_response_of_etcd_has_no_values(quiet):
     answered = json.loads(etcdctl(quiet, *KEYS))
 
     assert all(set(each) <= {"key", "create_revision", "mod_revision", "version", "lease"} for each in answered["kvs"])
@@ -266,7 +266,7 @@ class Encrypted(tier.ControlPlane):
         return [*super()._api_server(), f"--encryption-provider-config={self.directory / 'encryption.yaml'}"]
 
 
-def test_secrets_that_are_encrypted_at_rest_are_known_by_provider_and_key(tmp_path):
+def test_encrypted_secrets_are_identified_by_provider_and_key(tmp_path):
     made = tier.create(tmp_path / "plane", tied=True)
     plane = Encrypted(made.directory, made.ports, made.version, made.tied)
     key = {"name": "key-2026", "secret": base64.b64encode(secrets.token_bytes(32)).decode()}

@@ -35,7 +35,7 @@ def test_a_drain_with_a_pdb_is_quick_with_the_older_etcd(ready_made, tmp_path):
         assert objects.ready_on(client, "n2") >= 8
 
 
-def test_a_taken_port_is_named_before_anything_starts(ready_made):
+def test_port_in_use_is_reported_before_anything_starts(ready_made):
     port = ready_made.ports.scheduler
 
     with (

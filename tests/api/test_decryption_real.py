@@ -51,7 +51,7 @@ class Member:
 
 
 @pytest.mark.parametrize(("kind", "resource"), [("aescbc", "*.*"), ("aesgcm", "secrets"), ("secretbox", "secrets")])
-def test_right_key_passes_and_another_secret_under_its_name_is_found(tmp_path, kind, resource):
+def test_correct_key_passes_and_a_different_key_with_its_name_is_detected(tmp_path, kind, resource):
     made = tier.create(tmp_path / "plane", version=VERSION, tied=True)
     plane = Encrypting(made.directory, made.ports, made.version, made.tied)
     right, wrong = made.directory / "encryption.yaml", tmp_path / "wrong.yaml"

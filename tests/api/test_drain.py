@@ -43,7 +43,7 @@ def test_a_refused_drain_lists_every_pod_with_every_reason_and_changes_nothing(w
     assert len(world.pods("n1")) == 4
 
 
-def test_a_dry_run_changes_nothing_and_says_that_there_is_work(world, orchestrator, requests):
+def test_dry_run_changes_nothing_and_reports_pending_work(world, orchestrator, requests):
     world.deploy("web", 3)
 
     orchestrator("drain", "n1", "--dry-run", code=3)
@@ -53,7 +53,7 @@ def test_a_dry_run_changes_nothing_and_says_that_there_is_work(world, orchestrat
 
 
 @pytest.mark.usefixtures("despite_never")
-def test_a_server_dry_run_asks_for_every_eviction_and_makes_none(world, orchestrator, requests):
+def test_server_dry_run_checks_every_eviction_and_evicts_nothing(world, orchestrator, requests):
     world.deploy("web", 3, budget={"maxUnavailable": 0})
 
     said = orchestrator("drain", "n1", "--dry-run=server", code=3)
@@ -67,7 +67,7 @@ def test_a_server_dry_run_asks_for_every_eviction_and_makes_none(world, orchestr
 
 @pytest.mark.usefixtures("despite_never")
 @pytest.mark.lab_full
-def test_a_server_dry_run_of_undoing_a_cordon_has_the_server_check_it(world, orchestrator, requests):
+def test_server_dry_run_of_an_uncordon_is_checked_by_the_server(world, orchestrator, requests):
     world.deploy("db", 1, budget={"minAvailable": 1})
     orchestrator("drain", "n1", "--timeout", "1s", code=30)
     asked = len(requests())
@@ -92,7 +92,7 @@ def test_nothing_is_done_twice(world, orchestrator, requests):
     assert len(requests.changing()) == asked
 
 
-def test_a_pdb_is_kept_all_the_time(world, orchestrator):
+def test_pdb_is_respected_throughout_the_drain(world, orchestrator):
     world.deploy("web", 20, budget={"maxUnavailable": "10%"})
 
     with Observer(lambda: world.ready("n1", "web") + world.ready("n2", "web")) as seen:
@@ -103,7 +103,7 @@ def test_a_pdb_is_kept_all_the_time(world, orchestrator):
 
 
 @pytest.mark.usefixtures("despite_never")
-def test_a_pdb_that_never_allows_it_is_explained_when_time_is_up(world, orchestrator):
+def test_pdb_that_never_allows_an_eviction_is_explained_at_the_timeout(world, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
 
     said = orchestrator("drain", "n1", "--timeout", "2s", code=30)
@@ -115,7 +115,7 @@ def test_a_pdb_that_never_allows_it_is_explained_when_time_is_up(world, orchestr
 
 
 @pytest.mark.lab_full
-def test_the_pods_that_hold_a_pdb_up_are_reported(world, orchestrator):
+def test_pods_that_exhaust_a_pdb_are_reported(world, orchestrator):
     world.deploy("web", 2, budget={"minAvailable": 2})
     metadata = {"labels": {"app": "web"}, "annotations": {NEVER_READY: "yes"}}
     world.client.create(objects.pod("web-broken", "n2", metadata=metadata))
@@ -139,7 +139,7 @@ def test_a_stopped_drain_is_resumed_once_the_pdb_has_room(world, orchestrator):
 
 @pytest.mark.usefixtures("despite_never")
 @pytest.mark.lab_full
-def test_an_undone_drain_puts_back_its_own_cordon_only(world, orchestrator):
+def test_undo_of_a_drain_removes_only_its_own_cordon(world, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
     world.client.patch("/api/v1/nodes/n2", {"spec": {"unschedulable": True}})
     orchestrator("drain", "n1", "n2", "--yes", "--timeout", "1s", code=30)
@@ -159,7 +159,7 @@ def test_the_grace_period_of_pods_is_waited_for(world, orchestrator):
     assert "terminating" in said.stderr
 
 
-def test_pods_are_deleted_past_their_pdb_where_evictions_are_disabled(world, orchestrator, requests):
+def test_pods_are_deleted_despite_their_pdb_if_evictions_are_disabled(world, orchestrator, requests):
     world.deploy("web", 5, budget={"maxUnavailable": 0})
 
     orchestrator("drain", "n1", "--disable-eviction")
@@ -201,7 +201,7 @@ def test_a_second_run_is_refused_with_the_holders_name(world, orchestrator):
 
 
 @pytest.mark.usefixtures("despite_never")
-def test_a_run_that_was_killed_holds_nobody_up_on_its_own_machine(world, orchestrator):
+def test_killed_run_does_not_block_other_runs_on_the_same_machine(world, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
     run = orchestrator.start("drain", "n1", "--timeout", "60s")
     world.until("the run's wait", lambda: "PDB default/db" in orchestrator.stderr)
@@ -283,7 +283,7 @@ def test_an_api_server_that_never_answers_does_not_outlast_the_deadline(world, p
     assert code in (21, 30), orchestrator.stderr
 
 
-def test_another_owners_cordon_is_undone_only_when_that_is_meant(world, orchestrator):
+def test_another_owners_cordon_is_only_undone_on_request(world, orchestrator):
     orchestrator("cordon", "n1", "--owner", "ann@ops", "--reason", "bad memory")
 
     said = orchestrator("uncordon", "n1", "--owner", "bob@ops", code=20)
@@ -447,7 +447,7 @@ def test_a_spread_that_cannot_be_met_is_explained_in_the_schedulers_words(world,
     assert "nodeTaintsPolicy: Honor" in said.stderr
 
 
-def test_a_webhook_that_is_down_is_reported_by_whoever_waits_for_new_pods(world, orchestrator, refused_pods):
+def test_webhook_that_is_down_is_reported_while_waiting_for_new_pods(world, orchestrator, refused_pods):
     world.deploy("web", 3, budget={"minAvailable": 2})
     refused_pods()
 

@@ -127,7 +127,7 @@ def test_replacements_that_never_become_ready_are_not_waited_for_forever(world, 
     assert f"ReplicaSet default/{dns}: not Ready: {dns}-" in said.stderr
 
 
-def test_a_drain_of_fifty_pods_makes_some_eighty_requests(world, orchestrator, requests):
+def test_a_drain_of_fifty_pods_makes_about_eighty_requests(world, orchestrator, requests):
     world.deploy("web", 50)
 
     orchestrator("drain", "n1")
@@ -163,7 +163,7 @@ def test_a_pdb_that_covers_a_job_is_reported_before_anything_changes(world, nigh
 
 
 @pytest.mark.lab_full
-def test_an_operator_that_wants_time_is_reported_and_holds_nobody_else_up(world, orchestrator, denials):
+def test_operator_that_delays_an_eviction_is_reported_and_blocks_no_other_pod(world, orchestrator, denials):
     world.deploy("web", 10)
     world.deploy("vm", 1)
     denials(429, "vm-a has an eviction strategy but cannot be migrated")
@@ -175,7 +175,7 @@ def test_an_operator_that_wants_time_is_reported_and_holds_nobody_else_up(world,
     assert "throttling" not in said.stderr
 
 
-def test_a_policy_that_blocks_evictions_is_reported_with_its_own_words(world, orchestrator, denials):
+def test_a_policy_that_blocks_evictions_is_reported_with_its_message(world, orchestrator, denials):
     world.deploy("vm", 1)
     denials(403, "frozen until Monday, ask platform")
 
@@ -187,7 +187,7 @@ def test_a_policy_that_blocks_evictions_is_reported_with_its_own_words(world, or
 
 
 @pytest.mark.usefixtures("despite_never")
-def test_the_last_node_that_takes_pods_is_reported_beforehand(world, orchestrator):
+def test_last_schedulable_node_is_reported_up_front(world, orchestrator):
     world.deploy("web", 2)
     orchestrator("cordon", "n2", "--owner", "ann@ops", "--reason", "disk")
 
@@ -198,7 +198,7 @@ def test_the_last_node_that_takes_pods_is_reported_beforehand(world, orchestrato
 
 @pytest.mark.usefixtures("despite_never")
 @pytest.mark.lab_full
-def test_a_pdb_whose_pods_have_no_controller_says_what_would_count_them(world, orchestrator):
+def test_pdb_over_pods_without_a_controller_is_reported_with_a_remedy(world, orchestrator):
     world.put("alone", "n1", metadata={"labels": {"app": "alone"}})
     world.client.create(objects.budget("alone", {"maxUnavailable": 1}))
     world.until("the budget to count", lambda: world.budget("alone")["status"].get("currentHealthy") == 1)

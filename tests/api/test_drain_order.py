@@ -48,7 +48,7 @@ def test_a_job_that_may_not_fail_completes_though_its_drain_runs_out_of_time_and
     world.until("the Job to succeed", lambda: world.client.get(f"{JOBS}/night")["status"].get("succeeded") == 1)
 
 
-def test_a_database_is_evicted_when_its_clients_are_gone_where_no_eviction_requests_are_served(world, orchestrator):
+def test_without_eviction_requests_a_database_is_evicted_after_its_clients(world, orchestrator):
     world.deploy("db", 1)
     world.deploy("web", 1, annotations={GOES_AFTER: "1s"})
 

@@ -120,7 +120,7 @@ def test_a_request_goes_from_responder_to_responder_until_the_pod_is_gone(world,
 
 
 @with_controllers
-def test_a_drain_waits_for_a_responder_moves_other_pods_and_keeps_a_pdb(world, orchestrator, requests):
+def test_a_drain_waits_for_a_responder_moves_other_pods_and_respects_a_pdb(world, orchestrator, requests):
     world.deploy("db", 1, spec=RESPONDS)
     world.deploy("web", 3, budget={"maxUnavailable": 1})
     world.deploy("api", 1, moves=True)

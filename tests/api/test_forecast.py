@@ -65,7 +65,7 @@ def test_a_pdb_that_can_never_open_stops_the_drain_before_any_of_six_pods_is_evi
     assert (world.names("n1"), len(before), world.cordoned("n1"), requests.changing()) == (before, 6, False, [])
 
 
-def test_a_pod_that_tolerates_every_taint_stays_and_the_drain_ends(world, orchestrator):
+def test_a_pod_that_tolerates_every_taint_stays_and_the_drain_finishes(world, orchestrator):
     world.deploy("op", 1, moves=True, spec={"tolerations": [{"operator": "Exists"}]})
 
     said = orchestrator.json("forecast", "n1")
@@ -75,7 +75,7 @@ def test_a_pod_that_tolerates_every_taint_stays_and_the_drain_ends(world, orches
     world.until("its new pod", lambda: world.ready("n1", "op") == 1)
 
 
-def test_the_only_pod_of_a_webhook_stops_the_drain_and_would_indeed_not_come_back(world, service, create, orchestrator):
+def test_only_pod_of_a_webhook_blocks_the_drain_and_really_would_not_come_back(world, service, create, orchestrator):
     world.deploy("hook", 1)
     service("hook")  # without the webhook's port, so the API server connects to nothing
     create(objects.webhook("hook"))
@@ -91,7 +91,7 @@ def test_the_only_pod_of_a_webhook_stops_the_drain_and_would_indeed_not_come_bac
     assert world.pods() == []
 
 
-def test_pods_that_fit_nowhere_stop_the_drain_and_saved_files_say_the_same(world, database, plane, orchestrator):
+def test_unschedulable_pods_block_the_drain_and_saved_files_give_the_same_forecast(world, database, plane, orchestrator):
     spread = objects.deployment("web", 4, spec={"topologySpreadConstraints": m.spread("web")})
     world.client.create(spread, objects.budget("web", {"minAvailable": 3}))
     world.until("web", lambda: world.healthy("web") == 4)
@@ -132,14 +132,14 @@ def test_a_job_that_may_not_fail_stops_the_drain(world, create, orchestrator):
     assert (len(world.names("n1")), world.cordoned("n1")) == (1, False)
 
 
-def test_data_on_the_disk_of_a_node_are_lost_by_its_removal(database, orchestrator):
+def test_data_on_a_nodes_disk_is_lost_when_the_node_is_removed(database, orchestrator):
     [db] = orchestrator.json("forecast", "n1", "--remove", code=20)["applications"]
 
     assert (db["verdict"], db["flags"]) == ("lost", ["--despite default/db"])
     assert "PVC data" in db["why"]
 
 
-def test_nodes_are_drained_together_but_not_the_two_with_all_pods_of_a_workload(world, create, orchestrator):
+def test_nodes_are_drained_together_unless_they_hold_all_pods_of_a_workload(world, create, orchestrator):
     world.client.create(objects.deployment("web", 2, spec={"affinity": m.away_from("web")}))
     world.until("web", lambda: world.ready("n1", "web") == world.ready("n2", "web") == 1)
     more = ["empty", "spare-1", "spare-2"]

@@ -227,7 +227,7 @@ def batches(first, last):
 
 
 @pytest.mark.parametrize("seeds", [pytest.param(range(16), id="sample"), *batches(100, 300)])
-def test_after_evictions_each_moves_has_landed_and_no_never_has(side_by_side, seeds):
+def test_pods_forecast_to_move_are_scheduled_and_those_forecast_never_are_not(side_by_side, seeds):
     world, _ = side_by_side([generate(seed) for seed in seeds])
     forecasts = world.forecasts(EVICTING)
 

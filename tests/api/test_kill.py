@@ -24,7 +24,7 @@ def moments(times):
 
 @pytest.mark.lab_full
 @pytest.mark.parametrize(("parallel", "times"), [("2", 20), ("16", 20)])
-def test_a_drain_that_was_killed_is_resumed_to_its_end_wherever_it_was(world, orchestrator, requests, parallel, times):
+def test_drain_killed_at_any_point_is_resumed_to_completion(world, orchestrator, requests, parallel, times):
     world.deploy("web", PODS, budget={"maxUnavailable": 3})
     drain = ("drain", "--parallel", parallel)
     whole_s = _undisturbed(world, orchestrator, drain)

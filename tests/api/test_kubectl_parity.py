@@ -114,7 +114,7 @@ def reader(still):
 @pytest.mark.parametrize(
     "name", [name if name in HAND_MADE else pytest.param(name, marks=pytest.mark.lab_full) for name in MIXES]
 )
-def test_verdicts_equal_kubectls(still, reader, name):
+def test_verdicts_match_kubectl(still, reader, name):
     for flags in dict.fromkeys(((), ALL, *MIXES[name][1])):
         evicted, refused = kubectl_verdicts(still, node_of(name), flags)
         ours_evicted, ours_refused = our_verdicts(reader, node_of(name), flags)
@@ -125,7 +125,7 @@ def test_verdicts_equal_kubectls(still, reader, name):
             assert ours_evicted == evicted, flags
 
 
-def test_the_mixes_are_many_and_some_differ_in_every_way():
+def test_mixes_are_numerous_and_varied():
     assert len(MIXES) >= 60
     pods = [pod for pods, _ in MIXES.values() for pod in pods]
     assert {pod.phase for pod in pods} == {"Running", "Pending", "Succeeded", "Failed", "Unknown"}

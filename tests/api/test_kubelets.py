@@ -55,7 +55,7 @@ def test_pods_get_addresses_of_their_own_and_keep_the_schedulers_condition(world
     assert all({"PodScheduled", "Ready"} <= {c["type"] for c in status["conditions"]} for status in statuses)
 
 
-def test_a_job_is_done_at_once(world):
+def test_job_completes_immediately(world):
     template = {"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": objects.IMAGE}]}}
     job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "once", "namespace": "default"}}
     where = "/apis/batch/v1/namespaces/default/jobs/once"
@@ -77,7 +77,7 @@ def test_a_pod_starts_once_it_is_no_longer_held_back(world, pod):
     assert running(world, name)["containerStatuses"][0]["ready"]
 
 
-def test_a_pod_goes_when_its_time_is_over_and_a_finalizer_keeps_only_the_object(world, pod):
+def test_pod_is_removed_after_its_grace_period_and_a_finalizer_keeps_only_the_object(world, pod):
     slow, kept, quick = pod({GOES_AFTER: "1h"}), pod(finalizers=["example.com/kept"]), pod()
     for name in (slow, kept, quick):
         running(world, name)

@@ -23,7 +23,7 @@ own_api() { "$KUBECTL" --kubeconfig="$KUBECONFIG" $(echo "$@" | sed 's/kube-cont
 
 
 @pytest.mark.parametrize(("host", "kept"), [(socket.gethostname(), False), ("another-host", True)])
-def test_a_lease_loses_its_holder_if_that_was_on_this_host(plane, load, host, kept):
+def test_lease_held_by_this_host_loses_its_holder(plane, load, host, kept):
     rest = {"leaseDurationSeconds": 15}
     spec = {"holderIdentity": f"{host}_1b2c", **rest}
     load.attempt("DELETE", f"{LEASES}/left")

@@ -64,7 +64,7 @@ def test_a_full_quota_turns_a_move_into_an_eviction(world, create, forecast):
     assert forecast()["verdict"] == "down meanwhile"
 
 
-def test_a_policy_of_another_namespace_keeps_the_labels(world, service, create, forecast):
+def test_policy_in_another_namespace_preserves_the_labels(world, service, create, forecast):
     world.deploy("web", 1, moves=True)
     service("web")
     peer = {"namespaceSelector": {}, "podSelector": {"matchLabels": {"app": "web"}}}

@@ -40,7 +40,7 @@ def apply(world, manager, image):
     ids=["scaled up", "scaled down", "applied again", "rolled out"],
 )
 @pytest.mark.lab_full
-def test_a_deployment_that_changes_while_its_pods_move_serves_on(world, service, orchestrator, replicas, change):
+def test_a_deployment_that_changes_while_its_pods_move_keeps_serving(world, service, orchestrator, replicas, change):
     world.deploy("web", 2, moves=True, annotations={READY_AFTER: "2s"})
     serving = service("web")
     world.until("its service", lambda: serving() == 2)
@@ -59,7 +59,7 @@ def test_a_deployment_that_changes_while_its_pods_move_serves_on(world, service,
     world.until("its pods", lambda: world.ready("n2", "web") == len(world.pods()) == replicas)
 
 
-def test_a_new_pod_that_never_gets_ready_takes_down_nobody(world, service, orchestrator):
+def test_new_pod_that_never_becomes_ready_causes_no_downtime(world, service, orchestrator):
     world.deploy("web", 0, moves=True, annotations={NEVER_READY: "yes"})
     scale(world, 1)
     world.until("its pod", lambda: world.pods("n1"))
@@ -88,7 +88,7 @@ SELECTOR, NODE = {"labelSelector": {"matchLabels": {"app": "web"}}}, {"topologyK
 
 
 @pytest.mark.lab_full
-def test_replicas_on_nodes_of_their_own_let_a_node_go(world, service, orchestrator):
+def test_node_can_be_drained_when_each_replica_needs_its_own_node(world, service, orchestrator):
     rule = {"requiredDuringSchedulingIgnoredDuringExecution": [{**SELECTOR, **NODE}]}
     world.client.create(apart(affinity={"podAntiAffinity": rule}))
     serving = service("web")
@@ -130,7 +130,7 @@ def test_a_pod_has_an_owner_as_long_as_it_exists(world, orchestrator):
 
 
 @pytest.mark.parametrize("policy", ["externalTrafficPolicy", "internalTrafficPolicy"])
-def test_a_pod_stays_in_a_service_whose_connections_stay_on_the_node(world, service, orchestrator, requests, policy):
+def test_pod_stays_in_a_service_with_node_local_traffic(world, service, orchestrator, requests, policy):
     """Its node drops them without it, but sends them to a pod that terminates.
 
     Source: Kubernetes documentation, "Virtual IPs and Service Proxies", "Traffic to terminating endpoints".

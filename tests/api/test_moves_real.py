@@ -44,7 +44,7 @@ def test_a_run_that_is_killed_while_pods_move_leaves_none_behind(world, service,
     assert world.cordoned("n1") == (then == "resume")
 
 
-def test_a_new_pod_without_a_node_ends_the_move_and_the_old_one_serves_on(world, service, orchestrator):
+def test_unschedulable_new_pod_ends_the_move_and_the_old_pod_keeps_serving(world, service, orchestrator):
     world.deploy("web", 1, moves=True, spec={"nodeSelector": {"kubernetes.io/hostname": "n1"}})
     serving = service("web")
     world.until("its service", lambda: serving() == 1)

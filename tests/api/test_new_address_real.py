@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.api, pytest.mark.compiled, pytest.mark.lab_full]
 
 
 @pytest.mark.parametrize("version", ["3.5.21", "3.6.5"])
-def test_single_member_is_healthy_and_with_a_second_one_the_cause_is_quoted(tmp_path, version):
+def test_single_member_is_healthy_and_with_two_members_the_cause_is_quoted(tmp_path, version):
     binaries, ports, certificates = gobuild.etcd(version), Ports.free(), Certificates(tmp_path)
     certificate, key = certificates.issue("127.0.0.1")
     old, new = (f"https://{address}:{ports.etcd}" for address in ("127.0.0.1", "127.0.0.2"))

@@ -6,7 +6,7 @@ pytestmark = pytest.mark.api
 
 
 @pytest.mark.usefixtures("despite_never")
-def test_a_playbook_that_was_killed_within_a_drain_continues_inside_of_it(world, orchestrator, tmp_path):
+def test_playbook_killed_during_a_drain_resumes_within_that_drain(world, orchestrator, tmp_path):
     """Neither the drain's own run nor the finished steps start over."""
     world.deploy("db", 1, budget={"minAvailable": 1})
     (tmp_path / "night.yaml").write_text(
@@ -33,7 +33,7 @@ def test_a_playbook_that_was_killed_within_a_drain_continues_inside_of_it(world,
 
 @pytest.mark.usefixtures("despite_never")
 @pytest.mark.lab_full
-def test_right_after_a_playbook_was_killed_another_run_gets_the_cluster_and_nothing_else_works_there(
+def test_another_run_gets_the_cluster_right_after_a_playbook_is_killed_and_nothing_keeps_running(
     world, orchestrator, tmp_path
 ):
     world.deploy("db", 1, budget={"minAvailable": 1})

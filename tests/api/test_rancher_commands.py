@@ -60,7 +60,7 @@ def k3s(load):
     load.wait("them to be ready", lambda: load.get(sets)["status"]["numberReady"] == 2)
 
 
-def test_status_has_the_members_of_etcd_and_finds_nothing_wrong(orchestrator: Command):
+def test_status_lists_the_etcd_members_and_finds_nothing_wrong(orchestrator: Command):
     said = " ".join(orchestrator("status").stdout.split())
 
     assert "etcd healthy (3 of 3 members ready" in said
@@ -68,7 +68,7 @@ def test_status_has_the_members_of_etcd_and_finds_nothing_wrong(orchestrator: Co
     assert "ATTENTION" not in said
 
 
-def test_status_names_a_member_that_k3s_calls_unhealthy(orchestrator, load):
+def test_status_reports_a_member_that_k3s_considers_unhealthy(orchestrator, load):
     report(load, "etcd-2", voter=("False", "Unhealthy"))
     etcd = orchestrator.json("status")["etcd"]
     report(load, "etcd-2")
@@ -77,7 +77,7 @@ def test_status_names_a_member_that_k3s_calls_unhealthy(orchestrator, load):
     assert [member["node"] for member in etcd["members"] if not member["ready"]] == ["etcd-2"]
 
 
-def test_doctor_misses_nothing(orchestrator):
+def test_doctor_finds_nothing_missing(orchestrator):
     assert "failed" not in orchestrator("doctor").stdout
 
 
@@ -142,7 +142,7 @@ def test_a_playbook_cordons_and_drains_a_node_and_puts_it_back(orchestrator, loa
     assert "metrics-server" in pods(load, "n2")
 
 
-def test_a_pod_with_a_volume_of_local_path_is_known_to_wait_for_its_node(orchestrator, load):
+def test_pod_with_a_local_path_volume_is_forecast_to_wait_for_its_node(orchestrator, load):
     here = {"key": "kubernetes.io/hostname", "operator": "In", "values": ["n1"]}
     common = {"accessModes": ["ReadWriteOnce"], "storageClassName": "local-path"}
     volume = common | {

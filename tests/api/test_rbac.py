@@ -201,7 +201,7 @@ def _without(command, lacks):
 
 @pytest.mark.lab_full
 @pytest.mark.parametrize(("command", "rule"), list(_lacking()))
-def test_a_command_that_lacks_a_permission_names_it(world, user, command, rule):
+def test_a_command_that_lacks_a_permission_reports_it(world, user, command, rule):
     world.deploy("web", 1, budget={"maxUnavailable": 1})
     if command == "uncordon":
         world.client.patch("/api/v1/nodes/n1", {"spec": {"unschedulable": True}})
@@ -225,7 +225,7 @@ def test_failure_to_release_the_lock_is_reported(world, user):
     assert "15s" in said.stderr
 
 
-def test_doctor_names_what_is_missing(user):
+def test_doctor_lists_what_is_missing(user):
     said = user(permissions.manifests("doctor"))("doctor", "--for", "drain", code=20)
 
     told = " ".join(said.stdout.split())  # where lines end depends on the paths in it

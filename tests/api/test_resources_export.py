@@ -68,7 +68,7 @@ def manifests(directory):
     return {path: re.sub(rb"(?m)^(# |cluster: ).*\n", b"", content) for path, content in files(directory).items()}
 
 
-def test_two_exports_have_the_same_bytes_and_kubectl_applies_them_as_they_are(filled, load, orchestrator, tmp_path):
+def test_two_exports_are_identical_and_kubectl_applies_them_unchanged(filled, load, orchestrator, tmp_path):
     first, second, third = (tmp_path / name for name in ("first", "second", "third"))
     orchestrator("resources", "export", str(first))
     orchestrator("resources", "export", str(second))

@@ -119,7 +119,7 @@ def export_again(command, plane, directory):
     return manifests(directory / "again")
 
 
-def test_an_export_of_the_restored_cluster_has_the_same_bytes(plane, export, aggregated, empty, command, tmp_path):
+def test_an_export_of_the_restored_cluster_is_identical(plane, export, aggregated, empty, command, tmp_path):
     served = _kubectl(plane, "api-resources", "--verbs=create,list", "--output=name").split()
     aggregated.objects.clear()
 
@@ -132,7 +132,7 @@ def test_an_export_of_the_restored_cluster_has_the_same_bytes(plane, export, agg
 
 
 @pytest.mark.lab_full
-def test_a_killed_restore_is_resumed_to_its_end(export, aggregated, empty, command, tmp_path):
+def test_a_killed_restore_is_resumed_to_completion(export, aggregated, empty, command, tmp_path):
     aggregated.objects.clear()
     command("resources", "restore", str(export), "--kind", VOLUMES, "--yes")
     restore = command.start("resources", "restore", str(export), "--all", "--yes")
@@ -151,7 +151,7 @@ def test_a_killed_restore_is_resumed_to_its_end(export, aggregated, empty, comma
 
 
 @pytest.mark.lab_full
-def test_objects_that_are_recreated_have_the_same_bytes(plane, export, orchestrator, tmp_path):
+def test_recreated_objects_are_identical(plane, export, orchestrator, tmp_path):
     done = orchestrator.json("resources", "restore", str(export), "--all", "--existing", "recreate", "--yes")
 
     assert {found["outcome"] for found in done["resources"]} == {"recreated", "existing", "owned"}

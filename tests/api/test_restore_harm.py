@@ -92,7 +92,7 @@ def disks(shop, load):
 
 
 @pytest.mark.lab_full
-def test_a_claim_gets_back_the_volume_that_was_retained(shop, disks):
+def test_a_pvc_gets_back_the_volume_that_was_retained(shop, disks):
     """velero#5141: volume already bound to a different claim after a restore."""
     disks("retained")
     shop.claim()
@@ -105,7 +105,7 @@ def test_a_claim_gets_back_the_volume_that_was_retained(shop, disks):
 
 
 @pytest.mark.lab_full
-def test_a_claim_whose_volume_is_gone_gets_another_one(shop, disks, load):
+def test_a_pvc_whose_volume_is_gone_gets_another_one(shop, disks, load):
     """velero#1418: PVC with reclaim policy Retain got Lost status."""
     disks("first", "second")
     shop.claim()
@@ -153,7 +153,7 @@ def test_a_pvc_that_kubectl_restored_is_reported_and_can_be_restored(plane, shop
     assert shop.bound() == "applied"
 
 
-def test_the_claims_of_a_stateful_set_survive_recreate(shop, disks):
+def test_the_pvcs_of_a_stateful_set_survive_recreate(shop, disks):
     """velero#7862: the garbage collector deletes claims with an owner."""
     disks("orders")
     labels = {"matchLabels": {"app": "db"}}
@@ -181,7 +181,7 @@ def test_the_claims_of_a_stateful_set_survive_recreate(shop, disks):
 
 
 @pytest.mark.lab_full
-def test_a_service_keeps_the_address_that_a_person_chose(shop):
+def test_service_keeps_a_manually_chosen_address(shop):
     """velero#2810: no pod resolves a name after kube-dns was restored."""
     ports = [{"port": 53}]
     address = shop.create("Service", "any", spec={"ports": ports})["spec"]["clusterIP"].rpartition(".")[0] + ".77"
@@ -231,7 +231,7 @@ def web(shop, **container):
 
 @pytest.mark.parametrize("way", [("--server-side", "--field-manager=helm"), ()], ids=["server", "client"])
 @pytest.mark.parametrize("existing", [pytest.param("skip", marks=pytest.mark.lab_full), "update"])
-def test_a_tool_can_still_change_and_remove_its_fields(plane, shop, way, existing):
+def test_field_manager_can_still_change_and_remove_its_fields(plane, shop, way, existing):
     """Helm 4, Flux and `kubectl apply`: a variable that was taken out of Git has to go."""
     debug = web(shop, env=[{"name": "DEBUG", "value": "1"}])
     kubectl(plane, "apply", *way, "-f", "-", document=debug)
@@ -250,7 +250,7 @@ def test_a_tool_can_still_change_and_remove_its_fields(plane, shop, way, existin
 
 
 @pytest.mark.parametrize("existing", ["skip", "update"])
-def test_what_an_apply_refuses_or_changes_comes_back(shop, existing):
+def test_objects_that_an_apply_would_reject_or_change_are_restored(shop, existing):
     ports = [{"containerPort": 8080, "name": "http"}, {"containerPort": 8080, "name": "metrics"}]
     shop.load.create(web(shop, ports=ports))
     texts = {"folded": "x\x85\x85y\u2028z", "latin": "it\xe2\x80\x99s"}
@@ -270,7 +270,7 @@ def test_what_an_apply_refuses_or_changes_comes_back(shop, existing):
 
 
 @pytest.mark.lab_full
-def test_a_password_that_an_operator_made_comes_back_with_its_owner(shop):
+def test_password_generated_by_an_operator_is_restored_with_its_owner(shop):
     """A new one would not open the old database."""
     operator = shop.create("ConfigMap", "operator", data={})
     owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "operator", "uid": operator["metadata"]["uid"]}

@@ -29,7 +29,7 @@ def test_a_drain_among_thousands_of_nodes_lists_all_pods_once_for_its_forecast(c
     assert len(asked) < 35 + PODS, asked
 
 
-def test_status_of_thousands_of_nodes_has_them_all(crowd, orchestrator):
+def test_status_of_thousands_of_nodes_lists_them_all(crowd, orchestrator):
     found = orchestrator.json("status")
 
     assert found["summary"]["nodes"] == NODES + 2

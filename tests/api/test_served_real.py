@@ -156,7 +156,7 @@ def test_a_drill_reads_every_object_though_webhooks_are_down(command, snapshot, 
     ],
 )
 @pytest.mark.lab_full
-def test_custom_resources_come_by_any_of_their_names_converted_where_they_can_be(command, snapshot, kind, version):
+def test_custom_resources_are_found_by_any_name_and_converted_where_possible(command, snapshot, kind, version):
     done = command("etcd", "extract", str(snapshot), kind, "default/one", *here("1.34.3"))
 
     found = yaml.safe_load(done.stdout)
@@ -166,7 +166,7 @@ def test_custom_resources_come_by_any_of_their_names_converted_where_they_can_be
 
 
 @pytest.mark.lab_full
-def test_a_namespace_comes_back_with_all_that_people_put_into_it(command, snapshot):
+def test_namespace_is_extracted_with_all_user_created_objects(command, snapshot):
     words = ("etcd", "extract", str(snapshot), "--namespace", "default", "-o", "json", *here("1.34.3"))
 
     found = command.json(*words)["items"]
@@ -178,7 +178,7 @@ def test_a_namespace_comes_back_with_all_that_people_put_into_it(command, snapsh
 
 
 @pytest.mark.lab_full
-def test_a_namespace_is_written_to_files_as_an_export_is(command, snapshot, tmp_path):
+def test_namespace_is_written_to_files_like_an_export(command, snapshot, tmp_path):
     command("etcd", "extract", str(snapshot), "--namespace", "default", f"{tmp_path}/out", *here("1.34.3"))
 
     export = read_export(tmp_path / "out")

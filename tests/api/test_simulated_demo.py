@@ -40,7 +40,7 @@ def test_demo_says_that_its_nodes_are_simulated_and_runs_every_step(told):
     assert "make demo-upgrade" in told.stdout.split("\n\n")[-1]
 
 
-def test_it_writes_nothing_into_the_home_directory(told, home):
+def test_demo_writes_nothing_into_the_home_directory(told, home):
     assert list(home.iterdir()) == []
 
 
@@ -51,7 +51,7 @@ def test_one_application_blocks_the_drain_until_its_pdb_is_relaxed(told):
     assert "ApplicationsAtRisk" not in after
 
 
-def test_every_line_to_paste_works_there(told, tmp_path):
+def test_every_suggested_command_works_in_the_demo(told, tmp_path):
     export, *commands = re.findall(r"^  (.+)$", told.stdout.partition("To try next")[2], re.MULTILINE)
     kubeconfig = re.search(r"KUBECONFIG=(\S+)", export)[1]
     command = Command(kubeconfig, tmp_path)

@@ -170,7 +170,7 @@ def test_live_keys_and_their_kinds_are_those_that_etcd_counts(lived, tmp_path):
     assert found.compact_revision == 48
 
 
-def test_entries_are_what_etcd_answers(lived, tmp_path):
+def test_entries_match_etcds_responses(lived, tmp_path):
     path = lived.save(tmp_path / "s.db")
 
     found = list(entries(path))
@@ -184,7 +184,7 @@ def test_entries_are_what_etcd_answers(lived, tmp_path):
     assert {e.key for e in entries(path, prefix=prefix)} == {k for k, *_ in expected if k.startswith(prefix)} != set()
 
 
-def test_a_full_etcd_says_so_in_its_snapshot(etcd, tmp_path):
+def test_snapshot_of_a_full_etcd_shows_that_it_is_full(etcd, tmp_path):
     etcd.start(f"--quota-backend-bytes={1 << 20}")
     put = [str(etcd.binaries / "etcdctl"), f"--endpoints={etcd.url}", "put"]
     next(n for n in itertools.count() if attempt([*put, f"/registry/pods/a/{n}", "x" * 100_000]).returncode)
@@ -198,7 +198,7 @@ def test_a_full_etcd_says_so_in_its_snapshot(etcd, tmp_path):
     assert found.prefixes == {"/registry/pods": etcd.count("")}
 
 
-def test_the_revision_is_etcds_where_its_last_change_was_compacted_away(etcd, tmp_path):
+def test_revision_matches_etcd_when_the_last_change_was_compacted(etcd, tmp_path):
     etcd.start()
     etcd.put("/a/b")
     etcd.ctl("del", "/a/b")
@@ -244,7 +244,7 @@ def test_the_copy_that_a_stopped_etcd_leaves_is_read(lived, tmp_path):
         examine(tmp_path / "copy.db")
 
 
-def test_a_bit_that_etcds_status_does_not_see_is_refused(lived, tmp_path):
+def test_flipped_bit_that_etcds_status_misses_is_refused(lived, tmp_path):
     path = lived.save(tmp_path / "s.db")
     content = path.read_bytes()
     at = content.index(b"y" * 10_000) + 5_000
@@ -255,7 +255,7 @@ def test_a_bit_that_etcds_status_does_not_see_is_refused(lived, tmp_path):
         examine(path)
 
 
-def test_a_real_file_with_pages_of_noise_is_refused_or_does_no_harm(lived, tmp_path):
+def test_real_file_with_random_pages_is_refused_or_harmless(lived, tmp_path):
     content = lived.save(tmp_path / "s.db").read_bytes()[:-32]
     outcomes = []
 

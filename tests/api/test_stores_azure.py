@@ -81,7 +81,7 @@ def test_other_prefixes_are_not_listed(container):
     assert [file.name for file in open_store(f"az://{container}/a/", host=None).names()] == ["a.json"]
 
 
-def test_the_other_kind_of_url_is_the_same_place(server, container):
+def test_both_url_forms_refer_to_the_same_location(server, container):
     open_store(f"az://{container}/p", host=None).put_bytes(b"x", "a.json")
     other = open_store(f"abfs://{container}@{azure.ACCOUNT}.dfs.core.windows.net/p", host=None)
 
@@ -98,7 +98,7 @@ def test_a_container_that_is_missing_is_reported(cloud, source, tmp_path):
 @pytest.mark.parametrize(
     ("name", "value"), [("AZURE_STORAGE_ACCOUNT_KEY", "bm90IHRoaXMgb25l"), ("AZURE_STORAGE_ACCOUNT_NAME", "nobody")]
 )
-def test_wrong_credentials_are_reported_to_be_wrong(container, cloud, source, tmp_path, name, value):
+def test_wrong_credentials_are_reported(container, cloud, source, tmp_path, name, value):
     cloud.setenv(name, value)
     store = open_store(f"az://{container}", host=None)
 
@@ -108,7 +108,7 @@ def test_wrong_credentials_are_reported_to_be_wrong(container, cloud, source, tm
         assert "bm90IHRoaXMgb25l" not in said
 
 
-def test_without_an_account_it_says_which_variables_to_set(container, cloud, source, tmp_path):
+def test_missing_account_error_lists_the_variables_to_set(container, cloud, source, tmp_path):
     for name in ("AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT_KEY"):
         cloud.delenv(name)
     store = open_store(f"az://{container}", host=None)

@@ -90,7 +90,7 @@ def test_other_prefixes_are_not_listed(bucket):
     assert (file.name, file.size_bytes) == ("a.json", 1)
 
 
-def test_more_files_than_a_page_are_all_listed(bucket):
+def test_listing_continues_past_the_first_page(bucket):
     directory = bucket / "many"
     directory.mkdir()
     for n in range(2100):
@@ -183,7 +183,7 @@ def test_a_bucket_that_is_missing_is_reported(cloud, source, tmp_path):
 @pytest.mark.parametrize(
     ("name", "value"), [("AWS_SECRET_ACCESS_KEY", "not-this-one"), ("AWS_ACCESS_KEY_ID", "nobody")]
 )
-def test_wrong_credentials_are_reported_to_be_wrong(bucket, cloud, source, tmp_path, name, value):
+def test_wrong_credentials_are_reported(bucket, cloud, source, tmp_path, name, value):
     cloud.setenv(name, value)
     store = open_store(f"s3://{bucket.name}", host=None)
 
@@ -193,7 +193,7 @@ def test_wrong_credentials_are_reported_to_be_wrong(bucket, cloud, source, tmp_p
         assert "not-this-one" not in said
 
 
-def test_without_credentials_it_says_which_variables_to_set(bucket, cloud, source, tmp_path):
+def test_missing_credentials_error_lists_the_variables_to_set(bucket, cloud, source, tmp_path):
     for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
         cloud.delenv(name)
     store = open_store(f"s3://{bucket.name}", host=None)
@@ -203,7 +203,7 @@ def test_without_credentials_it_says_which_variables_to_set(bucket, cloud, sourc
         assert "set AWS_ACCESS_KEY_ID" in said
 
 
-def test_a_server_where_nothing_listens_is_reported_soon(cloud, source, tmp_path):
+def test_refused_connection_is_reported_quickly(cloud, source, tmp_path):
     cloud.setenv("AWS_ENDPOINT_URL", f"http://{loopback.ADDRESS}:9")
     store = open_store("s3://bucket/p", host=None)
     began = time.monotonic()

@@ -40,7 +40,7 @@ def harness(request, plane):
         yield made
 
 
-def test_a_drain_keeps_a_pdb_and_names_the_pod_that_would_be_lost(world, orchestrator):
+def test_drain_respects_a_pdb_and_reports_the_pod_that_would_be_lost(world, orchestrator):
     world.deploy("web", 4, budget={"minAvailable": 3})
     world.put("lonely", "n1")
 

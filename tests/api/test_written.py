@@ -32,7 +32,7 @@ def ingress(load):
     load.delete([f"{path}/shop"])
 
 
-def test_managed_fields_name_the_version_in_which_an_object_was_written(reader, ingress):
+def test_managed_fields_record_the_version_in_which_an_object_was_written(reader, ingress):
     (one,) = reader.field_manager_uses([INGRESSES, "networking.k8s.io/v1beta1"])
 
     assert (one.api, one.count, one.example) == (INGRESSES, 1, ingress)
@@ -40,7 +40,7 @@ def test_managed_fields_name_the_version_in_which_an_object_was_written(reader, 
     assert reader.field_manager_uses(["networking.k8s.io/v1beta1", "no.such.group/v1"]) == ()
 
 
-def test_all_resources_of_a_version_are_looked_at(reader, ingress):
+def test_all_resources_of_a_version_are_checked(reader, ingress):
     found = reader.field_manager_uses(["networking.k8s.io/v1", "flowcontrol.apiserver.k8s.io/v1"])
 
     assert {INGRESSES, "flowcontrol.apiserver.k8s.io/v1/flowschemas"} <= {one.api for one in found}

@@ -186,7 +186,7 @@ class RestoreHost:
             )
 
     def again_and_again(self):
-        """The numbers of calls to be killed at, or some of them; before each the host is what it is now."""
+        """Yield all or some call numbers to kill at. The host is reset to its current state before each."""
         saved = self._directory.with_name(f"{self._directory.name}-saved")
         shutil.copytree(self._directory, saved)
         for call in range(1, MOST, 1 if WHOLE else 4):

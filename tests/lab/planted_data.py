@@ -185,7 +185,7 @@ def planting(real, node, planted):
 
 
 def check_named(tried, planted, *, untried=()):
-    """Exactly these objects are named, each with its check, field and message. Kinds in `untried` may be left out."""
+    """Exactly these objects are reported, with check, field and message. Kinds in `untried` may be left out."""
     assert tried["failure"] == ""
     named = {p["key"] for p in tried["problems"] if p["check"] != "DataNotTried" or p["kind"] not in untried}
     wrong = named ^ {f"/registry/{each.key}" for each in planted}

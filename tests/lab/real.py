@@ -86,7 +86,7 @@ class Real:
     def ready(self, name):
         """Return `True`, `False` or `Unknown` from the API server, or its error message if it gives no status.
 
-        One that has just come back answers 403 until it knows its roles, and load balancers ask it too early for that.
+        A restarted API server answers 403 until it has loaded its roles, and load balancers use it before then.
         """
         condition = 'jsonpath={.status.conditions[?(@.type=="Ready")].status}'
         done = self.attempt("get", "node", name, "-o", condition)

@@ -13,7 +13,7 @@ ADMIN, SERVER = "/etc/kubernetes/admin.conf", "/etc/kubernetes/pki/apiserver.crt
 NAMES = f"openssl x509 -noout -subject -ext subjectAltName,extendedKeyUsage -in {SERVER}"
 
 
-def test_all_that_kubeadm_issued_is_renewed_and_in_use_afterwards(real, orchestrator):
+def test_all_kubeadm_certificates_are_renewed_and_in_use_afterwards(real, orchestrator):
     command = with_own_kubeconfig(orchestrator)
     (command.home / ".ssh").mkdir(mode=0o700)
     shutil.copy(ssh.config(real.cluster), command.home / ".ssh" / "config")

@@ -45,7 +45,7 @@ def kubelets_at_the_end(told):
     return re.findall(r"^demo-\S+ +Ready .* (v\S+)$", told.partition("$ kubectl get nodes")[2], re.MULTILINE)
 
 
-def test_the_story_is_true_on_a_cluster_that_the_lab_is_pointed_at(real, deployed, public_image, theirs):
+def test_demo_works_on_an_existing_cluster(real, deployed, public_image, theirs):
     done = lab("demo", "--context", f"kind-{NAME}", env=theirs)
 
     told = done.stdout.decode().replace(" \\\n   ", "")
@@ -76,7 +76,7 @@ def test_a_step_with_an_unexpected_result_stops_the_demo(real):
         story._orchestrator("status", "--no-such-flag", codes=(0,))
 
 
-def test_the_demo_ends_with_an_upgrade_and_runs_again_on_its_cluster_which_stays():
+def test_demo_ends_with_an_upgrade_and_can_run_again_on_the_same_cluster():
     cluster.down(places.NAME)
 
     try:

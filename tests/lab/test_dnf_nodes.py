@@ -64,7 +64,7 @@ def kill(process):
     process.wait()
 
 
-def test_a_worker_follows_its_control_plane(tmp_path):
+def test_worker_is_upgraded_after_its_control_plane(tmp_path):
     with own_cluster("dnf-short", tmp_path, shape=Shape(1, 1), version=NEW, packages="dnf") as site:
         (worker,) = site.workers
         older = f"dnf install -q -y --disableexcludes=all kube{{adm,let,ctl}}-{OLD}"
@@ -88,7 +88,7 @@ def site(tmp_path_factory):
 class TestOneClusterThroughItsLife:
     """In this order."""
 
-    def test_a_bare_machine_is_put_back_and_joins_and_leaves(self, site):
+    def test_bare_machine_is_reverted_then_joins_and_is_removed(self, site):
         real, command = site.real, site.command
         with machine("dnf-new", real.cluster, command) as new:
             add, before = ("node", "add", new, "--role", "worker", *ACCEPTED), real.ssh(new, BARE)
@@ -154,7 +154,7 @@ class TestOneClusterThroughItsLife:
 
 
 @pytest.mark.parametrize("packages", ["dnf", "none"])
-def test_a_machine_gets_unpackaged_binaries_and_is_put_back_and_then_replaces_a_worker(tmp_path, packages):
+def test_machine_gets_unpackaged_binaries_is_reverted_and_then_replaces_a_worker(tmp_path, packages):
     """A cluster with or without packages. In the second case, the spare machine has apt."""
     files = ("--files", str(releasefiles.directory([OLD, NEW])))
     with (

@@ -65,7 +65,7 @@ def left_on_the_host(real):
     return said.splitlines()
 
 
-def test_status_answers_which_version_at_what_address_and_where_the_certificate_is(orchestrator):
+def test_status_shows_the_version_address_and_certificate_path(orchestrator):
     text = orchestrator("etcd", "status").stdout
     found = orchestrator.json("etcd", "status")
 
@@ -164,7 +164,7 @@ def test_quiet_success_prints_nothing_and_writes_metrics(orchestrator, store, tm
     assert told["verified"] == "1"
 
 
-def test_a_destination_that_is_down_is_a_failure_that_says_what_succeeded(orchestrator, store, tmp_path):
+def test_unreachable_destination_fails_the_backup_and_reports_what_succeeded(orchestrator, store, tmp_path):
     metrics, file = tmp_path / "etcd.prom", tmp_path / "file"
     file.touch()
     away = str(file / "backups")
@@ -181,7 +181,7 @@ def test_a_destination_that_is_down_is_a_failure_that_says_what_succeeded(orches
     assert [s["name"] for s in listed(orchestrator, away)] == [s["name"] for s in listed(orchestrator, store)]
 
 
-def test_a_backup_that_is_killed_continues_and_leaves_nothing(real, orchestrator, store):
+def test_killed_backup_is_resumed_and_leaves_nothing_behind(real, orchestrator, store):
     process = orchestrator.start("etcd", "backup", "--to", str(store))
     until("its start", lambda: "snapshot" in orchestrator.stderr)
     os.kill(process.pid, signal.SIGKILL)
@@ -246,7 +246,7 @@ def test_drill_runs_on_the_node_and_locally(real, orchestrator, store):
     assert left_on_the_host(real) == []
 
 
-def test_an_api_server_reads_all_of_a_snapshot_on_the_control_plane_and_here(real, place, orchestrator, store):
+def test_api_server_reads_a_whole_snapshot_on_the_node_and_locally(real, place, orchestrator, store):
     place.kubectl("create", "configmap", "read", "--from-literal=a=b")
     orchestrator("etcd", "backup", "--to", str(store))
     running = real.ssh(CONTROL_PLANE, "pidof kube-apiserver etcd")
@@ -347,7 +347,7 @@ def test_a_missed_backup_is_noticed(orchestrator, store):
     assert "old" in old.stderr
 
 
-def test_results_are_documents(orchestrator, store):
+def test_results_are_available_as_json(orchestrator, store):
     orchestrator("etcd", "backup", "--to", str(store))
 
     taken = json.loads(orchestrator("etcd", "backup", "--to", str(store), "-o", "json").stdout)

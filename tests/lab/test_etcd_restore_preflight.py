@@ -66,7 +66,7 @@ class TestSnapshotWithEncryptedSecrets:
 
         assert '"k1"' in refusal(site, "--dry-run")
 
-    def test_another_secret_under_the_same_name_is_refused(self, site):
+    def test_different_key_with_the_same_name_is_refused(self, site):
         set_keys(site, k1=NEW)
 
         assert '"k1"' in refusal(site, "--yes")

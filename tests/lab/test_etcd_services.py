@@ -147,7 +147,7 @@ def command(site, tmp_path):
 
 
 class TestOnControlPlanes:
-    def test_members_are_shown_drilled_and_asked_for_unused_space(self, site, command):
+    def test_members_are_listed_drilled_and_checked_for_unused_space(self, site, command):
         found = status(command)
         drill = json.loads(command("etcd", "drill", "last", "--api-server", "-o", "json", timeout_s=LONG_S).stdout)
         unused = command("etcd", "defrag", "--dry-run", timeout_s=LONG_S).stdout
@@ -198,7 +198,7 @@ class TestOnControlPlanes:
         command("resume", "last", timeout_s=LONG_S)
         assert site.names() == {"kept"}
 
-    def test_with_all_data_deleted_another_machine_restores_them_without_api_and_etcdutl(self, site, command, tmp_path):
+    def test_restore_from_another_machine_works_without_data_api_or_etcdutl(self, site, command, tmp_path):
         for name in site.hosts:
             site.real.ssh(name, f"systemctl kill -s KILL {SERVERS}; systemctl stop {SERVERS} etcd")
             site.real.ssh(name, "rm -rf /var/lib/etcd/*; mv /usr/local/bin/etcdutl /root/")

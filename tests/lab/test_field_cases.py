@@ -83,7 +83,7 @@ def restored_by_hand(site):
     site.real.until_served(SERVED_S)
 
 
-def test_no_upgrade_starts_etcd_on_the_data_of_before_a_restore(site, restored_by_hand):
+def test_upgrade_never_starts_etcd_on_data_from_before_a_restore(site, restored_by_hand):
     [told] = findings(site.command, "EtcdData")
     refused = site.command(*APPLY, "--accept", "EtcdData", code=20)
     paste(site, told["remedy"])
@@ -130,7 +130,7 @@ def readdressed(site):
         site.real.until_ready(site.plane)
 
 
-def test_an_address_that_the_machine_does_not_have_is_named_and_no_restore_is_tried(site, readdressed):
+def test_address_missing_from_the_machine_is_reported_and_no_restore_is_tried(site, readdressed):
     seen = site.command.json("etcd", "status", "--ssh")
     refused = site.command("etcd", "restore", "last", "--dry-run", "--ssh", code=20)
 
@@ -163,7 +163,7 @@ def without_power(real, place):
     place.clear()
 
 
-def test_a_machine_that_returns_while_its_pods_move_is_named_until_it_is_taken_back(site, without_power):
+def test_machine_that_returns_while_its_pods_move_is_reported_until_it_is_back_in_service(site, without_power):
     real, run = site.real, site.command
     losing = run.start("node", "lost", WORKER2, "--fenced", "--yes", "--ssh")
     until("its pods to move", lambda: OUT_OF_SERVICE in taints(real, WORKER2) or losing.poll() is not None)
@@ -202,7 +202,7 @@ def fetch_kubeconfig(site):
     site.command.kubeconfig = path
 
 
-def test_ended_certificates_have_one_way_out_which_brings_the_api_back(tmp_path):
+def test_expired_certificates_have_one_remedy_which_brings_the_api_back(tmp_path):
     with own_cluster("fc-ended", tmp_path, shape=Shape(1, 0)) as site:
         run = site.command
         run("status")  # from now on it is known where the hosts are
@@ -272,7 +272,7 @@ def on_terminal(command, *words, answer):
     return shown, process.returncode
 
 
-def test_a_host_with_another_sudo_password_is_asked_about_by_name(ops):
+def test_host_with_a_different_sudo_password_gets_its_own_prompt(ops):
     asked, either = [], cycle(PASSWORDS.values())
 
     def answer(question):
@@ -297,7 +297,7 @@ def etcdctl(site, *words):
     return site.real.kubectl("-n", "kube-system", "exec", f"etcd-{site.plane}", "--", "etcdctl", *keys, *words)
 
 
-def test_a_learner_that_never_started_stops_no_reboot_and_no_upgrade_and_its_remedy_removes_it(tmp_path):
+def test_learner_that_never_started_blocks_no_reboot_or_upgrade_and_its_remedy_removes_it(tmp_path):
     with own_cluster("fc-learner", tmp_path, shape=Shape(1, 1)) as site:
         run = site.command
         etcdctl(site, "member", "add", "lost", "--learner", f"--peer-urls={LOST}")

@@ -339,7 +339,7 @@ def tidied(real, place):
         real.kubectl("delete", "persistentvolumes", *volumes, "--ignore-not-found")
 
 
-def test_what_the_forecast_says_of_each_workload_happens(tidied, orchestrator):
+def test_forecast_of_each_workload_comes_true(tidied, orchestrator):
     rows = []
     show("", Row.HEAD.rstrip())
 

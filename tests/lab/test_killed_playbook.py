@@ -23,7 +23,7 @@ def commands(pid):
     return {child: words for child, words in found.items() if "--dry-run" not in words}
 
 
-def test_a_maintenance_that_is_killed_in_each_step_ends_at_the_new_version(tmp_path):
+def test_maintenance_killed_in_each_step_reaches_the_new_version(tmp_path):
     """The steps of the package's playbook."""
     backup = {"etcd backup": {"to": [str(tmp_path / "backups")], "drill": "true"}}
     upgrade = {"upgrade apply": {"to": NEW}}

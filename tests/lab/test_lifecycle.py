@@ -86,7 +86,7 @@ def free(daemon, name):
     return made and daemon.succeeds("rm", name)
 
 
-def test_up_uses_the_cluster_that_is_there(real, daemon):
+def test_up_reuses_an_existing_cluster(real, daemon):
     before = nodes(daemon)
 
     done = lab("up", "--name", NAME, "--shape", "1+2", *SETTINGS)
@@ -121,7 +121,7 @@ def test_up_with_other_settings_is_refused(real, daemon, other):
         (("clean",), "python -m lab down --all"),
     ],
 )
-def test_what_cannot_be_meant_is_refused_with_a_remedy(real, words, said):
+def test_invalid_request_is_refused_with_a_remedy(real, words, said):
     done = lab(*words, code=1)
 
     error, _, remedy = done.stderr.partition("hint: ")
@@ -144,7 +144,7 @@ def test_error_for_an_unknown_node_lists_the_existing_ones(real, words):
 
 
 @pytest.mark.parametrize("moment", [recorded, node_asked_for, first_node, kubeadm_at_work])
-def test_down_clears_away_what_a_killed_up_left(crash, daemon, moment):
+def test_down_cleans_up_after_a_killed_up(crash, daemon, moment):
     rules = guard()
     process = crash()
     until("the moment", lambda: moment(daemon))
@@ -161,7 +161,7 @@ def test_down_clears_away_what_a_killed_up_left(crash, daemon, moment):
     assert [name for name in (f"{CRASH}-control-plane", f"{CRASH}-worker") if not free(daemon, name)] == []
 
 
-def test_an_interrupted_up_leaves_at_once_and_says_what_next(crash, daemon, tmp_path):
+def test_interrupted_up_exits_immediately_and_says_what_to_do(crash, daemon, tmp_path):
     process = crash()
     until("the moment", lambda: first_node(daemon))
 
@@ -173,7 +173,7 @@ def test_an_interrupted_up_leaves_at_once_and_says_what_next(crash, daemon, tmp_
     assert f"{CRASH}: 1+1 nodes, 1.33.4, creating" in lab("status").stdout.decode()
 
 
-def test_down_leaves_other_clusters_and_others_containers_alone(crash, daemon, stranger, real):
+def test_down_leaves_other_clusters_and_unrelated_containers_alone(crash, daemon, stranger, real):
     before = nodes(daemon)
     process = crash()
     until("the moment", lambda: recorded(daemon))
@@ -187,7 +187,7 @@ def test_down_leaves_other_clusters_and_others_containers_alone(crash, daemon, s
     assert real.ready(WORKER) == "True"
 
 
-def test_packets_are_guarded_at_every_moment_of_another_up(daemon):
+def test_packet_guard_stays_in_place_throughout_another_up(daemon):
     rules = guard()
     with ThreadPoolExecutor(1) as pool:
         others = pool.submit(lambda: [network.ensure(daemon, sealed=True) for _ in range(10)])
@@ -199,7 +199,7 @@ def test_packets_are_guarded_at_every_moment_of_another_up(daemon):
     assert [each for each in seen if each != rules] == []
 
 
-def test_up_refuses_names_that_others_containers_have(daemon, stranger):
+def test_up_refuses_names_used_by_unrelated_containers(daemon, stranger):
     done = lab("up", "--name", "strange", "--shape", "1+1", *SETTINGS, code=1)
 
     assert f"error: containers named {stranger} exist and are not the lab's" in done.stderr
@@ -208,7 +208,7 @@ def test_up_refuses_names_that_others_containers_have(daemon, stranger):
     assert stranger in daemon.run("ps", "--format={{.Names}}").split()
 
 
-def test_down_of_what_is_not_there_says_so(real):
+def test_down_reports_a_cluster_that_does_not_exist(real):
     done = lab("down", "--name", "nobody")
 
     assert "there is no cluster nobody" in done.stderr
@@ -227,7 +227,7 @@ def test_status_shows_every_node_with_address_role_and_condition(real):
     ]
 
 
-def test_the_next_up_clears_away_what_a_killed_one_left_and_makes_it_whole(crash, daemon):
+def test_next_up_cleans_up_after_a_killed_one_and_completes_the_cluster(crash, daemon):
     process = crash()
     until("the moment", lambda: joined(daemon))
     process.kill()

@@ -45,7 +45,7 @@ def test_a_machine_has_neither_kubernetes_nor_a_runtime_and_apt_offers_both(real
     assert installed == {*PROGRAMS.split(), "containernetworking-plugins"}
 
 
-def test_a_machine_keeps_its_address_and_is_bare_after_a_cut_of_the_power(real, bare):
+def test_a_machine_keeps_its_address_and_is_bare_after_a_power_cut(real, bare):
     look = (
         "ip -4 -o address show eth0 | cut -d ' ' -f 7; cat /etc/ssh/ssh_host_*_key.pub; command -v containerd || true"
     )
@@ -56,7 +56,7 @@ def test_a_machine_keeps_its_address_and_is_bare_after_a_cut_of_the_power(real, 
     assert real.ssh(bare, look) == before
 
 
-def test_nodes_have_a_route_to_the_pods_of_a_machine_as_long_as_it_is_there(real, bare):
+def test_nodes_have_a_route_to_the_pods_of_a_machine_as_long_as_it_exists(real, bare):
     last = next(host for host in state.load(NAME).machines() if host.name == bare).address.rpartition(".")[2]
 
     assert f"198.19.{last}.0/24 via " in real.ssh(WORKER2, "ip route")

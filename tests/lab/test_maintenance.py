@@ -67,7 +67,7 @@ def test_a_drain_is_refused_because_of_a_naked_pod_and_nothing_is_changed(real, 
     assert (cordon(real, WORKER), on(place, WORKER)) == before
 
 
-def test_a_drain_rehearsed_on_the_server_changes_nothing(real, shop, orchestrator):
+def test_server_dry_run_of_a_drain_changes_nothing(real, shop, orchestrator):
     before = cordon(real, WORKER), on(shop, WORKER)
 
     orchestrator("drain", WORKER, "--ignore-daemonsets", "--dry-run=server", code=3)
@@ -91,7 +91,7 @@ def test_a_drain_respects_the_pdb_and_lets_each_pod_terminate_gracefully(real, s
     orchestrator("uncordon", WORKER)
 
 
-def test_a_drained_node_takes_pods_again_after_uncordon(real, shop, orchestrator):
+def test_a_drained_node_accepts_pods_again_after_uncordon(real, shop, orchestrator):
     orchestrator("drain", WORKER, "--ignore-daemonsets", "--timeout", "3m")
     closed = real.node(WORKER)["spec"].get("unschedulable")
 

@@ -56,7 +56,7 @@ def test_a_dry_run_and_a_refusal_change_nothing_on_a_machine(real, command, spar
     assert real.ssh(spare, LOOK) == before
 
 
-def test_a_worker_behind_a_firewall_is_not_added_until_the_rule_goes(real, command, spare):
+def test_a_worker_behind_a_firewall_is_not_added_until_the_rule_is_removed(real, command, spare):
     """Its kubelet connects outwards, so the node is Ready all the same."""
     rule = "INPUT -p tcp --dport 10250 ! -i lo -j REJECT --reject-with icmp-host-prohibited"
     real.ssh(spare, f"iptables -A {rule}")

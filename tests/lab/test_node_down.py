@@ -337,7 +337,7 @@ def test_after_five_minutes_only_deployments_and_jobs_without_volumes_run_elsewh
     assert not any(line.at(kind, "told to end") for kind in ("daemonset", "static"))
 
 
-def test_a_machine_that_returns_late_ends_its_old_pods_and_the_rest_moves(alone):
+def test_a_machine_that_returns_late_terminates_its_old_pods_and_the_rest_moves(alone):
     progress.say(alone.back.table())
 
     line = alone.back
@@ -396,7 +396,7 @@ def test_node_lost_moves_everything_except_pods_with_local_disks(given_up):
     assert "test-node-down/bare: no controller" in given_up.unmoved
 
 
-def test_a_lost_node_takes_pods_again_after_node_found(given_up, real):
+def test_a_lost_node_accepts_pods_again_after_node_found(given_up, real):
     progress.say(given_up.back.table())
 
     assert "NodeUnreachable" in given_up.absent

@@ -49,7 +49,7 @@ def test_packages_are_installed_and_held(real):
     assert real.ssh(WORKER, "kubeadm", "version", "-o", "short") == "v1.33.4\n"
 
 
-def test_the_next_minor_is_installable_once_the_source_names_it(real, next_minor):
+def test_the_next_minor_is_installable_once_the_source_lists_it(real, next_minor):
     found = madison(real, "kubeadm")
 
     simulated = real.ssh(WORKER, "apt-get", "install", "-s", "kubeadm=1.34.3-*", "kubelet=1.34.3-*", "kubectl=1.34.3-*")
@@ -58,7 +58,7 @@ def test_the_next_minor_is_installable_once_the_source_names_it(real, next_minor
     assert installed == {"kubeadm", "kubelet", "kubectl"}
 
 
-def test_a_held_package_is_not_changed_unless_that_is_said(real, next_minor):
+def test_held_package_is_only_changed_on_request(real, next_minor):
     refused = lab("ssh", WORKER, "--", "apt-get install -s -y 'kubeadm=1.34.3-*'", code=100)
 
     allowed = real.ssh(WORKER, "apt-get install -s -y --allow-change-held-packages 'kubeadm=1.34.3-*'")
@@ -66,7 +66,7 @@ def test_a_held_package_is_not_changed_unless_that_is_said(real, next_minor):
     assert "Inst kubeadm [1.33.4-1.1] (1.34.3-1.1" in allowed
 
 
-def test_a_repository_is_taken_as_it_was_signed(real):
+def test_correctly_signed_repository_is_accepted(real):
     said = update(":", code=0)
 
     assert "Reading package lists" in said
@@ -80,7 +80,7 @@ def test_a_repository_whose_signed_file_was_changed_is_refused(real):
     assert "is not signed" in said
 
 
-def test_a_list_of_packages_that_is_not_the_signed_one_is_refused(real):
+def test_package_list_that_does_not_match_its_signature_is_refused(real):
     change = "gunzip Packages.gz; sed -i 's/^Version: .*/Version: 1.34.9-1.1/' Packages; gzip Packages"
 
     said = update(change, code=100)

@@ -15,7 +15,7 @@ def running(real):
     return {container["image"] for pod in pods for container in pod["spec"]["containers"]}
 
 
-def test_three_nodes_are_ready_and_of_the_version_that_was_asked_for(real):
+def test_three_nodes_are_ready_at_the_requested_version(real):
     nodes = {node["metadata"]["name"]: node for node in real.read("nodes")["items"]}
 
     assert set(nodes) == {CONTROL_PLANE, WORKER, WORKER2}
@@ -32,7 +32,7 @@ def test_kubeadm_made_the_cluster(real):
     assert manifests == ["etcd.yaml", "kube-apiserver.yaml", "kube-controller-manager.yaml", "kube-scheduler.yaml"]
 
 
-def test_the_pods_of_the_system_run_the_images_of_that_kubeadm(real):
+def test_system_pods_run_the_images_of_that_kubeadm(real):
     found = running(real)
 
     parts = ("apiserver", "controller-manager", "scheduler", "proxy")
@@ -55,7 +55,7 @@ def test_each_node_has_the_images_of_both_versions_and_the_one_for_tests(real, n
     assert wanted | {images.TEST_IMAGE} <= kept
 
 
-def test_nodes_are_machines_to_their_administrators(real):
+def test_nodes_behave_like_machines_for_administrators(real):
     units = real.ssh(WORKER, "systemctl", "is-active", "kubelet", "containerd", "ssh").split()
 
     assert units == ["active"] * 3

@@ -164,11 +164,11 @@ def test_the_application_answers_all_the_time(site, story):
     assert story.held.shortages == ()
 
 
-def test_settings_that_somebody_changed_are_kept(site, story):
+def test_locally_modified_settings_are_kept(site, story):
     assert site.access.ssh(site.workers[0], f"cat {SETTINGS}") == "mine\n"
 
 
-def test_once_more_there_is_nothing_to_do(site, story):
+def test_second_run_has_nothing_to_do(site, story):
     assert told_in(story.again.stderr) == []
 
 
@@ -241,7 +241,7 @@ def test_a_worker_that_does_not_come_back_stops_the_run(site, operator):
     assert cordoned(site.real) == []
 
 
-def test_a_control_plane_loses_its_power_in_the_middle_of_dpkg(site, operator):
+def test_control_plane_node_loses_power_during_dpkg(site, operator):
     site.access.ssh(site.plane, PREPARE)
     older(site.plane)
     site.access.ssh(site.plane, "echo 60 > /run/slow")

@@ -68,7 +68,7 @@ def test_a_drain_does_not_wait_for_overdue_pods_of_a_node_that_lost_its_power(st
     assert all(name.startswith("slow-") for name in story.left_on_it)
 
 
-def test_without_that_flag_the_drain_ends_with_its_time_and_names_what_is_left(story):
+def test_without_that_flag_the_drain_times_out_and_lists_the_remaining_pods(story):
     assert "error: " in story.late
     assert all(name in story.late for name in story.left_on_it)
     assert "hint: " in story.late
@@ -83,7 +83,7 @@ def test_status_shows_that_a_lost_node_is_not_ready_and_why(story, name):
     assert any(name in line and "NodeStatusUnknown" in line for line in story.shown.splitlines())
 
 
-def test_status_shows_the_others_as_they_are(story):
+def test_status_shows_the_other_nodes_unchanged(story):
     assert shown(story, CONTROL_PLANE)["ready"] is True
 
 
@@ -118,7 +118,7 @@ def test_power_off_of_a_node_that_is_off_changes_nothing(real):
     real.until_ready(WORKER2)
 
 
-def test_a_cut_stays_over_other_commands_and_ends_with_heal(real):
+def test_network_cut_survives_other_commands_and_ends_with_heal(real):
     lab("network", WORKER2, "cut")
     lab("network", WORKER2, "cut")
 
@@ -130,7 +130,7 @@ def test_a_cut_stays_over_other_commands_and_ends_with_heal(real):
     assert real.ssh(WORKER2, "cat /proc/1/comm") == "systemd\n"
 
 
-def test_a_cut_is_over_when_the_power_comes_back(real):
+def test_network_cut_ends_when_the_power_returns(real):
     lab("network", WORKER2, "cut")
 
     lab("power", WORKER2, "cycle")
@@ -139,7 +139,7 @@ def test_a_cut_is_over_when_the_power_comes_back(real):
     real.until_ready(WORKER2)
 
 
-def test_a_node_in_which_something_is_frozen_can_lose_its_power(real, place):
+def test_node_with_a_frozen_process_can_be_powered_off(real, place):
     place.create(pod("frozen", serving("frozen"), node=WORKER2))
     until("it to run", lambda: place.pods()["frozen"]["status"].get("phase") == "Running")
     inside = f"**/{real.cluster.containers[WORKER2]}/**/cri-containerd-*"

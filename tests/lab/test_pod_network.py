@@ -118,7 +118,7 @@ def test_a_node_that_lost_its_routes_does_not_send_pods_packets_out(real, refuse
     assert refused() > 0
 
 
-def test_this_machine_does_not_send_to_the_labs_range_elsewhere_either(refused):
+def test_this_machine_does_not_route_the_labs_range_outside_either(refused):
     said = run(["sh", "-c", connect(NO_POD)])
 
     assert "Connection refused" in said

@@ -34,7 +34,7 @@ def full(place):
     return WORKER
 
 
-def test_a_drained_node_comes_back_as_a_new_boot(real, empty, record_property):
+def test_a_drained_node_comes_back_with_a_new_boot_id(real, empty, record_property):
     before = real.boot_id(empty)
 
     seconds = real.reboot(empty)
@@ -74,7 +74,7 @@ def test_routes_and_refusals_are_back_before_the_kubelet_after_a_reboot(real):
     assert routes.count(" via 198.18.") >= 3
 
 
-def test_a_cut_of_the_power_is_a_new_boot_too(real):
+def test_power_cut_also_gives_a_new_boot_id(real):
     before = real.boot_id(WORKER2)
 
     lab("power", WORKER2, "cycle")
@@ -84,7 +84,7 @@ def test_a_cut_of_the_power_is_a_new_boot_too(real):
     assert real.boot_id(WORKER2) == real.ssh(WORKER2, "cat", "/proc/sys/kernel/random/boot_id").strip()
 
 
-def test_a_node_keeps_its_address_and_host_keys_over_a_cut_of_the_power(real):
+def test_a_node_keeps_its_address_and_host_keys_after_a_power_cut(real):
     keys = 'cat /etc/ssh/ssh_host_*_key.pub; ip -4 -o address show eth0 | grep -o "inet [^ ]*"'
     before = real.ssh(WORKER2, keys)
 

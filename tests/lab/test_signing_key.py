@@ -50,7 +50,7 @@ def on_a_terminal(command, typed, *words):
     return done.returncode, shown
 
 
-def test_an_unknown_key_is_asked_about_and_a_later_copy_of_the_known_one_is_not(tmp_path):
+def test_unknown_key_needs_confirmation_and_a_renewed_known_key_does_not(tmp_path):
     with (
         own_cluster("signing-key", tmp_path, shape=Shape(1, 0)) as site,
         gnupg.running() as gpg,

@@ -19,13 +19,13 @@ def host_keys(cluster):
 
 
 @pytest.mark.parametrize("code", [0, 1, 7, 254])
-def test_a_commands_exit_code_comes_back(real, code):
+def test_exit_code_of_a_command_is_returned(real, code):
     done = lab("ssh", WORKER, "--", f"exit {code}", code=code)
 
     assert done.stdout == b""
 
 
-def test_bytes_go_in_and_come_out_as_they_are(real):
+def test_stdin_and_stdout_pass_through_unchanged(real):
     everything = bytes(range(256)) * 400
 
     done = lab("ssh", WORKER, "--", "cat", stdin=everything)
@@ -33,7 +33,7 @@ def test_bytes_go_in_and_come_out_as_they_are(real):
     assert done.stdout == everything
 
 
-def test_words_arrive_as_they_were_given(real):
+def test_arguments_arrive_unchanged(real):
     words = ["two  words", "it's", "$HOME", '"', ""]
 
     done = lab("ssh", WORKER, "--", "printf", "<%s>\\n", *words)
@@ -48,13 +48,13 @@ def test_each_node_has_host_keys_of_its_own(real):
     assert len(set.union(*keys.values())) == sum(map(len, keys.values()))
 
 
-def test_the_known_keys_are_those_that_the_nodes_have(real):
+def test_known_host_keys_match_the_nodes(real):
     shown = real.ssh(WORKER, "cat /etc/ssh/ssh_host_*_key.pub")
 
     assert {tuple(line.split()[:2]) for line in shown.splitlines()} == host_keys(real.cluster)[WORKER]
 
 
-def test_a_node_that_shows_another_key_than_the_known_one_is_not_spoken_to(real, tmp_path):
+def test_node_with_a_changed_host_key_is_refused(real, tmp_path):
     swapped = tmp_path / "known_hosts"
     known = ssh.known_hosts(real.cluster).read_text().splitlines()
     swapped.write_text("".join(f"{WORKER} {line.split(' ', 1)[1]}\n" for line in known if line.startswith(WORKER2)))
@@ -75,7 +75,7 @@ def test_the_users_own_ssh_and_kubectl_files_are_left_alone(real, tmp_path):
     assert list(tmp_path.rglob("*")) == []
 
 
-def test_an_unknown_node_is_answered_with_the_nodes_that_there_are(real):
+def test_error_for_an_unknown_node_lists_the_existing_ones(real):
     done = lab("ssh", "nobody", "--", "true", code=1)
 
     assert "error: there is no node nobody" in done.stderr

@@ -10,7 +10,7 @@ from tests.lab.upgrading import Site
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
 
-def test_what_the_next_version_cannot_read_or_refuses_is_reported_and_nothing_else(real, tmp_path):
+def test_only_objects_that_the_next_version_cannot_read_or_rejects_are_reported(real, tmp_path):
     run = Site(real, Access(real.cluster), None).operator(tmp_path)
     objects = (planted.DEVICE_CLASS, planted.RAW_DISK, planted.AUTOSCALER)
 

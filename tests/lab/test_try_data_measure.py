@@ -187,7 +187,7 @@ def server_of_copy(site):
     return found[-1].split()[-1]
 
 
-def test_the_copy_has_no_network_and_goes_when_the_command_is_killed(site):
+def test_the_copy_has_no_network_and_is_removed_when_the_command_is_killed(site):
     process = site.command.start(*PLAN)
     server = server_of_copy(site)
     until(

@@ -45,7 +45,7 @@ class TestStates:
 
         assert states(site, "--hosts") == []
 
-    def test_stopped_cluster_names_the_start_which_quotes_a_crashing_api_server(self, site):
+    def test_stopped_cluster_suggests_start_which_quotes_a_crashing_api_server(self, site):
         site.command("etcd", "backup")
         site.command("cluster", "stop", "--yes", "--no-snapshot")
 

@@ -23,7 +23,7 @@ def single(real):
     real.kubectl("delete", "namespace", app.namespace, "--wait=false")
 
 
-def test_nobody_notices_a_drain(single, orchestrator):
+def test_drain_causes_no_failed_requests(single, orchestrator):
     access, app, node = single
 
     with ServiceClient(access, app, every_s=0.02) as client:
@@ -34,7 +34,7 @@ def test_nobody_notices_a_drain(single, orchestrator):
     assert access.read("-n", app.namespace, "deployment", application.NAME)["metadata"]["generation"] == 1
 
 
-def test_nobody_notices_an_update_or_an_upgrade_of_all_nodes(tmp_path):
+def test_update_or_upgrade_of_all_nodes_causes_no_failed_requests(tmp_path):
     with own_cluster("unnoticed", tmp_path, shape=Shape(1, 3)) as site:
         app = application.deploy(site.access, replicas=1, needed=0, hook=False)
         for node in site.workers:

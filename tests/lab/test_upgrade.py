@@ -85,7 +85,7 @@ def test_planning_and_refusing_change_nothing(story):
     assert kubelets == dict.fromkeys(story.site.nodes, (f"v{OLD}", False))
 
 
-def test_nobody_who_uses_the_application_notices(story):
+def test_application_clients_see_no_failures(story):
     assert story.answers.asked > 5 * story.took_s
     assert story.answers.failures == (), str(story.answers)
     assert story.held.shortages == ()
@@ -103,11 +103,11 @@ def test_each_node_was_out_of_service_once_and_one_after_another(story):
     assert all(before.until <= after.since for before, after in pairwise(cordons))
 
 
-def test_hosts_are_as_they_should_be_and_nothing_else_is_left_there(story):
+def test_hosts_are_in_the_expected_state_without_leftovers(story):
     assert story.after == {node: as_wanted() for node in story.site.nodes}
 
 
-def test_there_is_a_snapshot_of_etcd_from_before(story):
+def test_etcd_snapshot_was_taken_before_the_upgrade(story):
     kept = story.site.command.home / "state" / "orchestrator" / "snapshots"
     (snapshot,) = kept.glob("*.db")
     (listed,) = story.site.command.json("etcd", "list")["snapshots"]

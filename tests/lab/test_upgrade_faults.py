@@ -370,7 +370,7 @@ def hook(site, worker, script):
     return "--before-node", words
 
 
-def test_a_worker_loses_its_power_in_the_middle_of_its_packages(site, worker, operator):
+def test_worker_loses_power_while_its_packages_are_installed(site, worker, operator):
     with watched(site) as (client, watch):
         process = operator.start(*APPLY, "--nodes", worker)
         until_half_installed(site, worker, operator, process, slow_s=60)

@@ -90,7 +90,7 @@ def test_first_node_fails_and_is_rolled_back(site, tmp_path):
     operator.end()
 
 
-def test_one_breaks_another_loses_its_power_a_member_is_lost_and_a_network_is_cut(site, tmp_path):
+def test_upgrade_survives_a_broken_node_a_power_cut_a_lost_member_and_a_network_cut(site, tmp_path):
     operator = site.operator(tmp_path / "operator")
     before = {node: site.host(node)["left"] for node in site.planes}  # from a run that was never resumed
     with looked_on(site):

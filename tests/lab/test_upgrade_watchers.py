@@ -152,7 +152,7 @@ def test_application_outage_is_detected(access, app, place, client):
         ("127.0.0.1", "/", application.CONTENT, "ConnectionRefusedError"),
     ],
 )
-def test_only_the_right_content_is_an_answer(access, app, host, path, body, said):
+def test_only_the_expected_content_counts_as_a_response(access, app, host, path, body, said):
     target = Target("web", host or app.address, application.PORT, path, body)
     asker = NodeAsker(access, WORKER, [target], every_s=EVERY_S, timeout_s=1.0)
 

@@ -137,7 +137,7 @@ def test_an_upgrade_that_is_killed_twice_ends_with_all_nodes_at_the_new_version(
     assert story.end.kubelets == dict.fromkeys(story.site.nodes, (f"v{NEWER}", False))
 
 
-def test_nobody_who_uses_the_application_notices(story):
+def test_application_clients_see_no_failures(story):
     assert story.client.stop().asked > 100
     unharmed(story.client, story.watch)
 

@@ -29,7 +29,7 @@ def test_second_signal_does_not_interrupt_the_cleanup():
     assert (said, rest, shell.returncode) == ([b"begun\n", b"cleaning\n"], b"to its end", 143)
 
 
-def test_a_shell_whose_reader_is_gone_cleans_up(tmp_path):
+def test_shell_cleans_up_when_its_reader_is_gone(tmp_path):
     (tmp_path / "secret").touch()
     with started("sh", "-c", AT_EXIT + "at_exit 'rm \"$0\"'; while :; do echo; done", tmp_path / "secret") as shell:
         shell.stdout.close()

@@ -61,7 +61,7 @@ def test_a_program_that_takes_too_long_is_killed():
         run(["sleep", "600"], timeout=0.01)
 
 
-def test_input_and_output_are_those_of_subprocess():
+def test_input_and_output_behave_as_in_subprocess():
     done = run(["sh", "-c", "cat; exit 3"], input="text", stdout=subprocess.PIPE, encoding="utf-8")
 
     assert (done.returncode, done.stdout, done.stderr) == (3, "text", None)

@@ -110,7 +110,7 @@ def reference(request, tmp_path_factory):
     return Reference(plan, cordons, verbs, life, settled(world))
 
 
-def test_the_undisturbed_run_moves_the_pods_and_leaves_the_cordon_that_was_there(reference):
+def test_undisturbed_run_moves_the_pods_and_keeps_the_existing_cordon(reference):
     cordons, pods = reference.end
 
     assert cordons == reference.cordons
@@ -120,7 +120,7 @@ def test_the_undisturbed_run_moves_the_pods_and_leaves_the_cordon_that_was_there
 
 
 @pytest.mark.matrix
-def test_a_run_killed_at_any_point_resumes_to_the_state_of_one_that_was_not(reference, root):
+def test_run_killed_at_any_point_resumes_to_the_same_state_as_an_undisturbed_one(reference, root):
     for number, death in enumerate(reference.life.sampled()):
         world = a_world(root / str(number))
         killed(lambda life, world=world: world.start(reference.plan, life=life), Life(death))
@@ -151,7 +151,7 @@ def test_a_run_killed_twice_resumes_to_the_same_state_anyway(reference, root):
     assert died > (30 if WHOLE else 5)
 
 
-def test_every_effect_finds_its_step_in_the_journal_on_disk(reference, root):
+def test_every_effect_is_preceded_by_its_step_in_the_journal_on_disk(reference, root):
     world = a_world(root)
     unrecorded = []
 
@@ -169,7 +169,7 @@ def test_every_effect_finds_its_step_in_the_journal_on_disk(reference, root):
 
 
 @pytest.mark.matrix
-def test_whatever_point_a_run_was_killed_at_its_undo_leaves_the_nodes_as_they_were_found(reference, root):
+def test_undo_of_a_run_killed_at_any_point_leaves_the_nodes_as_they_were(reference, root):
     for number, death in enumerate(reference.life.sampled()):
         world = a_world(root / str(number))
         killed(lambda life, world=world: world.start(reference.plan, life=life), Life(death))
@@ -218,7 +218,7 @@ def test_an_undo_leaves_the_nodes_as_they_were_found(ended, root):
 
 @pytest.mark.matrix
 @pytest.mark.parametrize("ended", [stopped, failed])
-def test_an_undo_killed_at_any_point_resumes_or_is_asked_for_again(ended, root):
+def test_undo_killed_at_any_point_can_be_resumed_or_started_again(ended, root):
     reference, life = a_world(root / "reference"), Life()
     ended(reference)
     reference.undo(life=life)

@@ -92,7 +92,7 @@ def test_other_etcd_data_directory_is_reported_with_its_date(host):
 
 
 @pytest.mark.parametrize("new", ["old/restored", "new"])
-def test_the_commands_that_move_etcds_data_to_where_kubeadm_has_them(host, new):
+def test_suggested_commands_move_etcds_data_to_kubeadms_directory(host, new):
     with_data(host, "old", "before")
     with_data(host, new, "after")
     now, then = f"{host.root}/{new}", f"{host.root}/old"
@@ -135,7 +135,7 @@ def test_only_the_clusters_own_static_pods_make_a_control_plane(host, tmp_path):
     assert not found.control_plane
 
 
-def test_nodes_that_are_machines_of_cluster_api_are_known_by_a_control_plane(host):
+def test_cluster_api_machines_are_detected_on_a_control_plane_node(host):
     (host.root / "etc/kubernetes/admin.conf").touch()
     host.program("kubeadm")
     host.program("kubectl", "printf 'cp-1 dev-cp-x7\\nnode-1 \\n'")
@@ -143,7 +143,7 @@ def test_nodes_that_are_machines_of_cluster_api_are_known_by_a_control_plane(hos
     assert parse_host("cp-1", host.ask(queries.EXAMINE.script)).machines == {"cp-1": "dev-cp-x7"}
 
 
-def test_a_kubeadm_that_is_found_before_the_packages_is_known(host):
+def test_kubeadm_that_shadows_the_packaged_one_is_detected(host):
     host.program("apt-get")
     host.program("dpkg-query", "printf 'kubeadm\\t1.36.3-1.1\\thold ok installed\\n'")
     own = host.root / "kubeadm"
@@ -175,7 +175,7 @@ def test_expiry_of_a_repository_key_is_read_from_its_file(host, tmp_path, told):
     assert [round((at - time.time()) / 86400) for at in keys.values()] == ([5] if told else [])
 
 
-def test_kubeadm_has_the_proxies_of_the_manifests_where_its_environment_has_none(host):
+def test_kubeadm_gets_the_manifests_proxies_if_its_environment_has_none(host):
     command = "export no_proxy=mine\nwith_proxies kubeadm upgrade; env | grep -c HTTP_PROXY || true"
     said = host.ask(scripts.whole("cluster/facts/proxies.sh") + command)
 
@@ -203,7 +203,7 @@ def test_patches_do_not_count_as_manual_edits(host):
     assert why == ""
 
 
-def test_a_volume_that_was_added_to_etcds_manifest_is_an_edit_manually(host):
+def test_volume_added_to_etcds_manifest_is_a_manual_edit(host):
     (host.root / "etc/kubernetes/admin.conf").touch()
     made = MANIFEST.format(data="/data", pki="/pki")
     moved = (

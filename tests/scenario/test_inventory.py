@@ -107,7 +107,7 @@ def test_nothing_is_saved_without_a_kubeconfig(session):
     assert inventory.saved_nodes(SimpleNamespace(server="", ca_sha256="")) == ()
 
 
-def test_each_reading_of_the_whole_node_list_saves_it(tmp_path, monkeypatch, clock):
+def test_every_read_of_the_full_node_list_saves_it(tmp_path, monkeypatch, clock):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     with Api(nodes=[wire.node("n1", labels={"role": "x"})]) as api:
         session = api.session(tmp_path)
@@ -148,7 +148,7 @@ def test_nodes_without_an_address_are_asked_by_name(desk):
     assert ": cp-2;" in caught.value.__notes__[0]
 
 
-def test_where_no_control_plane_has_etcd_the_other_nodes_are_asked_too(desk):
+def test_other_nodes_are_asked_if_no_control_plane_node_has_etcd(desk):
     save(desk, "node-1", "cp-1", "cp-2", planes=("node-1",))
 
     etcd = offline.read_status(desk.app, desk.library(), (), desk.said.append)
@@ -157,7 +157,7 @@ def test_where_no_control_plane_has_etcd_the_other_nodes_are_asked_too(desk):
     assert len(etcd.facts.members) == 3
 
 
-def test_one_host_is_where_the_saved_list_has_it(desk):
+def test_single_host_is_located_through_the_saved_list(desk):
     save(desk, "cp-1", "node-1")
     record = desk.world.hold(desk.world.destination("a"), 60.0, members=desk.peers("cp-1", "cp-2"))
     desk.app.host = lambda name: desk.app.machines.machine(desk.app.reader, name)
@@ -176,7 +176,7 @@ def cached(desk, node):
     return inventory.load_cached_cluster(desk.app, node, ApiUnreachable("no answer", remedy="wait"), desk.said.append)
 
 
-def test_the_only_control_plane_is_known_by_the_saved_list_without_any_run(desk):
+def test_only_control_plane_node_is_found_in_the_saved_list_without_any_run(desk):
     save(desk, "cp-1", "node-1")
 
     cluster = cached(desk, "cp-1")
@@ -193,7 +193,7 @@ def test_the_only_control_plane_is_known_by_the_saved_list_without_any_run(desk)
         ("gone", "orchestrator help rollback"),
     ],
 )
-def test_a_node_that_is_not_the_only_control_plane_is_refused(desk, node, note):
+def test_a_node_that_is_not_the_only_control_plane_node_is_refused(desk, node, note):
     save(desk, "cp-1", "cp-2", "node-1")
 
     with pytest.raises(ApiUnreachable) as caught:

@@ -30,7 +30,7 @@ def host(tmp_path):
 
 
 @pytest.mark.parametrize("rc", [0, 1])
-def test_a_certificate_without_a_group_gets_the_binding_of_kubeadm_and_one_that_is_there_is_not_a_failure(host, rc):
+def test_certificate_without_a_group_gets_kubeadms_binding_and_an_existing_one_is_accepted(host, rc):
     asked = host("/CN=kube-apiserver-kubelet-client", rc)
 
     assert "create clusterrolebinding kubeadm:apiserver-kubelet-client" in asked
@@ -38,5 +38,5 @@ def test_a_certificate_without_a_group_gets_the_binding_of_kubeadm_and_one_that_
 
 
 @pytest.mark.parametrize("subject", ["/O=kubeadm:cluster-admins/CN=kube-apiserver-kubelet-client", ""])
-def test_a_certificate_with_a_group_needs_none(host, subject):
+def test_a_certificate_with_a_group_needs_no_binding(host, subject):
     assert host(subject) == ""

@@ -40,7 +40,7 @@ def turned_back(store, clock, record):
 
 
 @pytest.mark.parametrize("there", [True, False])
-def test_a_record_from_before_is_replaced_and_the_run_continues(store, clock, there):
+def test_outdated_lease_record_is_replaced_and_the_run_continues(store, clock, there):
     old = an_earlier_run(store, clock)
     clock.pass_to(clock.now() + LONG_S)
 
@@ -61,7 +61,7 @@ def test_run_that_does_not_restore_etcd_loses_the_lease(store, clock):
             held.guard()
 
 
-def test_somebody_who_takes_it_over_meanwhile_has_it(store, clock):
+def test_lease_taken_over_meanwhile_stays_with_its_new_holder(store, clock):
     with lease(store, clock, turns_back=True) as held:
         now = clock.wall() + LONG_S
         taken = replace(store.record, holder="bob", run="drain-9", acquired=now, renewed=now, resource_version="99")

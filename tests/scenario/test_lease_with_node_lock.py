@@ -196,7 +196,7 @@ def application(monkeypatch, tmp_path, api):
     return Watching(api.session(tmp_path))
 
 
-def test_a_run_holds_both(application, api):
+def test_run_holds_both_the_lease_and_the_node_lock(application, api):
     with pytest.raises(Refused, match="as far as this goes"):
         application.start("restore-1", RESTORE)
 

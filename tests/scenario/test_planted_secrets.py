@@ -101,7 +101,7 @@ def said(tmp_path, monkeypatch, capsys, front, certificates):
     [*((user, {}) for user in USERS.values()), *(({}, cluster) for cluster in CLUSTERS.values())],
     ids=[*USERS, *CLUSTERS],
 )
-def test_a_secret_of_the_kubeconfig_is_shown_nowhere(said, user, cluster):
+def test_kubeconfig_secrets_are_never_shown(said, user, cluster):
     shown = said(user, cluster)
 
     assert "error: " in shown

@@ -53,7 +53,7 @@ def host(tmp_path):
 
 
 @pytest.mark.parametrize("group", GROUPS.values(), ids=GROUPS)
-def test_a_static_pod_is_found_by_its_control_group_and_an_applications_is_not(host, group):
+def test_static_pod_is_found_by_its_cgroup_and_an_application_pod_is_not(host, group):
     own = host.pod("etcd", HASH, "kube-system_etcd-cp-1", group=group)
     uid = UUID.replace("-", "_") if "slice" in group else UUID
     host.pod("etcd", uid, "default_app-etcd", group=group)
@@ -62,7 +62,7 @@ def test_a_static_pod_is_found_by_its_control_group_and_an_applications_is_not(h
     assert host.run("services etcd") == []
 
 
-def test_neither_a_service_nor_another_static_pod_is_kubeadm_s(host):
+def test_services_and_other_static_pods_are_not_attributed_to_kubeadm(host):
     service = host.processes.start("etcd")
     host.pod("etcd", HASH, "default_etcd-cp-1")
     host.pod("etcd", OTHER, "kube-system_etcd-events-cp-1")
@@ -73,7 +73,7 @@ def test_neither_a_service_nor_another_static_pod_is_kubeadm_s(host):
 
 
 @pytest.mark.parametrize("group", [GROUPS["v2, cgroupfs"], GROUPS["v2, systemd, CRI-O"]])
-def test_one_whose_manifest_states_a_uid_has_that(host, group):
+def test_static_pod_uses_the_uid_from_its_manifest(host, group):
     """As if the manifest was created from the output of `kubectl get pod -o yaml`."""
     (host.manifests / "etcd.yaml").write_text(f"metadata:\n  name: etcd\n  uid: {UUID}\n")
     own = host.pod("etcd", UUID.replace("-", "_") if "slice" in group else UUID, group=group)

@@ -103,7 +103,7 @@ def test_file_that_cannot_be_replaced_is_not_removed():
 
 
 @pytest.mark.parametrize("request_number", range(1, 8))
-def test_a_connection_that_breaks_at_any_request_is_the_hosts_error(request_number):
+def test_connection_that_breaks_at_any_request_is_a_host_error(request_number):
     stream = Scripted(version(), HANDLE_1, *(data(n, b"x" * PIECE_BYTES) for n in range(2, 12)))
     talking = SftpFiles(stream, "vault")
     stream.breaks_after = request_number
@@ -180,7 +180,7 @@ def test_server_that_exits_midway_is_retried():
         store(version()).names()
 
 
-def test_a_server_that_answers_nonsense_is_an_error_of_the_store():
+def test_invalid_server_response_is_a_store_error():
     with pytest.raises(StoreError, match="not SFTP: Expected handle"):
         store(version(), data(1, b"x")).names()
 
@@ -230,7 +230,7 @@ def test_an_account_that_echoes_has_a_shell():
         Account(HostLacks("it runs no commands", remedy="use another")),
     ],
 )
-def test_any_other_account_is_mistaken_for_one_with_sftp_only(account):
+def test_any_other_account_is_assumed_to_be_sftp_only(account):
     assert isinstance(chosen(account), SftpStore)
 
 

@@ -24,14 +24,14 @@ def shell(line, tmp_path):
         ("orchestrator runs >/dev/full", 1, "No space left on device"),
     ],
 )
-def test_the_exit_code_is_right_whatever_became_of_the_streams(line, code, said, tmp_path):
+def test_exit_code_is_correct_whatever_happens_to_the_streams(line, code, said, tmp_path):
     done = shell(line, tmp_path)
 
     assert done.returncode == code
     assert said in done.stderr if said else done.stderr == ""
 
 
-def test_nobody_has_to_read_what_is_said_meanwhile():
+def test_command_does_not_depend_on_its_output_being_read():
     class Gone:
         def write(self, text):
             raise BrokenPipeError

@@ -51,7 +51,7 @@ def test_requests_are_counted_by_verb_and_resource_with_its_subresource():
     assert [each.status for each in asked] == [201, 404, 200]
 
 
-def test_a_request_counts_once_whatever_stages_of_it_were_logged():
+def test_request_counts_once_however_many_stages_were_logged():
     lines = [event("watch", resource="pods", stage="ResponseStarted"), event("watch", resource="pods")]
 
     assert len(audit.parse(lines)) == 1
@@ -69,7 +69,7 @@ def test_clients_are_distinguished_by_the_first_word_of_their_user_agent():
     assert [each.agent for each in audit.parse(lines)] == ["orchestrator", "kubectl"]
 
 
-def test_a_log_is_read_on_from_where_it_was_read_to(tmp_path):
+def test_log_is_read_from_the_last_position(tmp_path):
     path = tmp_path / "audit.log"
     log = audit.Log(path, quiet_s=0)
 
@@ -163,7 +163,7 @@ def test_new_runs_replace_those_of_the_same_measurement_only():
     assert len(new.rows) == 3
 
 
-def test_figures_are_read_back_as_they_were_kept(tmp_path):
+def test_figures_are_read_back_as_they_were_saved(tmp_path):
     figures = Figures((row(KUBECTL), row(OURS, parallel=16)), {TYPER: 0.17})
     path = tmp_path / "figures.json"
 
@@ -206,7 +206,7 @@ def test_peak_memory_is_the_commands_and_not_that_of_the_process_which_measures_
     assert measured.peak_mib < len(ballast) / 2**20
 
 
-def test_a_command_that_fails_is_measured_and_what_it_said_is_kept(tmp_path):
+def test_failed_command_is_measured_and_its_output_is_kept(tmp_path):
     measured = command(tmp_path, "echo out; echo err >&2; exit 3")
 
     assert measured.code == 3

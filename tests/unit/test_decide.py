@@ -39,7 +39,7 @@ def drain(*, previous=(), unschedulable=True, **found):
         (WITHOUT_REASON, Done),
     ],
 )
-def test_a_cordon_is_needed_only_where_there_is_none_whoever_made_it(facts, decision):
+def test_cordon_is_only_needed_if_the_node_has_none_from_any_owner(facts, decision):
     assert isinstance(CORDON.decide(facts, step("node.cordon", "n1", owner="bob@pc", reason=""), {}), decision)
 
 

@@ -29,7 +29,7 @@ PARSER = cli._parser()
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_a_command_that_a_page_names_exists_with_its_options(page):
+def test_a_command_that_a_page_mentions_exists_with_its_options(page):
     for word, rest in COMMAND.findall(PAGES[page]):
         parser = subcommands(PARSER)[word]
         words = rest.split(" -- ")[0].split()
@@ -64,7 +64,7 @@ def test_every_program_that_is_built_is_in_the_document_with_its_version():
     assert all(any(binary in row and version in row for row in rows) for binary, version in built)
 
 
-def test_the_addresses_are_those_of_the_network():
+def test_documented_addresses_match_the_network():
     named = (network.RANGE, network.NODES, network.PODS, network.SERVICES, network.GATEWAY, network.BRIDGE)
 
     assert [part for part in named if part not in LAB] == []

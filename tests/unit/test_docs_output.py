@@ -140,7 +140,7 @@ def test_every_kind_has_a_section_and_every_field_a_sentence():
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_the_example_of_a_kind_is_such_a_document(kind):
+def test_example_of_each_kind_is_a_valid_document(kind):
     [example] = re.findall(r"```json\n(.*?)```", SECTIONS[kind], re.DOTALL)
 
     found = msgspec.json.decode(example, type=KINDS[kind])
@@ -165,33 +165,33 @@ def test_the_example_of_a_kind_is_such_a_document(kind):
         ("Run", "state", {*STATES.values(), "running", "damaged"}),
     ],
 )
-def test_a_field_with_a_list_of_values_names_them_all(section, field, values):
+def test_a_field_with_a_list_of_values_lists_them_all(section, field, values):
     [meaning] = [row[2] for row in rows(SECTIONS[section]) if quoted(row[0]) == [field]]
 
     assert set(map(str, values)) <= set(quoted(meaning))
 
 
-def test_the_actions_of_steps_are_those_that_plans_are_made_of():
+def test_documented_actions_match_those_in_plans():
     [meaning] = [row[2] for row in rows(SECTIONS["Step"]) if quoted(row[0]) == ["action"]]
 
     assert set(steps.KINDS) == set(quoted(meaning))
 
 
-def test_the_version_is_the_one_of_the_code():
+def test_documented_version_matches_the_code():
     assert f"apiVersion: {API_VERSION}" in SECTIONS["Compatibility"]
 
 
 # ---- events ---------------------------------------------------------------------------------------------------
 
 
-def test_the_names_of_events_are_those_of_the_code():
+def test_documented_event_names_match_the_code():
     levels, _ = events()
 
     assert sorted(levels) == sorted(quoted(row[0])[0] for row in rows(SECTIONS["Names"]))
 
 
 @pytest.mark.parametrize("row", rows(SECTIONS["Names"]), ids=lambda row: quoted(row[0])[0])
-def test_an_event_has_the_levels_and_the_fields_of_the_code(row):
+def test_documented_event_levels_and_fields_match_the_code(row):
     levels, fields = events()
     [name] = quoted(row[0])
 
@@ -201,7 +201,7 @@ def test_an_event_has_the_levels_and_the_fields_of_the_code(row):
     assert documented <= fields[name] | COMMON | ADDED_LATER.get(name, set()) | VALUES
 
 
-def test_what_is_waited_for_has_the_fields_of_the_code():
+def test_documented_wait_fields_match_the_code():
     tree = ast.parse((ROOT / "orchestrator" / "drain" / "eviction_loop.py").read_text())
     keys = [{k.value for k in n.keys if isinstance(k, ast.Constant)} for n in ast.walk(tree) if isinstance(n, ast.Dict)]
 
@@ -211,7 +211,7 @@ def test_what_is_waited_for_has_the_fields_of_the_code():
     assert optional <= set(constants(tree))
 
 
-def test_the_example_of_an_event_is_one_of_those_below():
+def test_example_event_is_a_documented_event():
     [line] = re.findall(r"```json\n(.*?)\n```", SECTIONS["Events"], re.DOTALL)
 
     example = json.loads(line)

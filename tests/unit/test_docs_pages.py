@@ -81,7 +81,7 @@ def test_the_lab_has_every_supported_version():
         assert f"Kubernetes 1.{supported[0]} to 1.{supported[-1]}" in PAGES[page]
 
 
-def test_the_lines_for_the_end_of_a_run_are_settings_and_shell(tmp_path):
+def test_on_end_examples_are_valid_settings_and_shell(tmp_path):
     """The page's own YAML, so that what is pasted works."""
     blocks = re.findall(r"^```yaml\n(on-end: .*?)^```", PAGES["docs/concepts/runs.md"], re.MULTILINE | re.DOTALL)
     path = tmp_path / "orchestrator.yaml"
@@ -107,13 +107,13 @@ def options(*names):
     }
 
 
-def test_the_pages_name_every_command():
+def test_the_pages_mention_every_command():
     named = {name for page in ABOUT_ETCD for name in re.findall(r"(?:orchestrator |`)etcd ([a-z-]+)", page)}
 
     assert named >= set(COMMANDS["etcd"].commands)
 
 
-def test_the_variables_of_the_page_are_those_of_the_flags():
+def test_documented_variables_match_the_flags():
     named = set(re.findall(r"\bORCHESTRATOR_[A-Z_]+", ETCD + PAGES["docs/reference/settings.md"]))
 
     others = {"ORCHESTRATOR_ON_END", "ORCHESTRATOR_MOVE_FIRST", "ORCHESTRATOR_MOVE_FIRST_OF"}  # not of `etcd`
@@ -122,7 +122,7 @@ def test_the_variables_of_the_page_are_those_of_the_flags():
     assert {str(parameter.envvar) for parameter in options().values()} == named - others
 
 
-def test_the_policies_of_the_page_can_be_meant_and_its_words_are_all_there_are():
+def test_documented_policies_are_valid_and_cover_every_keyword():
     policies = re.findall(r"--keep ([a-z]+=\S+)|_KEEP=(\S+)", ETCD)
     [table] = re.findall(r"\| rule \|.*?\n\n", ETCD, re.DOTALL)
 
@@ -130,7 +130,7 @@ def test_the_policies_of_the_page_can_be_meant_and_its_words_are_all_there_are()
     assert set(re.findall(r"`([a-z-]+)=", table)) == set(retention._WORDS)
 
 
-def test_the_metrics_of_the_page_are_those_that_are_written():
+def test_documented_metrics_match_the_written_ones():
     [table] = re.findall(r"\| metric \|.*", ETCD, re.DOTALL)
 
     named = {word for row in table.splitlines()[2:] for word in re.findall(r"`([a-z_]+)`", row.split(" | ")[0])}
@@ -138,6 +138,6 @@ def test_the_metrics_of_the_page_are_those_that_are_written():
     assert f"`{metrics.PREFIX}`" in ETCD
 
 
-def test_the_settings_of_object_stores_are_those_that_are_read():
+def test_documented_object_store_settings_match_the_code():
     assert all(f"`{word}" in ETCD for words in object_store._SETTINGS.values() for word in words)
     assert all(name in ETCD for text in object_store.CREDENTIALS.values() for name in re.findall(r"[A-Z_]{6,}", text))

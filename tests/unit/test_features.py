@@ -11,7 +11,7 @@ BY_DIRECTORY = dict(zip(DIRECTORIES, features(), strict=True))
 
 
 @pytest.mark.parametrize("feature", BY_DIRECTORY.values(), ids=BY_DIRECTORY)
-def test_the_functions_that_a_feature_names_exist(feature):
+def test_the_functions_that_a_feature_refers_to_exist(feature):
     runs = [(run.undo, run.rollback_hint, run.resume, run.result, run.undo_result) for run in feature.runs.values()]
     named = [*(command.function for command in feature.commands), *(name for names in runs for name in names)]
 
@@ -19,7 +19,7 @@ def test_the_functions_that_a_feature_names_exist(feature):
 
 
 @pytest.mark.parametrize("feature", BY_DIRECTORY.values(), ids=BY_DIRECTORY)
-def test_the_kinds_of_steps_of_a_feature_are_those_that_it_can_carry_out(feature):
+def test_features_step_kinds_match_its_actions(feature):
     created = feature.actions(Tools(FakeClock(), FakeWorkers)) if feature.actions else ()
 
     assert {action.params.ACTION for action in created} == set(feature.steps)

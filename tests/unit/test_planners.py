@@ -52,7 +52,7 @@ PLANS = {
 
 
 @pytest.mark.parametrize("name", PLANS)
-def test_each_command_plans_what_was_reviewed(name):
+def test_each_commands_plan_matches_the_reviewed_one(name):
     path = KEPT / f"{name}.json"
     planned = json.dumps(json.loads(PLANS[name].to_json()), indent=2) + "\n"
 
@@ -67,7 +67,7 @@ def test_every_stored_plan_belongs_to_a_command():
 
 
 @pytest.mark.parametrize("name", PLANS)
-def test_a_plan_that_was_kept_can_still_be_resumed(name):
+def test_stored_plan_can_still_be_resumed(name):
     assert Plan.from_json((KEPT / f"{name}.json").read_text()).read(KINDS) == PLANS[name]
 
 
@@ -87,7 +87,7 @@ def test_all_nodes_are_cordoned_before_the_first_is_drained_and_drained_one_afte
     assert [[lane.node for lane in wave.lanes] for wave in others] == [["n2"], ["n1"], ["n3"]]
 
 
-def test_a_drain_names_the_step_that_cordons_its_node():
+def test_a_drain_refers_to_the_step_that_cordons_its_node():
     plan = drain("n1", "n2")
     cordons = {s.node: s.id for s in plan.steps() if s.action == "node.cordon"}
 

@@ -56,7 +56,7 @@ def test_expression_matches_as_in_the_api(requirement, labels, holds):
         (Selector({"tier": "front"}, (IN, EXISTS)), {"app": "api", "tier": "back"}, False),
     ],
 )
-def test_a_selector_holds_when_all_of_it_does(selector, labels, holds):
+def test_selector_matches_if_all_its_terms_match(selector, labels, holds):
     assert selector.holds(labels) is holds
 
 
@@ -75,14 +75,14 @@ def test_selector_is_formatted_for_the_api(selector, text):
 
 
 @given(LABELS, st.lists(st.sampled_from(["web", "db"])))
-def test_not_in_holds_exactly_where_in_does_not(labels, values):
+def test_not_in_is_the_negation_of_in(labels, values):
     inside, outside = (Requirement("app", operator, tuple(values)) for operator in ("In", "NotIn"))
 
     assert inside.holds(labels) is not outside.holds(labels)
 
 
 @given(LABELS, LABELS)
-def test_a_selector_of_labels_holds_exactly_where_all_of_them_are_there(wanted, labels):
+def test_label_selector_matches_exactly_if_all_labels_are_present(wanted, labels):
     assert Selector(wanted).holds(labels) is (wanted.items() <= labels.items())
 
 

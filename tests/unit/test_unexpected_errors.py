@@ -71,7 +71,7 @@ def shown(monkeypatch, tmp_path, capsys):
 
 
 @pytest.mark.parametrize("raising", RAISED.values(), ids=RAISED)
-def test_an_unexpected_error_is_its_kind_and_its_place_and_no_value(shown, tmp_path, raising):
+def test_unexpected_error_shows_its_type_and_location_but_no_values(shown, tmp_path, raising):
     said = shown(raising)
 
     report = tmp_path / "state" / "orchestrator" / "last-error.txt"
@@ -82,7 +82,7 @@ def test_an_unexpected_error_is_its_kind_and_its_place_and_no_value(shown, tmp_p
     assert SECRET not in said + report.read_text()
 
 
-def test_where_nothing_can_be_written_the_report_is_printed(shown, tmp_path):
+def test_report_is_printed_if_it_cannot_be_written(shown, tmp_path):
     (tmp_path / "state").touch()
 
     said = shown(RAISED["cause"])
@@ -93,14 +93,14 @@ def test_where_nothing_can_be_written_the_report_is_printed(shown, tmp_path):
 
 
 @pytest.mark.parametrize("kind", [BrokenPipeError, KeyboardInterrupt])
-def test_what_python_shows_in_its_own_way_stays_so_without_what_was_handled_meanwhile(shown, kind):
+def test_pythons_special_exceptions_are_shown_as_usual_without_their_context(shown, kind):
     said = shown(lambda: meanwhile(kind))
 
     assert said.splitlines()[-1] == kind.__name__
     assert SECRET not in said
 
 
-def test_no_error_gets_past_it_in_any_thread(tmp_path):
+def test_no_error_escapes_the_handler_in_any_thread(tmp_path):
     code = f"""
 import threading, orchestrator.__main__ as program, orchestrator.cli.main as command_line
 def boom(*_):

@@ -90,7 +90,7 @@ def test_a_notice_for_programs_is_an_event(capfd):
     assert (event["event"], event["why"], event["level"]) == ("run.stopping", "stopping now", "warning")
 
 
-def test_an_error_says_what_where_and_what_to_do():
+def test_error_shows_the_problem_its_location_and_the_remedy():
     err = ApiUnreachable("no answer", remedy="look\nthen try")
     err.add_note("tried 3 times in 2 s")
 
@@ -107,13 +107,13 @@ def test_error_of_a_run_ends_with_the_commands_to_resume_and_undo():
     assert undo.endswith("orchestrator undo drain-1")
 
 
-def test_a_pause_that_was_asked_for_is_not_an_error():
+def test_requested_pause_is_not_an_error():
     err = Paused("run u-1 pauses as asked", remedy="orchestrator resume u-1")
 
     assert explain(err) == "paused: run u-1 pauses as asked\nhint: orchestrator resume u-1\n"
 
 
-def test_an_error_of_several_lines_is_one_error():
+def test_multiline_error_is_shown_as_one_error():
     text = explain(Refused("n1 cannot be drained\n  a: x\n  b: y", remedy="see"))
 
     assert [line for line in text.splitlines() if line.startswith("error:")] == ["error: n1 cannot be drained"]

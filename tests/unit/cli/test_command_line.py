@@ -144,7 +144,7 @@ def test_repeated_command_selects_only_its_own_nodes(words, shown):
         ),
     ],
 )
-def test_an_error_prints_the_command_as_typed_with_the_flags_that_it_names(words, flags, shown):
+def test_error_prints_the_typed_command_with_the_suggested_flags(words, flags, shown):
     line(words)
 
     said = explain(Refused("no", remedy="if that is meant, add it", with_flags=flags))
@@ -152,13 +152,13 @@ def test_an_error_prints_the_command_as_typed_with_the_flags_that_it_names(words
     assert said == f"error: no\nhint: if that is meant, add it\nhint: orchestrator {shown}\n"
 
 
-def test_a_flag_that_the_command_does_not_have_makes_no_command():
+def test_no_command_is_suggested_for_a_flag_that_it_does_not_have():
     line("status")
 
     assert explain(Refused("no", remedy="see", with_flags=["--force"])) == "error: no\nhint: see\n"
 
 
-def test_a_password_in_what_was_typed_is_not_repeated():
+def test_password_in_the_typed_command_is_not_repeated():
     line("etcd backup --to s3://AKIA:hunter2@bucket")
 
     assert "hunter2" not in explain(
@@ -166,7 +166,7 @@ def test_a_password_in_what_was_typed_is_not_repeated():
     )
 
 
-def test_the_context_in_force_is_named_though_the_default_was_switched_since(home):
+def test_suggestion_keeps_the_context_even_if_the_default_has_changed(home):
     session = SimpleNamespace(choice=choose(None, None))
     line("drain n1", app=SimpleNamespace(connected=True, session=session, settings=ConnectionSettings(), origin=None))
     (home / ".kube/config").write_text(KUBECONFIG.replace("current-context: prod", "current-context: staging"))
@@ -174,7 +174,7 @@ def test_the_context_in_force_is_named_though_the_default_was_switched_since(hom
     assert rendered("status") == "orchestrator status --context prod"
 
 
-def test_a_kubeconfig_of_the_environment_is_named_where_there_is_a_usual_one_too(home, monkeypatch):
+def test_kubeconfig_from_the_environment_is_included_if_a_default_one_also_exists(home, monkeypatch):
     one, other = home / "one", home / "other one"
     one.write_text("{current-context: a, contexts: [{name: a}]}")
     other.write_text("{contexts: [{name: b}]}")
@@ -199,14 +199,14 @@ def test_a_kubeconfig_that_cannot_be_read_hides_no_error(home):
     assert rendered("status") == "orchestrator status"
 
 
-def test_with_a_single_context_nothing_has_to_be_named(home):
+def test_single_context_needs_no_flags(home):
     (home / ".kube/config").write_text("{current-context: a, contexts: [{name: a}]}")
     line("drain n1")
 
     assert rendered("status") == "orchestrator status"
 
 
-def test_a_resumed_run_names_the_command_that_began_it():
+def test_resumed_run_shows_the_command_that_started_it():
     origin = SimpleNamespace(run="drain-7", meta={"command": ["drain", "n1", "--pod-selector", "a=b"]})
     app = SimpleNamespace(connected=False, settings=ConnectionSettings(ssh=True), origin=origin)
     line("resume last --context staging", app=app)

@@ -62,7 +62,7 @@ def refused(path):
     return str(caught.value).removeprefix(str(path))
 
 
-def test_each_key_stands_for_the_variable_of_its_flag(file):
+def test_each_key_maps_to_the_variable_of_its_flag(file):
     assert settings_file.settings(file(WHOLE)) == {
         "ORCHESTRATOR_SSH": True,
         "ORCHESTRATOR_OWNER": "platform",
@@ -79,7 +79,7 @@ def test_each_key_stands_for_the_variable_of_its_flag(file):
 
 
 @pytest.mark.parametrize("text", ["", "# nothing yet\n", "{}\n", "backup: {}\n"])
-def test_what_it_does_not_say_is_left_to_the_flags(file, text):
+def test_omitted_settings_are_left_to_the_flags(file, text):
     assert settings_file.settings(file(text)) == {}
 
 
@@ -108,13 +108,13 @@ def test_what_it_does_not_say_is_left_to_the_flags(file, text):
         ("? [a, b]\n: c\n", ":1: "),
     ],
 )  # fmt: skip
-def test_what_is_not_understood_is_refused_with_its_line(file, text, said):
+def test_invalid_setting_is_refused_with_its_line(file, text, said):
     assert refused(file(text)).startswith(said)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-32"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-def test_a_file_that_another_system_saved_says_the_same(file, encoding, end):
+def test_file_saved_on_another_system_is_read_the_same(file, encoding, end):
     path = file("")
     path.write_bytes(WHOLE.replace("\n", end).encode(encoding))
 
@@ -133,14 +133,14 @@ def test_a_file_that_another_system_saved_says_the_same(file, encoding, end):
         ("backup:\n  metrics_file: /x\n", 2, "did you mean `metrics-file`?"),
     ],
 )
-def test_what_an_editor_or_a_hand_changed_is_named_with_its_line(file, text, line, cause):
+def test_editing_mistakes_are_reported_with_their_line(file, text, line, cause):
     told = refused(file(text))
 
     assert told.startswith(f":{line}: ")
     assert cause in told
 
 
-def test_spaces_that_a_web_page_put_there_are_spaces(file):
+def test_spaces_pasted_from_a_web_page_count_as_spaces(file):
     assert settings_file.settings(file("ssh:\u00a0true\nowner\u00a0: x\u00a0\n\u200b")) == settings_file.settings(
         file("ssh: true\nowner: x\n")
     )
@@ -156,14 +156,14 @@ def test_a_check_continues_after_a_duplicate_key(file):
     assert [mistake.partition(":")[0] for mistake in mistakes] == ["line 1", "line 2"]
 
 
-def test_a_file_of_a_legacy_code_page_is_refused_with_the_line(file):
+def test_file_in_a_legacy_code_page_is_refused_with_the_line(file):
     path = file("")
     path.write_bytes("ssh: true\nowner: Zoë\n".encode("cp1252"))
 
     assert re.match(r":2: .*UTF-8", refused(path))
 
 
-def test_a_policy_that_cannot_be_meant_is_refused_with_its_line(file):
+def test_invalid_policy_is_refused_with_its_line(file):
     told = refused(file("backup:\n  to: [/x]\n  keep: dayly=7\n"))
 
     assert told.startswith(":3: ")
@@ -171,7 +171,7 @@ def test_a_policy_that_cannot_be_meant_is_refused_with_its_line(file):
 
 
 @pytest.mark.parametrize("rule", ["web=never", "shop/web", "shop/web=maybe", "/web=auto", "shop/a/b=auto"])
-def test_a_rule_for_a_deployment_that_names_none_is_refused_with_its_line(file, rule):
+def test_rule_without_a_deployment_name_is_refused_with_its_line(file, rule):
     told = refused(file(f"move-first-of:\n  - shop/db=never\n  - {rule}\n"))
 
     assert re.match(rf':3: .*"{rule}"', told)
@@ -185,7 +185,7 @@ def test_invalid_group_selector_is_refused_with_its_line(file):
     assert re.match(":3: .*a b", refused(file("evict-last:\n  - app=db\n  - a b\n")))
 
 
-def test_a_file_that_anybody_may_write_to_is_refused(file):
+def test_world_writable_file_is_refused(file):
     assert "writ" in refused(file("ssh: true\n", 0o666))
     assert settings_file.settings(file("ssh: true\n", 0o664)) == {"ORCHESTRATOR_SSH": True}
 
@@ -212,7 +212,7 @@ def test_the_page_lists_each_key_and_no_other():
     assert named == keys | {f"{part.lower()}.{k}" for part in ("Backup", "Services") for k in found[part]["properties"]}
 
 
-def test_the_example_of_the_page_is_understood(file):
+def test_documented_example_is_valid(file):
     page = (ROOT / "docs" / "reference" / "settings.md").read_text()
     example = re.search(r"```yaml\n(.*?)```", page, re.DOTALL)
 
@@ -251,7 +251,7 @@ def test_required_flag_can_be_set_in_the_file(run, file):
     assert out
 
 
-def test_the_users_own_file_is_read_and_the_variable_names_another(run, file, tmp_path, monkeypatch):
+def test_users_file_is_read_unless_the_variable_selects_another(run, file, tmp_path, monkeypatch):
     own, other = place(tmp_path, "own"), place(tmp_path, "other")
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
     home = place(tmp_path, "config") / "orchestrator"
@@ -264,7 +264,7 @@ def test_the_users_own_file_is_read_and_the_variable_names_another(run, file, tm
 
 
 @pytest.mark.parametrize("name", ["--config", "--inventory"])
-def test_the_option_has_an_old_name_and_the_new_one_wins(run, file, tmp_path, monkeypatch, name):
+def test_new_option_name_wins_over_the_old_one(run, file, tmp_path, monkeypatch, name):
     one, two = place(tmp_path, "one"), place(tmp_path, "two")
     other = tmp_path / "other.yaml"
     other.write_text(f"backup: {{to: [{two}], keep: last=3}}\n")
@@ -275,7 +275,7 @@ def test_the_option_has_an_old_name_and_the_new_one_wins(run, file, tmp_path, mo
     assert str(one) in run("etcd", "prune")[1]
 
 
-def test_a_wrong_file_ends_the_command_before_anything_is_sent(run, file):
+def test_invalid_file_fails_the_command_before_any_request(run, file):
     code, out, err = run("status", "--inventory", file("backup: {tp: [/x]}\n"))
 
     assert code == 2
@@ -284,7 +284,7 @@ def test_a_wrong_file_ends_the_command_before_anything_is_sent(run, file):
     assert "hint: orchestrator help settings" in err
 
 
-def test_a_file_that_is_named_and_missing_is_an_error(run, tmp_path):
+def test_explicitly_given_file_must_exist(run, tmp_path):
     code, _, err = run("status", "--inventory", tmp_path / "no.yaml")
 
     assert code == 2

@@ -66,7 +66,7 @@ def test_old_spelling_of_an_option_is_not_in_the_help(cli):
     assert ("--via" in out, "--node" in out, "--no-trailer" in out) == (True, False, False)
 
 
-def test_texts_name_no_file_of_the_checkout():
+def test_texts_mention_no_file_of_the_checkout():
     """An installed copy has neither `docs` nor a Makefile."""
     for path in (ROOT / "orchestrator").rglob("*.py"):
         for line in path.read_text().splitlines():
@@ -129,7 +129,7 @@ def test_a_settings_file_is_written_once(cli, tmp_path):
     assert path.read_text() == "ssh: true\n"
 
 
-def test_the_examples_in_the_written_file_are_valid_and_name_every_setting(cli, tmp_path):
+def test_the_examples_in_the_written_file_are_valid_and_cover_every_setting(cli, tmp_path):
     path = tmp_path / "new.yaml"
     cli("config", "init", path)
     assert settings(path) == {}
@@ -139,7 +139,7 @@ def test_the_examples_in_the_written_file_are_valid_and_name_every_setting(cli, 
     assert set(settings(path)) == set(VARIABLES.values())
 
 
-def test_all_mistakes_are_named_in_the_order_of_their_lines(cli, tmp_path):
+def test_all_mistakes_are_reported_in_line_order(cli, tmp_path):
     path = tmp_path / "bad.yaml"
     path.write_text("ssh: ja\nbackup:\n  to: [srv, 5, /x]\n  kepe: x\n  keep: dayly=7\nowner: 5\nssh: true\n")
 
@@ -150,14 +150,14 @@ def test_all_mistakes_are_named_in_the_order_of_their_lines(cli, tmp_path):
     assert err.startswith(f"error: {path}: 6 errors\n")
 
 
-def test_a_file_without_mistakes_is_good(cli, tmp_path):
+def test_a_file_without_mistakes_passes(cli, tmp_path):
     path = tmp_path / "good.yaml"
     path.write_text("ssh: true\n")
 
     assert cli("config", "check", path) == (0, f"{path}: no errors\n", "")
 
 
-def test_the_settings_in_force_are_shown_without_passwords(cli, tmp_path, monkeypatch):
+def test_effective_settings_are_shown_without_passwords(cli, tmp_path, monkeypatch):
     path = tmp_path / "prod.yaml"
     path.write_text(
         "ssh: true\nowner: jo\non-end: |\n  a |\n    b\nbackup: {to: ['sftp://me:hunter2@store/etcd', /srv]}\n"
@@ -191,7 +191,7 @@ def test_the_settings_in_force_are_shown_without_passwords(cli, tmp_path, monkey
         (io.StringIO(), {"FORCE_COLOR": "1", "NO_COLOR": "1"}, False),
     ],
 )
-def test_colours_are_for_terminals_and_as_the_user_asks(monkeypatch, stream, variables, coloured):
+def test_colors_depend_on_the_terminal_and_the_users_choice(monkeypatch, stream, variables, coloured):
     for name in ("NO_COLOR", "FORCE_COLOR", "TERM"):
         monkeypatch.delenv(name, raising=False)
     for name, value in variables.items():

@@ -75,7 +75,7 @@ def test_a_build_that_fails_leaves_nothing_and_the_next_one_starts_over(root, er
     assert (cache.artifact("thing", ["x"], Build()) / "made").exists()
 
 
-def test_what_a_killed_build_left_is_swept_by_the_next_one_of_anything(root):
+def test_any_later_build_cleans_up_after_a_killed_one(root):
     dead = root / ".thing-0123456789ab.part"
     dead.mkdir(parents=True)
     (dead / "half").write_text("")
@@ -85,7 +85,7 @@ def test_what_a_killed_build_left_is_swept_by_the_next_one_of_anything(root):
     assert left(root) == [made.name]
 
 
-def test_what_a_killed_build_left_of_the_same_is_not_taken_over(root):
+def test_leftovers_of_a_killed_build_are_not_reused(root):
     ready = cache.artifact("thing", ["x"], Build())
     ready.rename(root / f".{ready.name}.part")
     (root / f".{ready.name}.part" / "half").write_text("")
@@ -95,7 +95,7 @@ def test_what_a_killed_build_left_of_the_same_is_not_taken_over(root):
     assert (again, [p.name for p in again.iterdir()]) == (ready, ["made"])
 
 
-def test_a_build_under_way_is_not_swept(root):
+def test_build_in_progress_is_not_cleaned_up(root):
     found = []
 
     def build(out):
@@ -107,7 +107,7 @@ def test_a_build_under_way_is_not_swept(root):
     assert found == [True]
 
 
-def test_two_that_want_the_same_build_it_once(root, capsys):
+def test_concurrent_requests_for_the_same_inputs_build_once(root, capsys):
     begun, go_on = threading.Event(), threading.Event()
     second = Build()
 
@@ -155,7 +155,7 @@ def test_file_digest_depends_on_name_and_contents_but_not_on_the_directory(tmp_p
 
 
 @pytest.mark.parametrize("chosen", ["", "relative/cache"])
-def test_a_cache_directory_that_does_not_count_falls_back_to_the_users(chosen, monkeypatch, tmp_path):
+def test_invalid_cache_directory_falls_back_to_the_users(chosen, monkeypatch, tmp_path):
     monkeypatch.setenv("XDG_CACHE_HOME", chosen)
     monkeypatch.setenv("HOME", str(tmp_path))
 

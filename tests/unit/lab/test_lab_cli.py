@@ -37,7 +37,7 @@ def test_down_of_one_cluster_leaves_control_planes_alone(control_plane):
     assert control_plane.exists()
 
 
-def test_clean_refuses_while_a_control_plane_is_there(control_plane, home, capsys):
+def test_clean_refuses_while_a_control_plane_exists(control_plane, home, capsys):
     code = cli.main(["clean"])
 
     said = capsys.readouterr().err
@@ -47,7 +47,7 @@ def test_clean_refuses_while_a_control_plane_is_there(control_plane, home, capsy
     assert control_plane.exists()
 
 
-def test_clean_refuses_while_a_cluster_is_there_and_names_both_kinds(control_plane, capsys):
+def test_clean_refuses_while_a_cluster_exists_and_lists_both_kinds(control_plane, capsys):
     Cluster("lab", "1+2", "1.36.3", ("1.36.3",), "node:1", 1).save()
 
     code = cli.main(["clean"])

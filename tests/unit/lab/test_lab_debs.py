@@ -45,7 +45,7 @@ def test_package_has_executable_binaries_and_non_executable_units(tmp_path):
     assert modes == {".": 0o755, "usr/bin/kubelet": 0o755, "usr/lib/systemd/k.service": 0o644}
 
 
-def test_a_control_file_names_the_version_and_what_the_package_needs(tmp_path):
+def test_control_file_lists_the_version_and_dependencies(tmp_path):
     (tmp_path / "a").mkdir()
     (tmp_path / "b").mkdir()
 
@@ -57,7 +57,7 @@ def test_a_control_file_names_the_version_and_what_the_package_needs(tmp_path):
     assert not any(line.startswith("Depends") for line in kubectl)
 
 
-def test_a_source_line_leads_to_the_place_where_the_repository_is_served():
+def test_source_line_points_to_the_served_repository():
     line = aptsite.source_line("1.36")
 
     assert line.endswith(f" {aptsite.url('1.36')} /\n")
@@ -135,7 +135,7 @@ def test_the_machines_own_mirror_is_used(text, mirror, tmp_path, monkeypatch):
     assert debian_mirror(sources(tmp_path, text)) == mirror
 
 
-def test_a_file_of_mirrors_stands_for_its_first(tmp_path, monkeypatch):
+def test_mirror_list_resolves_to_its_first_entry(tmp_path, monkeypatch):
     monkeypatch.delenv("ORCHESTRATOR_LAB_MIRROR", raising=False)
     (tmp_path / "mirrors").write_text("http://first/debian\nhttp://second/debian\n")
     text = f"deb mirror+file:{tmp_path}/none bookworm main\ndeb mirror+file:{tmp_path}/mirrors bookworm main\n"

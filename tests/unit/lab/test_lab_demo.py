@@ -67,7 +67,7 @@ def test_packages_are_not_installed_without_a_yes_at_a_terminal(keyboard):
 
 
 @pytest.mark.parametrize(("keyboard", "installs_packages"), [(Terminal("Y\n"), True), (io.StringIO(), False)])
-def test_a_yes_is_enough_and_so_is_having_nothing_to_install(keyboard, installs_packages, capsys):
+def test_yes_or_having_nothing_to_install_is_enough(keyboard, installs_packages, capsys):
     consent.confirm(keyboard, installs_packages=installs_packages)
 
     assert ("Continue?" in capsys.readouterr().out) == keyboard.isatty()

@@ -55,7 +55,7 @@ def test_a_module_without_requirements_of_its_own_has_none_repeated():
         ("example.org/x/v1beta1", "v1beta1"),
     ],
 )
-def test_a_binary_is_called_by_its_package_without_the_version(package, name):
+def test_binary_is_named_after_its_package_without_the_version(package, name):
     assert gobuild._file_name(package) == name
 
 
@@ -77,14 +77,14 @@ def test_every_pin_is_used_by_a_build():
     assert {path.name for path in gobuild.LOCKS.iterdir()} == set(PROGRAMS) | installed
 
 
-def test_what_kubernetes_says_of_itself_is_the_version_that_it_is():
+def test_kubernetes_binaries_report_their_real_version():
     (program,) = [p for p in PROGRAMS.values() if (p.name, p.version) == ("kubernetes", "1.36.3")]
 
     assert program.link["k8s.io/component-base/version.gitVersion"] == "v1.36.3"
     assert program.link["k8s.io/client-go/pkg/version.gitMinor"] == "36"
 
 
-def test_nothing_of_our_environment_changes_what_is_built(monkeypatch):
+def test_environment_does_not_affect_the_build(monkeypatch):
     monkeypatch.setenv("GOFLAGS", "-mod=vendor -v -modfile=x.mod -p=2")
     monkeypatch.setenv("GOWORK", "/some/go.work")
     monkeypatch.setenv("CGO_ENABLED", "1")
@@ -94,7 +94,7 @@ def test_nothing_of_our_environment_changes_what_is_built(monkeypatch):
     assert (found["GOFLAGS"], found["GOWORK"], found["CGO_ENABLED"]) == ("-v -p=2", "off", "0")
 
 
-def test_the_compiler_takes_no_more_than_its_part_of_the_memory():
+def test_compiler_uses_at_most_its_share_of_memory():
     limit = int(gobuild._memory()["GOMEMLIMIT"])
 
     assert 0 < limit * len(os.sched_getaffinity(0)) < os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
@@ -123,7 +123,7 @@ def test_pins_of_an_unknown_program_are_refused_with_those_that_are_known(capsys
 
 
 @pytest.mark.parametrize("argv", [[], ["build"], ["relock", "a", "b"]])
-def test_a_wrong_command_line_gets_the_right_one(argv, capsys):
+def test_wrong_command_line_prints_the_usage(argv, capsys):
     code = gobuild.main(argv)
 
     assert code == 2

@@ -39,7 +39,7 @@ def test_a_test_without_the_root_marker_cannot_ask_for_a_package_even_if_it_is_i
         host.ensure_tools({"sh": "dash"})
 
 
-def test_two_that_lack_the_same_tool_install_it_once(programs, capsys):
+def test_concurrent_requests_for_a_missing_tool_install_it_once(programs, capsys):
     other = threading.Thread(target=host.ensure_tools, args=({"tool": "tools"},))
     with state.lock("packages"):
         other.start()

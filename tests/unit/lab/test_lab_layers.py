@@ -46,7 +46,7 @@ def test_repacked_layer_has_the_digest_of_its_new_contents(tmp_path):
     assert seal(tmp_path).digest != before.digest
 
 
-def test_the_same_files_give_the_same_layer_in_whatever_order_and_whenever_they_were_made(tmp_path, program):
+def test_layer_does_not_depend_on_file_order_or_times(tmp_path, program):
     other = tmp_path / "other"
     other.write_text("x")
     one = packed(tmp_path, "a", {"/a": program, "/b": other})
@@ -78,7 +78,7 @@ def test_files_directories_and_links_have_the_modes_that_an_image_needs(tmp_path
     assert all((m.uid, m.gid, m.mtime) == (0, 0, 0) for m in found.values())
 
 
-def test_an_image_is_what_docker_load_reads(tmp_path, program):
+def test_image_has_the_format_of_docker_load(tmp_path, program):
     layers = (packed(tmp_path, "a", {"/a": program}), packed(tmp_path, "b", {"/b": program}))
     out = io.BytesIO()
 
@@ -119,7 +119,7 @@ def root(tmp_path):
     return root
 
 
-def test_a_file_brings_the_links_on_the_way_to_it(root):
+def test_file_is_added_with_the_links_that_lead_to_it(root):
     found = closure(root, ["/sbin/iptables", "/usr/sbin/iptables-save"])
 
     assert found == {
@@ -131,6 +131,6 @@ def test_a_file_brings_the_links_on_the_way_to_it(root):
     }
 
 
-def test_a_file_that_is_not_there_is_named(root):
+def test_missing_file_is_reported(root):
     with pytest.raises(LabError, match="/usr/sbin/nft is not in the node's file system"):
         closure(root, ["/sbin/nft"])

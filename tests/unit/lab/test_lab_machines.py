@@ -70,7 +70,7 @@ def test_ssh_knows_a_machine_until_it_is_removed(lab):
         ("A", "lab", "cannot name"),
     ],
 )
-def test_a_machine_that_cannot_be_is_refused(lab, name, beside, message):
+def test_invalid_machine_is_refused(lab, name, beside, message):
     with pytest.raises(LabError, match=message):
         machine.add(name, beside)
 
@@ -82,7 +82,7 @@ def test_a_node_of_the_cluster_is_not_removed_as_a_machine(lab):
         machine.remove("lab-worker")
 
 
-def test_the_scripts_for_machines_and_packages_are_shell():
+def test_the_scripts_for_machines_and_packages_are_valid_shell():
     scripts = [(images.FILES / "machine.sh").read_text(), *map(systempackages.script, ("older", "newer"))]
 
     assert [is_shell(script) for script in scripts] == [True] * 3
@@ -106,7 +106,7 @@ def test_the_tap_device_of_the_last_address_has_a_name_that_linux_accepts(lab):
     assert len(port) < 16
 
 
-def test_a_virtual_machine_that_was_left_half_made_is_removed(lab):
+def test_half_created_virtual_machine_is_removed(lab):
     virtual = VirtualMachine(lab, Node("one", "machine", "198.18.3.64"))
     (virtual.directory / "tree").mkdir(parents=True)
 

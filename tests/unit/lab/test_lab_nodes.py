@@ -46,7 +46,7 @@ def test_a_node_has_a_route_to_the_pods_of_every_other_and_none_to_its_own():
     ]
 
 
-def test_pods_without_a_route_are_unreachable_and_not_somewhere_outside():
+def test_pods_without_a_route_are_unreachable_and_not_routed_outside():
     routes = files(script("lab-worker"))["/etc/lab/routes"].splitlines()
     (last,) = [line.split() for line in routes if " unreachable " in line]
 
@@ -65,7 +65,7 @@ def test_a_node_finds_packages_of_its_own_minor():
     assert "/v1.36/" in files(script("lab-worker"))["/etc/apt/sources.list.d/kubernetes.list"]
 
 
-def test_a_nodes_script_is_shell():
+def test_a_nodes_script_is_valid_shell():
     checked = subprocess.run(["sh", "-n"], input=script("lab-worker"), text=True, capture_output=True, check=False)
 
     assert (checked.returncode, checked.stderr) == (0, "")
@@ -78,7 +78,7 @@ def test_kind_is_asked_for_every_node_but_the_load_balancer():
 
 
 @pytest.mark.parametrize(("version", "own_network"), [("1.36.3", True), ("", False)])
-def test_only_nodes_of_our_own_making_get_our_pod_network(version, own_network):
+def test_only_lab_built_nodes_get_the_labs_pod_network(version, own_network):
     asked = kind.configuration(cluster(version=version))
 
     assert asked["networking"]["disableDefaultCNI"] is own_network
@@ -104,7 +104,7 @@ def test_kinds_new_nodes_get_their_fixed_address_and_the_labs_label(tmp_path):
     assert called[-3:] == ["--privileged", "an image", "a b"]
 
 
-def test_nodes_of_published_images_keep_the_names_of_the_world(tmp_path):
+def test_nodes_of_published_images_keep_public_dns(tmp_path):
     ours, published = (
         wrapped(tmp_path, cluster(version=version), "run", "--name", "lab-worker", "image")
         for version in ("1.36.3", "")
@@ -115,12 +115,12 @@ def test_nodes_of_published_images_keep_the_names_of_the_world(tmp_path):
 
 
 @pytest.mark.parametrize("argv", [["ps", "--all"], ["exec", "--name", "x y"], ["run", "--rm", "--name", "lab-worker"]])
-def test_whatever_else_kind_asks_of_docker_passes_unchanged(tmp_path, argv):
+def test_other_docker_calls_of_kind_pass_through_unchanged(tmp_path, argv):
     assert wrapped(tmp_path, cluster(), *argv) == argv
 
 
 @pytest.mark.parametrize("argv", [["run", "--name", "lab-worker", "image"], ["pull", "image"]])
-def test_what_kind_asks_of_docker_ends_with_kind(tmp_path, argv):
+def test_docker_calls_of_kind_exit_with_kind(tmp_path, argv):
     real = tmp_path / "docker"
     real.write_text("#!/bin/sh\necho $$\nexec cat\n")
     real.chmod(0o755)
@@ -145,7 +145,7 @@ def test_kinds_load_balancer_is_replaced_by_ours(tmp_path):
     assert "198.18.3.10" in called
 
 
-def test_without_docker_it_says_how_to_get_it(monkeypatch, home):
+def test_missing_docker_gets_an_installation_hint(monkeypatch, home):
     monkeypatch.setenv("PATH", str(home))
 
     with pytest.raises(LabError, match="no docker command") as caught:
@@ -178,7 +178,7 @@ def test_ssh_knows_every_nodes_key_before_the_first_connection():
     ("words", "line"),
     [([], []), (["uptime; id"], ["uptime; id"]), (["echo", "a b", "$HOME"], ["echo 'a b' '$HOME'"])],
 )
-def test_several_words_arrive_as_they_are_and_a_single_one_is_a_shell_line(words, line):
+def test_several_arguments_arrive_unchanged_and_a_single_one_is_a_shell_line(words, line):
     argv = ssh.command(cluster(), "lab-worker", words)
 
     assert argv[argv.index("lab-worker") + 1 :] == line

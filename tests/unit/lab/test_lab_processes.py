@@ -59,7 +59,7 @@ def test_a_daemon_does_not_keep_the_lock_under_which_it_was_started(daemon, tmp_
         fcntl.flock(free, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
-def test_a_record_of_a_living_process_is_believed(daemon):
+def test_record_of_a_running_process_is_trusted(daemon):
     assert recorded(daemon, f"{os.getpid()} {started()} {BOOT}\n") == os.getpid()
 
 
@@ -74,11 +74,11 @@ def test_a_record_of_a_living_process_is_believed(daemon):
     ],
     ids=["started at another time", "another boot", "no such process", "cut short", "empty"],
 )
-def test_a_stranger_with_a_reused_pid_is_never_taken_for_ours(daemon, text):
+def test_process_with_a_reused_pid_is_never_mistaken_for_ours(daemon, text):
     assert recorded(daemon, text) is None
 
 
-def test_a_process_that_ended_but_was_not_collected_does_not_run(daemon):
+def test_zombie_process_does_not_count_as_running(daemon):
     ended = subprocess.Popen(["true"])
     os.waitid(os.P_PID, ended.pid, os.WEXITED | os.WNOWAIT)
 
@@ -102,11 +102,11 @@ def test_ps_knows_when_a_process_started_until_it_ends(monkeypatch):
     assert (ended, start_by_ps(sleeper.pid)) == (None, None)
 
 
-def test_a_daemon_without_a_record_does_not_run(daemon):
+def test_a_daemon_without_a_record_does_not_count_as_running(daemon):
     assert daemon.pid() is None
 
 
-def test_a_daemon_is_started_once_and_ended(daemon):
+def test_a_daemon_is_started_once_and_stopped(daemon):
     daemon.start(["sleep", "60"])
     first = daemon.pid()
     daemon.start(["sleep", "60"])
@@ -120,7 +120,7 @@ def test_a_daemon_is_started_once_and_ended(daemon):
     assert not daemon.record.exists()
 
 
-def test_a_daemon_that_does_not_listen_is_ended_all_the_same(daemon):
+def test_daemon_that_ignores_the_stop_request_is_still_stopped(daemon):
     daemon.start(["sh", "-c", "trap '' TERM; echo deaf; exec sleep 60"])
     wait_for("it to be deaf", lambda: daemon.last_words() == "deaf", timeout_s=5, pause_s=0.01, remedy="")
 
@@ -129,7 +129,7 @@ def test_a_daemon_that_does_not_listen_is_ended_all_the_same(daemon):
     assert daemon.pid() is None
 
 
-def test_a_daemons_last_words_are_the_end_of_its_log(daemon):
+def test_a_daemons_last_output_is_the_end_of_its_log(daemon):
     nothing = daemon.last_words()
     daemon.log.write_text("".join(f"line {n}\n" for n in range(100)))
 
@@ -140,34 +140,34 @@ def test_a_daemons_last_words_are_the_end_of_its_log(daemon):
     assert "line 0" not in words
 
 
-def test_a_commands_output_is_given_and_its_input_taken():
+def test_command_receives_its_input_and_returns_its_output():
     assert run(["cat"], stdin="hello") == "hello"
 
 
-def test_a_command_that_fails_is_named_with_what_it_said_last():
+def test_failed_command_is_reported_with_its_last_output():
     with pytest.raises(LabError, match="ended with 3") as caught:
         run(["sh", "-c", "echo out; echo err >&2; exit 3"])
 
     assert {"out", "err"} <= set(str(caught.value).splitlines())
 
 
-def test_a_failure_is_an_outcome_like_another_where_that_is_asked():
+def test_failure_is_returned_as_a_result_on_request():
     assert attempt(["sh", "-c", "exit 3"]).returncode == 3
 
 
-def test_a_command_that_takes_too_long_is_ended():
+def test_a_command_that_takes_too_long_is_killed():
     with pytest.raises(LabError, match=r"did not end within 0\.05 s"):
         attempt(["sleep", "60"], timeout_s=0.05)
 
 
-def test_what_does_not_come_is_waited_for_no_longer_than_said():
+def test_wait_ends_at_its_timeout():
     with pytest.raises(LabError, match="waited 0 s for rain") as caught:
         wait_for("rain", lambda: False, timeout_s=0, pause_s=0, remedy="dance")
 
     assert caught.value.remedy == "dance"
 
 
-def test_a_command_ends_with_the_lab_that_started_it(tmp_path):
+def test_a_command_exits_with_the_lab_that_started_it(tmp_path):
     script = (
         "import os, sys; from lab.processes import run;"
         f"run(['sh', '-c', 'echo $$ > {tmp_path}/pid; kill -9 {{}}; exec sleep 60'.format(os.getpid())])"

@@ -34,7 +34,7 @@ def test_the_hard_way_with_hosts_of_etcd_has_only_workers_as_nodes():
     assert made.endpoint == "198.18.1.10"
 
 
-def test_a_cluster_of_another_form_is_not_the_one_that_was_asked_for():
+def test_cluster_of_a_different_form_does_not_match_the_request():
     forms = (cluster("1+1", ""), cluster("1+1", "mixed"), cluster("1+1", "mixed", own_etcd_hosts=1))
 
     assert len({form.asked() for form in forms}) == 3
@@ -50,7 +50,7 @@ def test_a_cluster_of_another_form_is_not_the_one_that_was_asked_for():
         ({"scratch": "hard-way", "packages": "none"}, "--shape 1+1"),
     ],
 )
-def test_a_form_that_cannot_be_is_refused_with_a_remedy(fields, remedy):
+def test_invalid_form_is_refused_with_a_remedy(fields, remedy):
     with pytest.raises(LabError) as caught:
         Request("c", Shape(1, 0), "1.33.4", (), **fields)
 

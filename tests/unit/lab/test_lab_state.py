@@ -34,7 +34,7 @@ def cluster(name="lab", shape="1+2", slot=1, **fields):
 
 
 @given(st.integers(1, 9), st.integers(0, 99))
-def test_a_shape_that_was_written_is_read(control_planes, workers):
+def test_shape_is_parsed(control_planes, workers):
     shape = Shape.parse(str(Shape(control_planes, workers)))
 
     assert (shape.control_planes, shape.workers, shape.total) == (control_planes, workers, control_planes + workers)
@@ -48,7 +48,7 @@ def test_invalid_shape_is_refused_with_an_example(text):
     assert "--shape 1+2" in caught.value.remedy
 
 
-def test_nodes_bear_kinds_names_and_addresses_of_the_clusters_own_slot():
+def test_nodes_have_kinds_names_and_addresses_from_the_clusters_slot():
     nodes = cluster(shape="1+2", slot=7).nodes()
 
     assert [(n.name, n.role, n.address) for n in nodes] == [
@@ -80,7 +80,7 @@ def test_no_two_nodes_share_an_address_and_all_are_in_the_network_of_the_nodes(c
     assert ipaddress.ip_address(network.GATEWAY) not in addresses
 
 
-def test_the_networks_of_nodes_pods_and_services_keep_apart_inside_the_range_that_is_guarded():
+def test_node_pod_and_service_networks_are_disjoint_and_inside_the_guarded_range():
     nodes, pods, services = map(ipaddress.ip_network, (network.NODES, network.PODS, network.SERVICES))
 
     assert not any(one.overlaps(other) for one, other in itertools.combinations((nodes, pods, services), 2))
@@ -88,7 +88,7 @@ def test_the_networks_of_nodes_pods_and_services_keep_apart_inside_the_range_tha
     assert not any(ipaddress.ip_address(network.NOWHERE) in part for part in (nodes, pods, services))
 
 
-def test_what_was_saved_is_loaded():
+def test_saved_state_is_loaded():
     saved = cluster(status="up", containers={"lab-worker": "abc"}, api_server="https://x").save()
 
     assert state.load("lab") == saved
@@ -103,7 +103,7 @@ def test_a_cluster_that_is_half_written_is_not_seen(home):
     assert state.clusters() == ()
 
 
-def test_clusters_come_by_name_and_are_gone_when_forgotten(home):
+def test_clusters_are_listed_by_name_until_they_are_forgotten(home):
     for name in ("b", "a", "c"):
         cluster(name).save()
 
@@ -113,13 +113,13 @@ def test_clusters_come_by_name_and_are_gone_when_forgotten(home):
     assert not (home / "b").exists()
 
 
-def test_only_the_user_sees_what_is_remembered(home):
+def test_state_is_only_readable_by_the_user(home):
     cluster().save()
 
     assert (home / "lab").stat().st_mode & 0o077 == 0
 
 
-def test_a_new_cluster_gets_the_first_slot_that_none_has():
+def test_a_new_cluster_gets_the_first_free_slot():
     for name, slot in (("a", 1), ("b", 3)):
         cluster(name, slot=slot).save()
 
@@ -127,12 +127,12 @@ def test_a_new_cluster_gets_the_first_slot_that_none_has():
 
 
 @pytest.mark.parametrize("name", ["a", "lab", "lab-2", "a" * 32, "9"])
-def test_names_that_hosts_can_have_are_taken(name):
+def test_valid_host_names_are_accepted(name):
     assert state.check_name(name) == name
 
 
 @pytest.mark.parametrize("name", ["", "-a", "a-", "A", "a_b", "a.b", "../x", "a" * 33, "a b", "ä", "a\n"])
-def test_names_that_no_host_can_have_are_refused_with_what_is_allowed(name):
+def test_invalid_host_names_are_refused_with_the_rule(name):
     with pytest.raises(LabError, match="cannot name a cluster") as caught:
         state.check_name(name)
 
@@ -162,7 +162,7 @@ def test_a_published_image_brings_its_own_version():
     assert not cluster().published
 
 
-def test_who_has_a_lock_is_alone(capsys):
+def test_lock_is_exclusive(capsys):
     order = []
 
     def other():
@@ -185,7 +185,7 @@ def test_locks_of_different_things_do_not_wait_for_one_another():
         assert {p.name for p in state.run_directory().glob("*.lock")} == {"cluster-a.lock", "cluster-b.lock"}
 
 
-def test_what_clusters_share_stays_while_one_starts_or_is_known():
+def test_shared_resources_stay_while_a_cluster_is_starting_or_exists():
     def idle():
         with state.unused() as answer:
             return answer

@@ -55,7 +55,7 @@ def test_a_member_whose_node_is_off_counts_as_gone():
     assert seen.longest_unable_s > 3
 
 
-def test_a_log_that_ends_in_the_middle_of_a_line_gives_what_is_whole():
+def test_log_that_ends_mid_line_yields_its_complete_lines():
     log = "web 12.500 0.010 ok\napi 12.600 1.000 TimeoutError: timed out\nweb 12.4"
 
     found = parse(log)
@@ -117,7 +117,7 @@ def test_durations_are_read_from_kubeadms_output():
     assert parts(NODE, [(0.0, ""), (1.0, "[upgrade/kubelet-config] upgraded"), (2.0, "")]) == []
 
 
-def test_a_step_is_read_from_its_event_and_other_lines_are_none():
+def test_step_is_read_from_its_event_and_other_lines_are_ignored():
     event = {
         "event": "step.finished",
         "node": NODE,
@@ -140,7 +140,7 @@ def run(tool, took_s, out_s):
     return Upgraded(tool, "1+2", 1, took_s, steps, {"x-worker": out_s, "x-worker2": out_s}, 1000, 0, 0.1, 0, 70.0, 0)
 
 
-def test_both_tools_are_compared_and_what_was_to_be_reached_is_judged():
+def test_both_tools_are_compared_and_the_targets_are_evaluated():
     table = upgrade_report.compared([run(TEXTBOOK, 200.0, 40.0), run(OURS, 180.0, 30.0)])
 
     assert "| 1+2 | whole time, s | 200.0 | 180.0 | **0.90** | <= 1: reached |" in table
@@ -166,7 +166,7 @@ def test_runs_are_kept_in_a_file():
     assert replace(after, tool=OURS).kind == (OURS, "1+2", 1)
 
 
-def test_what_kubeadm_says_through_our_events_is_split_into_its_components():
+def test_kubeadms_output_in_our_events_is_split_by_component():
     said = [
         json.dumps({"event": "kubeadm.said", "node": "cp", "at": f"2026-11-24T10:00:{second:02}+00:00", "line": line})
         for second, line in ((10, 'Preparing for "etcd" upgrade'), (30, 'Preparing for "kube-apiserver" upgrade'))
