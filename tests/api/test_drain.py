@@ -119,7 +119,7 @@ def test_pods_that_exhaust_a_pdb_are_reported(world, orchestrator):
     world.deploy("web", 2, budget={"minAvailable": 2})
     metadata = {"labels": {"app": "web"}, "annotations": {NEVER_READY: "yes"}}
     world.client.create(objects.pod("web-broken", "n2", metadata=metadata))
-    world.until("the budget to count it", lambda: world.budget("web")["status"]["expectedPods"] == 3)
+    world.until("the PDB to count it", lambda: world.budget("web")["status"]["expectedPods"] == 3)
 
     said = orchestrator("drain", "n1", "--timeout", "5s", code=30)
 
@@ -439,7 +439,7 @@ def test_a_spread_that_cannot_be_met_is_explained_in_the_schedulers_words(world,
     }
     world.client.create(objects.deployment("web", 4, spec={"topologySpreadConstraints": [spread]}))
     world.client.create(objects.budget("web", {"maxUnavailable": 1}))
-    world.until("the budget to count", lambda: world.healthy("web") == 4)
+    world.until("the PDB to count", lambda: world.healthy("web") == 4)
 
     said = orchestrator("drain", "n1", "--timeout", "4s", "--move-first", "never", code=30)
 

@@ -150,7 +150,7 @@ def nightly(world):
 def test_a_pdb_that_covers_a_job_is_reported_before_anything_changes(world, nightly, orchestrator):
     world.deploy("web", 2)
     world.client.create(objects.budget("web", {"maxUnavailable": 1}))
-    world.until("the budget to fail", lambda: "SyncFailed" in str(world.budget("web")["status"]))
+    world.until("the PDB to fail", lambda: "SyncFailed" in str(world.budget("web")["status"]))
 
     said = orchestrator("drain", "n1", code=20)
     status = orchestrator("status")
@@ -201,7 +201,7 @@ def test_last_schedulable_node_is_reported_up_front(world, orchestrator):
 def test_pdb_over_pods_without_a_controller_is_reported_with_a_remedy(world, orchestrator):
     world.put("alone", "n1", metadata={"labels": {"app": "alone"}})
     world.client.create(objects.budget("alone", {"maxUnavailable": 1}))
-    world.until("the budget to count", lambda: world.budget("alone")["status"].get("currentHealthy") == 1)
+    world.until("the PDB to count", lambda: world.budget("alone")["status"].get("currentHealthy") == 1)
 
     said = orchestrator("drain", "n1", "--force", "--timeout", "2s", code=30)
 

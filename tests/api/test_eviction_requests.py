@@ -144,7 +144,7 @@ def test_ctrl_c_withdraws_the_request_and_a_resume_asks_again(world, orchestrato
 
     assert process.wait(300) != 0
     assert requests_in(world) == []
-    world.until("the operator to be told", lambda: not evictions_for_operator(world))
+    world.until("the operator to be notified", lambda: not evictions_for_operator(world))
     resumed = asked(world, orchestrator, "resume", "last")
     respond(world, "promoted", complete=True)
     assert resumed.wait(300) == 0, orchestrator.stderr
@@ -161,7 +161,7 @@ def test_undo_withdraws_the_request_of_a_killed_drain(world, orchestrator):
 
     orchestrator("release", "last", "--yes")
 
-    world.until("the operator to be told", lambda: not evictions_for_operator(world))
+    world.until("the operator to be notified", lambda: not evictions_for_operator(world))
     assert (requests_in(world), world.ready("n1", "db"), world.cordoned("n1")) == ([], 1, False)
 
 
@@ -170,7 +170,7 @@ def test_a_drain_that_runs_out_of_time_quotes_the_evictor_and_withdraws_its_requ
     world.deploy("db", 1, spec=RESPONDS)
     process = asked(world, orchestrator, *DRAIN, "--timeout", "15s")
     world.client.create(objects.budget("db", {"minAvailable": 1}))
-    world.until("the budget", lambda: world.healthy("db") == 1)
+    world.until("the PDB", lambda: world.healthy("db") == 1)
 
     respond(world, "promoted", complete=True)
 

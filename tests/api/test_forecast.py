@@ -91,7 +91,9 @@ def test_only_pod_of_a_webhook_blocks_the_drain_and_really_would_not_come_back(w
     assert world.pods() == []
 
 
-def test_unschedulable_pods_block_the_drain_and_saved_files_give_the_same_forecast(world, database, plane, orchestrator):
+def test_unschedulable_pods_block_the_drain_and_saved_files_give_the_same_forecast(
+    world, database, plane, orchestrator
+):
     spread = objects.deployment("web", 4, spec={"topologySpreadConstraints": m.spread("web")})
     world.client.create(spread, objects.budget("web", {"minAvailable": 3}))
     world.until("web", lambda: world.healthy("web") == 4)

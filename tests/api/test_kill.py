@@ -46,7 +46,7 @@ def test_drain_killed_at_any_point_is_resumed_to_completion(world, orchestrator,
         assert world.lease() is None
         assert _repeated(requests()[len(before) :]) <= 1
         world.until("all pods to be ready again", lambda t=target: world.ready(t, "web") == PODS)
-        world.until("the budget to know", lambda: world.healthy("web") == PODS)
+        world.until("the PDB to know", lambda: world.healthy("web") == PODS)
         orchestrator("uncordon", source)
 
     assert stages["killed"] > times / 2, stages

@@ -228,6 +228,6 @@ def test_failure_to_release_the_lock_is_reported(world, user):
 def test_doctor_lists_what_is_missing(user):
     said = user(permissions.manifests("doctor"))("doctor", "--for", "drain", code=20)
 
-    told = " ".join(said.stdout.split())  # where lines end depends on the paths in it
-    assert "create pods/eviction" in told
-    assert "list pods" in told
+    reported = " ".join(said.stdout.split())  # where lines end depends on the paths in it
+    assert "create pods/eviction" in reported
+    assert "list pods" in reported

@@ -76,8 +76,8 @@ class Etcd:
 
     def count(self, prefix):
         """Live keys."""
-        told = self.ctl("get", prefix, "--prefix", "--count-only", "-w", "fields").splitlines()
-        return int(next(line for line in told if "Count" in line).rpartition(":")[2])
+        reported = self.ctl("get", prefix, "--prefix", "--count-only", "-w", "fields").splitlines()
+        return int(next(line for line in reported if "Count" in line).rpartition(":")[2])
 
     def save(self, path):
         self.ctl("snapshot", "save", str(path))
@@ -175,9 +175,10 @@ def test_entries_match_etcds_responses(lived, tmp_path):
 
     found = list(entries(path))
 
-    told = lived.asked("get", "", "--prefix")["kvs"]
+    reported = lived.asked("get", "", "--prefix")["kvs"]
     expected = [
-        (base64.b64decode(each["key"]), base64.b64decode(each.get("value", "")), each["mod_revision"]) for each in told
+        (base64.b64decode(each["key"]), base64.b64decode(each.get("value", "")), each["mod_revision"])
+        for each in reported
     ]
     assert sorted((e.key, e.value, e.mod_revision) for e in found) == expected
     prefix = b"/registry/stable.example.com/"

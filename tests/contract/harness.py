@@ -132,9 +132,9 @@ class Harness(Protocol):
 
 def first(changes, wanted):
     """The first of `changes` that is wanted. Fails the test after PATIENCE_S."""
-    with Workers(1) as crew:
-        crew.submit("first", lambda: next(change for change in changes if wanted(change)))
-        found = crew.take(PATIENCE_S)
+    with Workers(1) as workers:
+        workers.submit("first", lambda: next(change for change in changes if wanted(change)))
+        found = workers.take(PATIENCE_S)
     if isinstance(found, TaskFailed):
         raise found.error
     assert found is not None, f"no such change came in {PATIENCE_S:g} s"

@@ -77,11 +77,11 @@ def test_the_locale_is_the_same_everywhere(host):
 
 
 def test_lines_are_streamed_as_they_arrive(host):
-    told = []
+    reported = []
 
-    done = run(host, "sh", "-c", "printf 'a\\nb\\n'; printf 'last'; printf '\\377\\n' >&2", on_line=told.append)
+    done = run(host, "sh", "-c", "printf 'a\\nb\\n'; printf 'last'; printf '\\377\\n' >&2", on_line=reported.append)
 
-    assert sorted(told) == ["\\xff", "a", "b", "last"]
+    assert sorted(reported) == ["\\xff", "a", "b", "last"]
     assert done.stdout == b"a\nb\nlast"
 
 

@@ -106,17 +106,17 @@ def test_script_from_another_release_counts_as_the_same_command(host, unit):
 
 
 def test_lines_come_while_it_runs_and_each_byte_once(host, unit):
-    told = []
+    reported = []
     done = detached(
         host,
         unit("lines"),
         "sh",
         "-c",
         "for i in 1 2 3; do echo $i; sleep 0.3; done; echo bad >&2",
-        on_line=told.append,
+        on_line=reported.append,
     )
 
-    assert sorted(told) == ["1", "2", "3", "bad"]
+    assert sorted(reported) == ["1", "2", "3", "bad"]
     assert done.stdout == b"1\n2\n3\n"
 
 
@@ -225,10 +225,10 @@ def test_running_commands_show_up_in_the_host_query(host, unit):
 
 def test_lost_connection_neither_stops_nor_repeats_the_command(host, unit, cut):
     one = unit("cut")
-    told, waited = [], []
+    reported, waited = [], []
 
     def heard(line):
-        told.append(line)
+        reported.append(line)
         if line in ("1", "3"):
             cut()
 
@@ -241,5 +241,5 @@ def test_lost_connection_neither_stops_nor_repeats_the_command(host, unit, cut):
     )
 
     assert (done.rc, done.stdout) == (6, b"1\n2\n3\n4\n5\n")
-    assert told == ["1", "2", "3", "4", "5"]
+    assert reported == ["1", "2", "3", "4", "5"]
     assert count(host, one, "runs") == 1

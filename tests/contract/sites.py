@@ -62,8 +62,8 @@ def test_stale_answer_is_fetched_again(place):
 
 
 def test_concurrent_identical_queries_share_one_answer(place):
-    with ThreadPoolExecutor(8) as crew:
-        answers = set(crew.map(lambda _: place.writer.ask("node-1", queries.LOOK), range(8)))
+    with ThreadPoolExecutor(8) as pool:
+        answers = set(pool.map(lambda _: place.writer.ask("node-1", queries.LOOK), range(8)))
 
     assert len(answers) == 1
     assert place.looks() == 1
@@ -165,11 +165,11 @@ def test_result_of_a_different_command_is_not_reused(place):
 
 
 def test_output_lines_are_streamed(place):
-    told = []
+    reported = []
 
-    finish(place, on_line=told.append)
+    finish(place, on_line=reported.append)
 
-    assert sorted(told) == ["err", "out"]
+    assert sorted(reported) == ["err", "out"]
 
 
 def test_timeout_is_remembered_until_the_command_is_run_again(place):

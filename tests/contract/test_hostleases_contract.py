@@ -40,10 +40,10 @@ def test_only_one_of_many_concurrent_callers_gets_the_lock(harness):
         except ApiConflict:
             refused.append(number)
 
-    crew = [threading.Thread(target=take, args=(number,)) for number in range(8)]
-    for each in crew:
+    workers = [threading.Thread(target=take, args=(number,)) for number in range(8)]
+    for each in workers:
         each.start()
-    for each in crew:
+    for each in workers:
         each.join()
 
     assert (len(got), len(refused)) == (1, 7)

@@ -38,8 +38,8 @@ def branch_content(children):
 
 
 def meta(number, root, high_water, txid, *, freelist=NO_FREELIST, size=PAGE, magic=0xED0CDAED, version=2):
-    told = struct.pack("<IIIIQQQQQ", magic, version, size, 0, root, 0, freelist, high_water, txid)
-    return page(number, META, 0, 0, told + struct.pack("<Q", fnv1a(told)))
+    reported = struct.pack("<IIIIQQQQQ", magic, version, size, 0, root, 0, freelist, high_water, txid)
+    return page(number, META, 0, 0, reported + struct.pack("<Q", fnv1a(reported)))
 
 
 class Pages:
@@ -74,8 +74,8 @@ class Pages:
         top = high_water or self.next
         content = bytearray(self.next * self.size)
         for number in (0, 1):
-            told = meta(number, root, top, txid - number, freelist=freelist, size=self.size)
-            content[number * self.size : number * self.size + len(told)] = told
+            reported = meta(number, root, top, txid - number, freelist=freelist, size=self.size)
+            content[number * self.size : number * self.size + len(reported)] = reported
         for number, each in self._pages.items():
             content[number * self.size : number * self.size + len(each)] = each
         return bytes(content)
@@ -139,8 +139,8 @@ class Keys:
         created, version = self._versions.get(key, (self.main, 0))
         self._versions[key] = (created, version + 1)
         numbers = field(2, created) + field(3, self.main) + field(4, version + 1)
-        told = field(1, key) + numbers + field(5, value) + field(6, lease)
-        self.pairs.append((revision(self.main), told))
+        reported = field(1, key) + numbers + field(5, value) + field(6, lease)
+        self.pairs.append((revision(self.main), reported))
         return self
 
     def delete(self, key):

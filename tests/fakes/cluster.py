@@ -496,8 +496,8 @@ class FakeCluster:
                 loads[other.node] += 1
         if loads:
             best = min(loads, key=lambda n: ("preferred" not in self.nodes[n].labels, loads[n], n))
-            told = {"waiting_reason": "", "waiting_message": ""} if pod.waiting_reason == "Unschedulable" else {}
-            self._put_pod(replace(pod, node=best, phase="Running", **told))
+            reported = {"waiting_reason": "", "waiting_message": ""} if pod.waiting_reason == "Unschedulable" else {}
+            self._put_pod(replace(pod, node=best, phase="Running", **reported))
             controller = next(c for c in self._controllers.values() if c.owner == pod.controller)
             self.after(controller.ready_after_s, lambda: self._become_ready(pod))
         elif not pod.waiting_reason:

@@ -12,20 +12,20 @@ LABELS = r'\{([a-zA-Z_][a-zA-Z0-9_]*="(?:[^"\\\n]|\\[\\"n])*"(?:,[a-zA-Z_][a-zA-
 
 def samples(text):
     """Parse Prometheus text strictly into (metric, labels as written) -> value."""
-    found, told, typed = {}, [], []
+    found, reported, typed = {}, [], []
     assert not text or text.endswith("\n")
     for line in text.split("\n")[:-1]:
         if help_line := re.fullmatch(rf"# HELP ({NAME}) (.+)", line):
-            assert help_line[1] not in told, f"two helps: {line}"
-            assert told == typed
-            told.append(help_line[1])
+            assert help_line[1] not in reported, f"two helps: {line}"
+            assert reported == typed
+            reported.append(help_line[1])
         elif type_line := re.fullmatch(rf"# TYPE ({NAME}) gauge", line):
             typed.append(type_line[1])
-            assert told == typed, f"a type without a help before it: {line}"
+            assert reported == typed, f"a type without a help before it: {line}"
         else:
             sample = re.fullmatch(rf"({NAME}){LABELS} (\S+)", line)
             assert sample, f"no sample: {line!r}"
-            assert told == typed
+            assert reported == typed
             assert sample[1] == typed[-1], f"apart from the others of its metric: {line}"
             assert (sample[1], sample[2]) not in found, f"twice: {line}"
             found[sample[1], sample[2]] = float(sample[3])

@@ -52,16 +52,16 @@ RUNTIME = "containerRuntimeEndpoint: unix:///run/containerd/containerd.sock\nrot
 
 def texts(name="cp-1", address="198.18.0.11", **changes):
     """Path -> contents of a set that was taken on that node; `changes` is keyed by file name."""
-    told = {"name": name, "address": address}
+    reported = {"name": name, "address": address}
     found = {
-        f"{MANIFESTS}/etcd.yaml": ETCD.format(**told),
-        f"{MANIFESTS}/kube-apiserver.yaml": SERVER.format(**told),
+        f"{MANIFESTS}/etcd.yaml": ETCD.format(**reported),
+        f"{MANIFESTS}/kube-apiserver.yaml": SERVER.format(**reported),
         **{
             f"{MANIFESTS}/{each}.yaml": OTHER.format(name=each)
             for each in ("kube-controller-manager", "kube-scheduler")
         },
         "/var/lib/kubelet/config.yaml": RUNTIME,
-        "/var/lib/kubelet/kubeadm-flags.env": FLAGS.format(**told),
+        "/var/lib/kubelet/kubeadm-flags.env": FLAGS.format(**reported),
         "/etc/kubernetes/enc/config.yaml": configuration(provider("aescbc", k1=OLD)),
         "/etc/kubernetes/admin.conf": "the certificate of one year\n",
         f"{PKI}/apiserver.crt": "one node's\n",
@@ -93,19 +93,21 @@ def archive(found, links=()):
 
 def answer(name="cp-1", address="198.18.0.11", *, heads=(), **changes):
     """What a fresh machine answers; `heads` are more sections without text."""
-    told = {
+    reported = {
         "name": name, "addresses": f"127.0.0.1\n{address}", "kubeadm": "v1.36.3", "kubelet": "Kubernetes v1.36.3",
         "kubectl": "/usr/bin/kubectl", "runtime": "active\ninactive", "service": "activating", "others": "",
         **changes,
     }  # fmt: skip
-    lines = [line for head, text in told.items() for line in (f"@@{head}", *(f" {row}" for row in text.split("\n")))]
+    lines = [
+        line for head, text in reported.items() for line in (f"@@{head}", *(f" {row}" for row in text.split("\n")))
+    ]
     return "\n".join([*lines, *(f"@@{head}" for head in heads), "@@end", ""])
 
 
 def member(number):
     """A row of the bucket `members` of a snapshot."""
-    told = {"id": number, "name": f"cp-{number}", "peerURLs": [f"https://198.18.0.{10 + number}:2380"]}
-    return (b"%x" % number, json.dumps(told).encode())
+    reported = {"id": number, "name": f"cp-{number}", "peerURLs": [f"https://198.18.0.{10 + number}:2380"]}
+    return (b"%x" % number, json.dumps(reported).encode())
 
 
 def snapshot(planes=3, objects=()):

@@ -430,13 +430,13 @@ class FakeSiteHands(FakeSiteView, FakeHands):
             return machine.errands[key]
 
     def _followed(self, machine, errand, end, on_line, waiting):
-        told = 0
+        reported = 0
         while True:
             self._life.check()
             self._site.wait_for_host(machine, end, waiting)
-            for _, line in errand.lines[told:] if on_line else ():
+            for _, line in errand.lines[reported:] if on_line else ():
                 on_line(line)
-            told = len(errand.lines)
+            reported = len(errand.lines)
             if errand.state != "running":
                 return
             self._site.wait_for_errand(errand)

@@ -235,7 +235,7 @@ def _peer(machine):
 
 def _status(machine, endpoint):
     versions = [each.components["etcd"] for each in machine.site.planes() if each.up("etcd")]
-    told = {
+    reported = {
         "header": {"cluster_id": ID, "member_id": _number(machine), "revision": machine.site.revision, "raft_term": 3},
         "version": machine.components["etcd"].partition("-")[0],
         "storageVersion": f"{min(versions).rpartition('.')[0]}.0",
@@ -245,7 +245,7 @@ def _status(machine, endpoint):
         "raftIndex": 100,
         "raftAppliedIndex": 100,
     }
-    return {"Endpoint": endpoint, "Status": told | ({"isLearner": True} if _learner(machine) else {})}
+    return {"Endpoint": endpoint, "Status": reported | ({"isLearner": True} if _learner(machine) else {})}
 
 
 def _learner(machine):
@@ -367,8 +367,8 @@ def _etcd_hash(machine, revision):
     fault = machine.faults.get("etcd")
     digest = hashlib.sha256(f"{revision} {fault == 'differs'}".encode()).digest()
     at = machine.faults.get("hash", revision)
-    told = {"hash": int.from_bytes(digest[:4], "big"), "hash_revision": at, "compact_revision": 1}
-    answer = [{"Endpoint": "https://127.0.0.1:2379", "HashKV": told}]
+    reported = {"hash": int.from_bytes(digest[:4], "big"), "hash_revision": at, "compact_revision": 1}
+    answer = [{"Endpoint": "https://127.0.0.1:2379", "HashKV": reported}]
     # A learner does not serve it.
     said = "" if fault in ("mute", "learner") or at is None else json.dumps(answer)
     return _section("hash", text=said) + _section("end", text="")

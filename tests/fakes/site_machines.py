@@ -584,7 +584,7 @@ class FakeMachine:
         header = {"cluster_id": 1, "member_id": 1, "revision": snapshot.revision, "raft_term": 2}
         versions = {"version": "3.6.8", "dbSize": 1, "leader": 1, "raftIndex": 1, "raftAppliedIndex": 1}
         status = [{"Endpoint": "unix://1:1", "Status": {"header": header, **versions}}]
-        told = {
+        reported = {
             "version": f"etcd Version: {self.components['etcd'].partition('-')[0]}",
             "began": "100.0",
             "restored": "100.5",
@@ -593,7 +593,7 @@ class FakeMachine:
             "count all": snapshot.keys - (fault == "loses"),
             "ended": "102",
         }
-        return 0, "".join(f"@@{name}\n {text}\n" for name, text in told.items()).encode(), b""
+        return 0, "".join(f"@@{name}\n {text}\n" for name, text in reported.items()).encode(), b""
 
     def _collect(self):
         if self.faults.get("collect") == "refuses":

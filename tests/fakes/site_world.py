@@ -91,11 +91,11 @@ class SiteWorld(World):
     def actions(self):
         """The actions of one process. Some of them keep state."""
 
-        def crew(size):
-            self.crews.append(FakeWorkers(self.clock, self.cluster.next_at))
-            return self.crews[-1]
+        def make_workers(size):
+            self.drain_workers.append(FakeWorkers(self.clock, self.cluster.next_at))
+            return self.drain_workers[-1]
 
-        return actions(self.clock, crew)
+        return actions(self.clock, make_workers)
 
     def machine(self, node):
         return self.site.machines[node]

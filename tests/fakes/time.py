@@ -80,7 +80,7 @@ class FakeWorkers:
             name, work = self._work.popleft()
             try:
                 return work()
-            except Exception as err:  # noqa: BLE001  as the real crew does
+            except Exception as err:  # noqa: BLE001  as the real workers do
                 return TaskFailed(name, err)
         for source in tuple(self._sources):
             name, _, items = source

@@ -40,7 +40,7 @@ class World:
 
     Attributes:
         hands: What the actions of the last process worked with.
-        crews: The workers of all drains, in order.
+        drain_workers: The workers of all drains, in order.
         effects: The effects of all processes, in order.
         meta: The metadata of new runs.
     """
@@ -52,15 +52,15 @@ class World:
         self.leases = FakeLeases(self.clock)
         self.sink = Recorder()
         self.effects = []
-        self.crews = []
+        self.drain_workers = []
         self.writer = None
         self.meta = {}
 
     @property
     def actions(self):
-        def crew(size):
-            self.crews.append(FakeWorkers(self.clock, self.cluster.next_at))
-            return self.crews[-1]
+        def make_workers(size):
+            self.drain_workers.append(FakeWorkers(self.clock, self.cluster.next_at))
+            return self.drain_workers[-1]
 
         every = (
             Cordon(),
@@ -69,7 +69,7 @@ class World:
             EndMoves(),
             WithdrawRequests(),
             AwaitJobs(self.clock),
-            Drain(crew, self.clock),
+            Drain(make_workers, self.clock),
         )
         return {action.params.ACTION: action for action in every}
 
@@ -99,7 +99,7 @@ class World:
             with Journal.open(self.place(run), self.clock.wall, life.write) as record:
                 self._execute(record, life, resumed=True, **how)
 
-    def go_on(self, plan, life=None):
+    def proceed(self, plan, life=None):
         """Recover as a user does after a crash: resume the last run, or start again if no plan was written."""
         begun = len(tuple(self.root.iterdir()))
         try:

@@ -58,7 +58,7 @@ def site(tmp_path_factory):
 
 
 def node_with(tmp_path, site, mirror, form="binary", *, url="http://{}"):
-    """A node whose copy has ended, and the file that has it."""
+    """A node whose copy has expired, and the file that has it."""
     host, url = AptHost(tmp_path / "host"), f"{url.format(site.server)}/{mirror}/core:/stable:/v1.37/deb/"
     path = {"armored": ARMORED, "global": GLOBAL, "inline": STANZAS}.get(form, BINARY)
     (host.root / path[1:]).write_bytes(site.ended.text if form == "armored" else site.ended.binary)

@@ -101,8 +101,8 @@ def install(node, version, names=KUBERNETES):
 def state(node):
     """The versions that rpm and the binaries report, and the held packages."""
     found = host_facts(node, "n").packages
-    told = node.machine.do("kubeadm; kubelet; kubectl").replace("Kubernetes ", "").split()
-    return {*(f"v{package.revision.partition('-')[0]}" for package in found.values()), *told}, [
+    reported = node.machine.do("kubeadm; kubelet; kubectl").replace("Kubernetes ", "").split()
+    return {*(f"v{package.revision.partition('-')[0]}" for package in found.values()), *reported}, [
         n for n in KUBERNETES if found[n].held
     ]
 

@@ -68,11 +68,11 @@ def test_who_locks_the_packages_is_reported(host):
 def test_swap_and_lost_disks_in_fstab_are_reported(host):
     host.write("/etc/apt/fstab", FSTAB)
 
-    told = found(host, before="mount --bind /etc/apt/fstab /etc/fstab")
+    reported = found(host, before="mount --bind /etc/apt/fstab /etc/fstab")
 
-    [swap] = [text for check, text in told if check == "SwapReturns"]
+    [swap] = [text for check, text in reported if check == "SwapReturns"]
     assert swap.endswith(": /swap.img in /etc/fstab")
-    assert sorted(text.split()[2] for check, text in told if check == "FstabDevice") == [
+    assert sorted(text.split()[2] for check, text in reported if check == "FstabDevice") == [
         "/dev/no-such-disk",
         "UUID=00000000-dead-4000-8000-000000000000",
     ]

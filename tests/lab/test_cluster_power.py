@@ -14,7 +14,7 @@ from lab.state import Shape
 from lab.upgrades.access import Access
 from tests.lab.powering import ROWS, Customer, in_order, namespaces, open_shop, serving, take_diary
 from tests.lab.real import claimed, controller, disk_of, job, pod, ready, since, until
-from tests.lab.upgrading import Site, ended, own_cluster, until_told
+from tests.lab.upgrading import Site, ended, own_cluster, until_reported
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 STOP, START = ("cluster", "stop", "--yes", "--ssh"), ("cluster", "start", "--yes", "--ssh")
@@ -161,7 +161,7 @@ def test_five_hosts_stop_and_start_from_another_machine_compared_with_plain_powe
 def killed_in(site, words, action):
     """Kill a command when it has begun a step of this kind."""
     process = site.command.start(*words, *EVENTS)
-    until_told(site.command, process, action)
+    until_reported(site.command, process, action)
     process.kill()
     process.wait()
 

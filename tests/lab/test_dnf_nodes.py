@@ -20,7 +20,7 @@ from tests.lab.upgrading import (
     own_cluster,
     unharmed,
     until_in_the_middle_of_kubeadm,
-    until_told,
+    until_reported,
     watched,
 )
 
@@ -131,7 +131,9 @@ class TestOneClusterThroughItsLife:
             until_in_the_middle_of_kubeadm(command, process := command.start(*APPLY))
             kill(process)
             site.real.until_served(300)
-            until_told(command, process := command.start(*RESUME), "kubelet.upgrade", but=[site.plane], timeout_s=900)
+            until_reported(
+                command, process := command.start(*RESUME), "kubelet.upgrade", but=[site.plane], timeout_s=900
+            )
             kill(process)
             command(*RESUME, timeout_s=PATIENCE_S)
             unharmed(client, watch)

@@ -78,8 +78,8 @@ def test_status_shows_the_version_address_and_certificate_path(orchestrator):
     assert member["dbSizeBytes"] > 0
     assert member["revision"] > 0
     assert host["latencyS"] > 0
-    for told in (ETCD, "/etc/kubernetes/pki/etcd/server.crt", "/var/lib/etcd", "healthy"):
-        assert told in text
+    for reported in (ETCD, "/etc/kubernetes/pki/etcd/server.crt", "/var/lib/etcd", "healthy"):
+        assert reported in text
 
 
 def test_a_snapshot_is_the_state_of_the_cluster_at_that_moment(real, place, orchestrator, store):
@@ -154,14 +154,14 @@ def test_quiet_success_prints_nothing_and_writes_metrics(orchestrator, store, tm
     done = orchestrator("etcd", "backup", "--to", str(store), "--scheduled", "-q", "--metrics-file", str(metrics))
 
     assert (done.stdout, done.stderr) == ("", "")
-    told = dict(
+    reported = dict(
         re.findall(rf'^orchestrator_etcd_backup_(\w+)\{{cluster="{NAME}"\}} (\S+)$', metrics.read_text(), re.MULTILINE)
     )
     (record,) = listed(orchestrator, store)
     assert record["reason"] == "scheduled"
-    assert float(told["revision"]) == record["revision"]
-    assert told["last_attempt_success"] == "1"
-    assert told["verified"] == "1"
+    assert float(reported["revision"]) == record["revision"]
+    assert reported["last_attempt_success"] == "1"
+    assert reported["verified"] == "1"
 
 
 def test_unreachable_destination_fails_the_backup_and_reports_what_succeeded(orchestrator, store, tmp_path):
@@ -173,9 +173,9 @@ def test_unreachable_destination_fails_the_backup_and_reports_what_succeeded(orc
 
     assert f"stored at {store}" in done.stderr
     assert len(listed(orchestrator, store)) == 1
-    told = metrics.read_text()
-    assert f'destination_success{{cluster="{NAME}",destination="{store}"}} 1' in told
-    assert f'destination_success{{cluster="{NAME}",destination="{away}"}} 0' in told
+    reported = metrics.read_text()
+    assert f'destination_success{{cluster="{NAME}",destination="{store}"}} 1' in reported
+    assert f'destination_success{{cluster="{NAME}",destination="{away}"}} 0' in reported
     file.unlink()
     orchestrator("resume", "last")
     assert [s["name"] for s in listed(orchestrator, away)] == [s["name"] for s in listed(orchestrator, store)]
@@ -224,8 +224,8 @@ def test_retention_deletes_old_snapshots_but_not_pinned_ones(orchestrator, store
 
     found = listed(orchestrator, store)
     assert (len(found), found[1]["name"]) == (2, oldest)
-    told = orchestrator("etcd", "prune", "--keep", "last=1", "--from", str(store), "--dry-run").stdout
-    assert "kept on purpose" in told
+    reported = orchestrator("etcd", "prune", "--keep", "last=1", "--from", str(store), "--dry-run").stdout
+    assert "kept on purpose" in reported
 
 
 def test_drill_runs_on_the_node_and_locally(real, orchestrator, store):

@@ -16,7 +16,7 @@ from lab.upgrades.askers import ApiClient
 from orchestrator.kube.lease import NAME, NAMESPACE
 from tests.api.command import PROGRAM, Command
 from tests.lab.real import Real, lab, until
-from tests.lab.upgrading import OLD, ended, join_again, own_cluster, told_in, until_told
+from tests.lab.upgrading import OLD, ended, events_in, join_again, own_cluster, until_reported
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 #: Of the API through the load balancer; each answer is waited for as long.
@@ -132,7 +132,7 @@ def killed_at_each_step(site, process, after_s):
     done = set()
 
     def told():
-        began = [e["step"] for e in told_in(site.command.stderr) if e["event"] == "step.started"]
+        began = [e["step"] for e in events_in(site.command.stderr) if e["event"] == "step.started"]
         fresh = next((step for step in began if step not in done), "")
         return fresh or process.poll() is not None
 
@@ -141,7 +141,7 @@ def killed_at_each_step(site, process, after_s):
         if process.poll() is not None:
             assert process.returncode == 0, site.command.stderr
             return sorted(done, key=lambda step: int(step.partition("/")[0]))
-        done.update(e["step"] for e in told_in(site.command.stderr) if e["event"] == "step.started")
+        done.update(e["step"] for e in events_in(site.command.stderr) if e["event"] == "step.started")
         time.sleep(after_s)  # the moment is what the test is about
         process.kill()
         process.wait()
@@ -155,12 +155,12 @@ def test_member_without_data_is_replaced_while_the_api_stays_up(site):
 
     with ApiClient(site.access) as client:
         process = site.command.start(*REPLACE, node, *HOW)
-        until_told(site.command, process, "member.start")
+        until_reported(site.command, process, "member.start")
         site.written("meanwhile")
         said = ended(site.command, process)
         answers = client.stop()
 
-    took = {e["step"]: e["took_s"] for e in told_in(said) if e["event"] == "step.finished"}
+    took = {e["step"]: e["took_s"] for e in events_in(said) if e["event"] == "step.finished"}
     progress.say(f"{took}\nAPI: {answers}")
     assert answers.longest_outage_s <= AWAY_S, answers.outages
     assert all(site.has(plane, name) for plane in site.planes for name in ("before", "meanwhile"))
@@ -247,7 +247,7 @@ def test_learner_that_was_never_promoted_is_promoted(site):
     node = site.victim()
     site.break_(node, LOST)
     process = site.command.start(*REPLACE, node, *HOW)
-    until_told(site.command, process, "member.start", event="step.finished")
+    until_reported(site.command, process, "member.start", event="step.finished")
     process.kill()
     process.wait()
     until("the learner to follow", lambda: (site.members().get(node, {}).get("revision") or 0) > 0, 60)
@@ -268,7 +268,7 @@ def test_undo_before_the_removal_restarts_the_old_member(site):
     before = site.members()[node]["id"]
 
     process = site.command.start(*REPLACE, node, "--accept", "healthy-member", *HOW)
-    until_told(site.command, process, "member.aside")
+    until_reported(site.command, process, "member.aside")
     process.send_signal(signal.SIGINT)
     ended(site.command, process, code=130)
     site.command("undo", "last", "--yes", timeout_s=300)

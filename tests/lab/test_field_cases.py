@@ -84,11 +84,11 @@ def restored_by_hand(site):
 
 
 def test_upgrade_never_starts_etcd_on_data_from_before_a_restore(site, restored_by_hand):
-    [told] = findings(site.command, "EtcdData")
+    [reported] = findings(site.command, "EtcdData")
     refused = site.command(*APPLY, "--accept", "EtcdData", code=20)
-    paste(site, told["remedy"])
+    paste(site, reported["remedy"])
 
-    assert f"etcd's data are in {RESTORED}; kubeadm would start it on {DATA}, whose data are of" in told["text"]
+    assert f"etcd's data are in {RESTORED}; kubeadm would start it on {DATA}, whose data are of" in reported["text"]
     assert "EtcdData" in refused.stderr
     assert "nothing was changed" in refused.stderr
     assert findings(site.command, "EtcdData") == []
@@ -305,10 +305,10 @@ def test_learner_that_never_started_blocks_no_reboot_or_upgrade_and_its_remedy_r
 
         run("reboot", site.plane, "--yes", "--ssh", timeout_s=PATIENCE_S)
         booted = site.real.boot_id(site.plane)
-        [told] = findings(run, "EtcdHealth")
+        [reported] = findings(run, "EtcdHealth")
         run(*APPLY, "--accept", "EtcdHealth", "--nodes", site.plane, timeout_s=PATIENCE_S)
         listed = etcdctl(site, "member", "list")
-        paste(site, told["remedy"].partition(f"if the join of {LOST} failed: ")[2])
+        paste(site, reported["remedy"].partition(f"if the join of {LOST} failed: ")[2])
 
         assert booted != before
         assert LOST in listed

@@ -243,7 +243,7 @@ def deploy(place, watch, apps, node):
     place.create(*(each for app in apps for each in app.objects(place.name, node)))
     pods = sum(app.replicas for app in apps)
     until("the applications to be whole", lambda: all(map(watch.whole, apps)) and len(watch.history[-1][1]) == pods)
-    until("the budgets to count their pods", counted)
+    until("the PDBs to count their pods", counted)
 
 
 def remove(place):

@@ -138,8 +138,8 @@ def test_error_for_an_unknown_node_lists_the_existing_ones(real, words):
 
     error, _, remedy = done.stderr.partition("hint: ")
     assert "error: " in error
-    told = remedy.partition("nodes are: ")[2]  # including those of any other running clusters
-    assert {CONTROL_PLANE, WORKER, WORKER2} <= set(told.strip().split(", "))
+    reported = remedy.partition("nodes are: ")[2]  # including those of any other running clusters
+    assert {CONTROL_PLANE, WORKER, WORKER2} <= set(reported.strip().split(", "))
     assert state.load("wrong") is None
 
 
@@ -215,11 +215,11 @@ def test_down_reports_a_cluster_that_does_not_exist(real):
 
 
 def test_status_shows_every_node_with_address_role_and_condition(real):
-    told = lab("status").stdout.decode()
+    reported = lab("status").stdout.decode()
 
-    lines = [line.split() for line in told.splitlines() if line.startswith(f"  {NAME}-")]
+    lines = [line.split() for line in reported.splitlines() if line.startswith(f"  {NAME}-")]
     slot = real.cluster.slot
-    assert f"{NAME}: 1+2 nodes, 1.33.4, up, {real.cluster.kubeconfig}" in told.splitlines()
+    assert f"{NAME}: 1+2 nodes, 1.33.4, up, {real.cluster.kubeconfig}" in reported.splitlines()
     assert lines == [
         [CONTROL_PLANE, f"198.18.{slot}.11", "control-plane", "on"],
         [WORKER, f"198.18.{slot}.12", "worker", "on"],

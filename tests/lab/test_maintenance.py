@@ -13,13 +13,13 @@ ENDED = "/tmp/ended-by-itself"
 
 @pytest.fixture
 def shop(place):
-    """An application on both workers, of which one pod at a time may be away; it says on the node that it ended."""
+    """An application on both workers that tolerates one missing pod. Each pod logs its exit on the node."""
     spec = serving("shop", ending=f"/bin/busybox sleep 2; echo $HOSTNAME >> {ENDED}/pods;", grace_s=30)
     spec["containers"][0]["volumeMounts"] = [{"name": "ended", "mountPath": ENDED}]
     spec["volumes"] = [{"name": "ended", "hostPath": {"path": ENDED, "type": "DirectoryOrCreate"}}]
     place.create(deployment("shop", REPLICAS, spec), budget("shop", NEEDED))
     place.until_ready(REPLICAS)
-    until("its budget", lambda: place.kubectl("get", "pdb", "shop", "-o", "jsonpath={.status.currentHealthy}") == "4")
+    until("its PDB", lambda: place.kubectl("get", "pdb", "shop", "-o", "jsonpath={.status.currentHealthy}") == "4")
     yield place
     place.clear()
 

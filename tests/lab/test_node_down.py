@@ -295,25 +295,25 @@ def given_up(real, equipped, tmp_path_factory):
     (home / ".ssh").mkdir(mode=0o700)
     shutil.copy(ssh.config(real.cluster), home / ".ssh" / "config")
     command = Command(real.cluster.kubeconfig, home, {"ORCHESTRATOR_SSH": "true"})
-    told = SimpleNamespace(running=command(*LOST, "--fenced", code=20).stderr)
-    told.away = Timeline(equipped, "`node lost` as soon as the node is counted as lost")
+    reported = SimpleNamespace(running=command(*LOST, "--fenced", code=20).stderr)
+    reported.away = Timeline(equipped, "`node lost` as soon as the node is counted as lost")
     lab("power", WORKER, "off")
-    told.away.until("the node to be counted as lost", lambda: "node" in told.away.events)
-    told.silent = command(*LOST, code=20).stderr
+    reported.away.until("the node to be counted as lost", lambda: "node" in reported.away.events)
+    reported.silent = command(*LOST, code=20).stderr
     losing = command.start(*LOST, "--fenced", "--timeout", "90s")
-    told.away.until("the command to end", lambda: losing.poll() is not None, timeout_s=300)
-    told.code, told.unmoved = losing.returncode, command.stderr
+    reported.away.until("the command to end", lambda: losing.poll() is not None, timeout_s=300)
+    reported.code, reported.unmoved = losing.returncode, command.stderr
     equipped.kubectl("scale", "statefulset", "statefulset-disk", "--replicas=0")
     command("resume", "last")
-    told.absent = command(*FOUND, code=20).stderr
-    told.back = Timeline(equipped, "The machine returns after `node lost`")
+    reported.absent = command(*FOUND, code=20).stderr
+    reported.back = Timeline(equipped, "The machine returns after `node lost`")
     lab("power", WORKER, "on")
     real.until_ready(WORKER)
-    told.tainted = real.node(WORKER)["spec"]["taints"]
-    told.found = command(*FOUND).stdout
+    reported.tainted = real.node(WORKER)["spec"]["taints"]
+    reported.found = command(*FOUND).stdout
     equipped.kubectl("scale", "statefulset", "statefulset-disk", "--replicas=1")
-    told.back.until("the set to find its disk again", lambda: new_pod(told.back, "statefulset-disk"))
-    return told
+    reported.back.until("the set to find its disk again", lambda: new_pod(reported.back, "statefulset-disk"))
+    return reported
 
 
 def test_a_machine_that_returns_within_five_minutes_keeps_its_pods(early):

@@ -10,7 +10,7 @@ from lab.state import Shape
 from lab.upgrades import application
 from lab.upgrades.askers import ApiClient, ServiceClient
 from tests.lab.real import CONTROL_PLANE, WORKER, until
-from tests.lab.upgrading import OLD, machine, own_cluster, told_in
+from tests.lab.upgrading import OLD, events_in, machine, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 ADD = ("node", "add")
@@ -103,15 +103,15 @@ def killed_at_each_step(site, process):
     done = set()
 
     def began():
-        told = {e["step"] for e in told_in(site.command.stderr) if e["event"] == "step.started"}
-        return told - done or process.poll() is not None
+        reported = {e["step"] for e in events_in(site.command.stderr) if e["event"] == "step.started"}
+        return reported - done or process.poll() is not None
 
     while True:
         until("a step, or the end", began, 600)
         if process.poll() is not None:
             assert process.returncode == 0, site.command.stderr
             return sorted(done)
-        done |= {e["step"] for e in told_in(site.command.stderr) if e["event"] == "step.started"}
+        done |= {e["step"] for e in events_in(site.command.stderr) if e["event"] == "step.started"}
         time.sleep(0.5)  # the moment is what the test is about
         process.kill()
         process.wait()

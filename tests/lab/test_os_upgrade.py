@@ -15,7 +15,7 @@ from lab.upgrades import application
 from lab.upgrades.askers import ServiceClient
 from lab.upgrades.budgets import BudgetWatch
 from tests.lab.real import WORKER, WORKER2, lab, pod, serving, until
-from tests.lab.upgrading import PATIENCE_S, PREPARE, RESUME, ended, events, own_cluster, told_in
+from tests.lab.upgrading import PATIENCE_S, PREPARE, RESUME, ended, events, events_in, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 NAME = "os"
@@ -122,22 +122,22 @@ def operator(site, tmp_path):
 @pytest.fixture(scope="module")
 def story(site, tmp_path_factory):
     """All nodes are updated once, the control plane cordoned before; somebody on each worker asks the application."""
-    told, run = SimpleNamespace(), site.operator(tmp_path_factory.mktemp("story") / "operator")
+    reported, run = SimpleNamespace(), site.operator(tmp_path_factory.mktemp("story") / "operator")
     older(*site.nodes)
     site.access.ssh(site.workers[0], f"echo mine > {SETTINGS}")
     site.real.kubectl("cordon", site.plane)
-    told.before = boots(site.real)
+    reported.before = boots(site.real)
     askers = {node: ServiceClient(site.access, site.app, node=node) for node in site.workers}
     with ExitStack() as stack:
         for asker in askers.values():
             stack.enter_context(asker)
         watch = stack.enter_context(BudgetWatch(site.access))
-        told.apply = run(*UPGRADE, "--all", timeout_s=PATIENCE_S)
-        told.answers, told.held = {node: asker.stop() for node, asker in askers.items()}, watch.stop()
-    told.after, told.cordoned = boots(site.real), cordoned(site.real)
-    told.again = run(*UPGRADE, "--all", timeout_s=PATIENCE_S)
+        reported.apply = run(*UPGRADE, "--all", timeout_s=PATIENCE_S)
+        reported.answers, reported.held = {node: asker.stop() for node, asker in askers.items()}, watch.stop()
+    reported.after, reported.cordoned = boots(site.real), cordoned(site.real)
+    reported.again = run(*UPGRADE, "--all", timeout_s=PATIENCE_S)
     site.real.kubectl("uncordon", site.plane)
-    return told
+    return reported
 
 
 def test_every_node_is_updated_and_rebooted(site, story):
@@ -169,7 +169,7 @@ def test_locally_modified_settings_are_kept(site, story):
 
 
 def test_second_run_has_nothing_to_do(site, story):
-    assert told_in(story.again.stderr) == []
+    assert events_in(story.again.stderr) == []
 
 
 def wait(process, seconds):

@@ -18,7 +18,7 @@ GRACE_S, OVERDUE_S = 3, 2
 def story(real, place, tmp_path_factory):
     """One outage for all tests: one worker loses power during a drain, the other its network; both return.
 
-    Pods that take longer to end than they have would be ended by their kubelet, which is gone.
+    Pods that exceed their grace period would be killed by their kubelet, which is gone.
     """
     told = SimpleNamespace()
     command = Command(real.cluster.kubeconfig, tmp_path_factory.mktemp("home"), {"ORCHESTRATOR_DESPITE": "never"})
@@ -29,7 +29,7 @@ def story(real, place, tmp_path_factory):
     try:
         patience = ("--timeout", "5m", "--skip-wait-for-delete-timeout", str(OVERDUE_S), "-o", "json")
         draining = command.start("drain", WORKER, "--ignore-daemonsets", *patience)
-        until("pods to be told to end", lambda: len(leaving(place)) == 2)
+        until("pods to be terminating", lambda: len(leaving(place)) == 2)
         lab("power", WORKER, "off")
         lab("network", WORKER2, "cut")
         told.code = draining.wait(timeout=120)

@@ -18,7 +18,7 @@ from tests.lab.upgrading import (
     machine,
     own_cluster,
     unharmed,
-    until_told,
+    until_reported,
     watched,
 )
 
@@ -37,7 +37,7 @@ def test_an_upgrade_that_replaces_a_worker_continues_after_each_kill(tmp_path):
         with watched(site) as (client, watch):
             for action in KILLED_IN:
                 process = site.command.start(*words)
-                until_told(site.command, process, action, timeout_s=PATIENCE_S)
+                until_reported(site.command, process, action, timeout_s=PATIENCE_S)
                 process.kill()
                 process.wait()
                 words = RESUME

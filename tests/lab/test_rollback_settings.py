@@ -11,7 +11,7 @@ from tests.fakes.encryption import IDENTITY, configuration, provider
 from tests.fakes.encryption import NEW as KEY
 from tests.lab.real import until
 from tests.lab.trials import ROLLBACK, TRIAL, undisturbed
-from tests.lab.upgrading import APPLY, NEW, OLD, PATIENCE_S, own_cluster, until_told
+from tests.lab.upgrading import APPLY, NEW, OLD, PATIENCE_S, own_cluster, until_reported
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 MANIFESTS = "/etc/kubernetes/manifests"
@@ -87,7 +87,7 @@ def test_encryption_that_began_in_a_trial_survives_undo_and_rollback(site):
 
     # With the flag, the older API server does not start.
     process = site.command.start(*ROLLBACK, "--accept", "unknown-flags")
-    until_told(site.command, process, "kubeadm.rollback")
+    until_reported(site.command, process, "kubeadm.rollback")
     until("the older manifest", lambda: site.access.ssh(site.plane, f"grep -sl v{OLD} {MANIFESTS}/kube-sch* || true"))
     process.kill()
     process.wait()

@@ -15,7 +15,7 @@ from lab import debs, network
 from lab.state import Shape
 from tests.api.command import PROGRAM
 from tests.fakes import gnupg
-from tests.lab.upgrading import APPLY, LIST, NEW, OLD, PATIENCE_S, as_wanted, own_cluster, told_in
+from tests.lab.upgrading import APPLY, LIST, NEW, OLD, PATIENCE_S, as_wanted, events_in, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
@@ -66,7 +66,7 @@ def test_unknown_key_needs_confirmation_and_a_renewed_known_key_does_not(tmp_pat
             gpg.sign(place, "stranger")
         refused = site.command(*APPLY, code=20, timeout_s=PATIENCE_S)
         code, shown = on_a_terminal(site.command, b"n\n", "upgrade", "apply", "--yes", "--ssh")
-        gpg.sign(places[0], "known")  # the older minor keeps the copy that has ended
+        gpg.sign(places[0], "known")  # the older minor keeps the copy that has expired
         gpg.extend("known", "2090-06-01")
         gpg.sign(places[1], "known")
 
@@ -78,7 +78,7 @@ def test_unknown_key_needs_confirmation_and_a_renewed_known_key_does_not(tmp_pat
         assert (code, "[y/N]" in shown, gpg.fingerprint("known") in shown) == (20, True, True)
         assert "expired on 2021-06-01" in " ".join(plan.stdout.split())
         assert planned == ended
-        assert "packages.key" in [event.get("action") for event in told_in(done.stderr)]
+        assert "packages.key" in [event.get("action") for event in events_in(done.stderr)]
         assert "DataTried" in done.stderr
         assert site.host(site.plane) == as_wanted()
         assert site.access.ssh(site.plane, f"stat -c '%a %U' {KEYRING}").strip() == "644 root"

@@ -20,8 +20,8 @@ from tests.lab.upgrading import (
     OLD,
     PATIENCE_S,
     as_wanted,
+    events_in,
     own_cluster,
-    told_in,
 )
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
@@ -120,7 +120,7 @@ def test_etcd_snapshot_was_taken_before_the_upgrade(story):
 
 def test_second_upgrade_has_nothing_to_do(story):
     assert "Nothing to do" in story.again.stderr
-    assert told_in(story.again.stderr) == []
+    assert events_in(story.again.stderr) == []
 
 
 def test_run_records_the_host_addresses(story):

@@ -33,13 +33,13 @@ from tests.lab.upgrading import (
     cut,
     ended,
     events,
+    events_in,
     own_cluster,
     seen,
     stale_mirror,
-    told_in,
     unharmed,
     until_in_the_middle_of_kubeadm,
-    until_told,
+    until_reported,
     watched,
 )
 
@@ -182,11 +182,11 @@ def untouched(site, worker):
 
 
 def until_at_work(command, process, *, after_wave):
-    """Return when it works on a wave after that one, or ended."""
+    """Wait until it works on a later wave, or has exited."""
 
     def so():
-        told = any(each["event"] == "wave.started" and each["wave"] > after_wave for each in events(command))
-        return told or process.poll() is not None
+        reported = any(each["event"] == "wave.started" and each["wave"] > after_wave for each in events(command))
+        return reported or process.poll() is not None
 
     until(f"a wave after {after_wave}", so, PATIENCE_S)
 
@@ -207,8 +207,10 @@ def killed_again_and_again(command):
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()
-            told = events(command)
-            moments.append(f"after {pause_s} s: {told[-1].get('step', told[-1]['event']) if told else 'no event yet'}")
+            reported = events(command)
+            moments.append(
+                f"after {pause_s} s: {reported[-1].get('step', reported[-1]['event']) if reported else 'no event yet'}"
+            )
             progress.say(f"killed {moments[-1]}")
         else:
             if process.returncode == 0:
@@ -325,7 +327,7 @@ def test_only_control_plane_node_is_rolled_back_without_the_api(site, old_plane,
     known = site.real.read("namespace", "kube-system")["metadata"]["uid"]
     with watched(site, by=site.workers[0]) as (client, watch):
         process = operator.start(*APPLY, "--nodes", old_plane)
-        until_told(operator, process, "kubelet.upgrade")
+        until_reported(operator, process, "kubelet.upgrade")
         site.access.ssh(
             old_plane,
             "sed -i '/- kube-apiserver$/a\\    - --no-such-flag' /etc/kubernetes/manifests/kube-apiserver.yaml",
@@ -358,7 +360,7 @@ def test_only_control_plane_node_is_rolled_back_without_the_api(site, old_plane,
 
 def until_half_installed(site, worker, command, process, *, slow_s):
     """Return when dpkg has unpacked the kubelet and configured nothing; it stays there for so long."""
-    until_told(command, process, "node.drain")
+    until_reported(command, process, "node.drain")
     site.access.ssh(worker, f"echo {slow_s} > /run/slow")
     slowed = "if [ -e /run/slowed ]; then echo yes; fi"
     until("dpkg to be half-way", lambda: site.access.ssh(worker, slowed) == "yes\n")
@@ -376,7 +378,7 @@ def test_worker_loses_power_while_its_packages_are_installed(site, worker, opera
         until_half_installed(site, worker, operator, process, slow_s=60)
         lab("power", worker, "off")
         try:
-            until("that to be told", lambda: "retry.scheduled" in operator.stderr)
+            until("that to be reported", lambda: "retry.scheduled" in operator.stderr)
         finally:
             lab("power", worker, "on")
         said = ended(operator, process, code=11)
@@ -407,7 +409,7 @@ def test_the_network_of_a_worker_is_cut_while_it_is_drained(site, worker, operat
     """Pods that nobody can reach fail whoever asks them, until the cluster knows: that is the network's doing."""
     with watched(site) as (client, _):
         process = operator.start(*APPLY, "--nodes", worker)
-        until_told(operator, process, "node.drain")
+        until_reported(operator, process, "node.drain")
         cut(site, worker, process)
         ended(operator, process)
         seen(operator, "node.drain")
@@ -421,7 +423,7 @@ def test_the_network_of_a_worker_is_cut_while_it_is_drained(site, worker, operat
 
 def test_somebody_uncordons_a_worker_during_its_drain(site, worker, operator):
     process = operator.start(*APPLY, "--nodes", worker)
-    until_told(operator, process, "node.drain")
+    until_reported(operator, process, "node.drain")
     site.real.kubectl("uncordon", worker)
     said = ended(operator, process, code=20)
     left = site.host(worker)
@@ -438,7 +440,7 @@ def test_somebody_uncordons_a_worker_during_its_drain(site, worker, operator):
 
 def test_somebody_uncordons_a_worker_between_its_drain_and_its_kubelet(site, worker, operator):
     process = operator.start(*APPLY, "--nodes", worker)
-    until_told(operator, process, "node.drain")
+    until_reported(operator, process, "node.drain")
     process.send_signal(signal.SIGTERM)
     said = ended(operator, process, code=130)
     assert site.kubelets()[worker] == (f"v{OLD}", True)
@@ -449,7 +451,7 @@ def test_somebody_uncordons_a_worker_between_its_drain_and_its_kubelet(site, wor
         unharmed(client, watch)
         cordons = watch.stop().cordons
 
-    again = [each["action"] for each in told_in(done.stderr) if each["event"] == "step.finished"]
+    again = [each["action"] for each in events_in(done.stderr) if each["event"] == "step.finished"]
     progress.say(f"{said[-400:]}\nagain: {again}")
     assert again.index("node.cordon") < again.index("kubelet.upgrade")
     assert [each.node for each in cordons] == [worker]
@@ -459,7 +461,7 @@ def test_somebody_uncordons_a_worker_between_its_drain_and_its_kubelet(site, wor
 def test_second_operator_is_refused_with_the_lock_holder(site, workers, operator, tmp_path):
     first, second = workers
     process = operator.start(*APPLY, "--nodes", first, "--owner", "the-first")
-    until_told(operator, process, "node.drain")
+    until_reported(operator, process, "node.drain")
     refused = site.operator(tmp_path / "second")(*APPLY, "--nodes", second, "--owner", "the-second", code=21).stderr
     ended(operator, process)
 
@@ -501,7 +503,7 @@ def test_a_lock_of_dpkg_is_found_before_anything_is_changed(site, worker, operat
 
 def test_apt_waits_for_a_lock_that_somebody_takes_later(site, worker, operator):
     process = operator.start(*APPLY, "--nodes", worker, *hook(site, worker, HOLDER))
-    until_told(operator, process, "packages.install")
+    until_reported(operator, process, "packages.install")
     waits = "cat /var/lib/orchestrator/*/*packages.install/std* 2> /dev/null || true"
     until("apt to wait", lambda: "lock" in site.access.ssh(worker, waits))
     said = site.access.ssh(worker, waits)

@@ -26,7 +26,7 @@ from tests.lab.upgrading import (
     own_cluster,
     seen,
     until_in_the_middle_of_kubeadm,
-    until_told,
+    until_reported,
 )
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
@@ -62,7 +62,7 @@ def looked_on(site):
 
 def at_work(command, process, *before):
     """The control plane at which kubeadm is in the middle, other than those before."""
-    node = until_told(command, process, "kubeadm.upgrade", but=before, timeout_s=PATIENCE_S)
+    node = until_reported(command, process, "kubeadm.upgrade", but=before, timeout_s=PATIENCE_S)
     until_in_the_middle_of_kubeadm(command, process, node=node)
     return node
 
@@ -102,7 +102,7 @@ def test_upgrade_survives_a_broken_node_a_power_cut_a_lost_member_and_a_network_
         second = at_work(operator, process, first)
         lab("power", second, "off")
         try:
-            until("that to be told", lambda: "retry.scheduled" in operator.stderr)
+            until("that to be reported", lambda: "retry.scheduled" in operator.stderr)
         finally:
             lab("power", second, "on")
         down = ended(operator, process, code=11)
@@ -110,7 +110,7 @@ def test_upgrade_survives_a_broken_node_a_power_cut_a_lost_member_and_a_network_
 
         # It runs up to the drain. Then two of three are healthy, and the new kubelet there would leave only one.
         process = operator.start(*RESUME)
-        until_told(operator, process, "node.cordon", node=second)
+        until_reported(operator, process, "node.cordon", node=second)
         process.send_signal(signal.SIGTERM)
         ended(operator, process, code=130)
         site.access.ssh(first, f"mv {MANIFEST} {ASIDE}; while pidof etcd > /dev/null; do sleep 0.2; done")

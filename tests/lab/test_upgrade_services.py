@@ -17,7 +17,7 @@ from lab.upgrades import application
 from lab.upgrades.askers import ApiClient, ServiceClient
 from lab.upgrades.budgets import BudgetWatch
 from tests.lab.real import since, until
-from tests.lab.upgrading import NEW, OLD, RESUME, ended, events, own_cluster, told_in, until_told
+from tests.lab.upgrading import NEW, OLD, RESUME, ended, events, events_in, own_cluster, until_reported
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 OLD_ETCD, NEW_ETCD = "3.5.21", "3.6.5"
@@ -112,7 +112,7 @@ def test_refusals_change_nothing_and_a_killed_upgrade_of_etcd_is_resumed(tmp_pat
         refusals(site, tmp_path)
 
         process = run.start(*apply(*etcd_files()))
-        until_told(run, process, "service.switch")
+        until_reported(run, process, "service.switch")
         until(
             "the switch to begin", lambda: site.access.ssh(site.plane, "find /var/lib -path '*switch*' -name started")
         )
@@ -156,7 +156,7 @@ def test_three_control_planes_are_upgraded_in_order_while_api_and_application_an
             leader = site.access.ssh(site.plane, settings).strip()
             done = run(*apply(*files()), timeout_s=PATIENCE_S)
 
-        order = switched(told_in(done.stderr))
+        order = switched(events_in(done.stderr))
         addresses = {node.name: node.address for node in site.real.cluster.nodes()}
         assert [
             s["flags"]["name"] for s in sorted(plan["services"], key=lambda s: s["host"]) if s["component"] == "etcd"
@@ -240,7 +240,7 @@ def test_etcd_on_a_host_of_its_own_is_upgraded_before_kubeadm_upgrades_the_rest(
     with from_scratch("sv-mixed", tmp_path, Shape(1, 0), "mixed", packages="apt", own_etcd_hosts=1) as site:
         done = site.command(*apply(*etcd_files(), "--to", "1.34"), timeout_s=PATIENCE_S)
 
-        finished = [e["action"] for e in told_in(done.stderr) if e["event"] == "step.finished"]
+        finished = [e["action"] for e in events_in(done.stderr) if e["event"] == "step.finished"]
         changes = [action for action in finished if action in ("etcd.snapshot", "service.switch", "kubeadm.upgrade")]
         assert changes == ["etcd.snapshot", "service.switch", "etcd.snapshot", "kubeadm.upgrade"]
         assert versions(site) == {"etcd": {NEW_ETCD}, "kubelet": {NEW}}

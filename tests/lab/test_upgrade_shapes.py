@@ -8,7 +8,7 @@ from lab.upgrades import application
 from lab.upgrades.askers import ApiClient, EtcdWatch, ServiceClient
 from lab.upgrades.budgets import BudgetWatch
 from tests.lab.real import until
-from tests.lab.upgrading import APPLY, NEW, OLD, own_cluster, told_in
+from tests.lab.upgrading import APPLY, NEW, OLD, events_in, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 OLDER = "1.35.4"
@@ -26,7 +26,7 @@ def steps(said):
     """How long each step took, for people."""
     return "\n".join(
         f"{e['node']} {e['step'].split('/', 2)[2]} {e['took_s']}"
-        for e in told_in(said.stderr)
+        for e in events_in(said.stderr)
         if e["event"] == "step.finished" and e["took_s"] >= 1
     )
 
@@ -46,7 +46,7 @@ def test_three_control_plane_nodes_serve_all_the_time(tmp_path):
         progress.say(f"{steps(said)}\napplication: {answers}\nAPI: {calls}; away {outages}\netcd: {members}")
         until("all at the new version", lambda: site.kubelets() == everywhere(site, NEW))
 
-        planes = [e["node"] for e in told_in(said.stderr) if e["event"] == "step.finished" and _control_plane(e)]
+        planes = [e["node"] for e in events_in(said.stderr) if e["event"] == "step.finished" and _control_plane(e)]
         assert len(planes) == 3
         assert answers.failures == (), str(answers)
         assert held.shortages == ()

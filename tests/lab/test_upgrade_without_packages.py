@@ -18,7 +18,7 @@ from tests.lab.upgrading import (
     own_cluster,
     unharmed,
     until_in_the_middle_of_kubeadm,
-    until_told,
+    until_reported,
     watched,
 )
 
@@ -89,30 +89,30 @@ def killed(process):
 @pytest.fixture(scope="module")
 def story(tmp_path_factory):
     """The control plane goes there and back. Then all nodes are upgraded under load, by a command that dies twice."""
-    told, home = SimpleNamespace(), tmp_path_factory.mktemp("plain")
+    reported, home = SimpleNamespace(), tmp_path_factory.mktemp("plain")
     with own_cluster("plain-whole", home, version=OLDER, offered=(), packages="none") as site:
-        told.site, run, source = site, with_docker(site), from_image(NEWER)
+        reported.site, run, source = site, with_docker(site), from_image(NEWER)
         apply = ("upgrade", "apply", *source, "--accept", "SystemVerification", "--yes", "--log-format", "json")
         site.app = application.deploy(site.access)
-        told.without_files = run("upgrade", "apply", "--to", NEWER, "--yes", code=20).stderr
+        reported.without_files = run("upgrade", "apply", "--to", NEWER, "--yes", code=20).stderr
 
         run(*apply, "--nodes", site.plane, timeout_s=PATIENCE_S)
-        told.there = snapshot(site)
+        reported.there = snapshot(site)
         run("upgrade", "rollback", site.plane, "--yes", timeout_s=PATIENCE_S)
-        told.back = snapshot(site)
+        reported.back = snapshot(site)
         application.settle(site.access)
 
-        with watched(site) as (told.client, told.watch):
+        with watched(site) as (reported.client, reported.watch):
             process = run.start(*apply)
             until_in_the_middle_of_kubeadm(run, process)
-            told.kills = [killed(process)]
+            reported.kills = [killed(process)]
             process = run.start(*RESUME)
-            until_told(run, process, "kubelet.upgrade", but=[site.plane], timeout_s=PATIENCE_S)
-            told.kills.append(killed(process))
+            until_reported(run, process, "kubelet.upgrade", but=[site.plane], timeout_s=PATIENCE_S)
+            reported.kills.append(killed(process))
             ended(run, run.start(*RESUME))
-        told.end = snapshot(site)
-        told.kept = {node: kept(site, node) for node in site.nodes}
-        yield told
+        reported.end = snapshot(site)
+        reported.kept = {node: kept(site, node) for node in site.nodes}
+        yield reported
 
 
 def test_without_files_the_command_says_how_to_name_a_node_image(story):

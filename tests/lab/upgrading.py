@@ -241,16 +241,16 @@ def as_wanted(version=NEW, *, moved=True):
 
 def events(command):
     """Return the events of the background command so far."""
-    return told_in(command.stderr)
+    return events_in(command.stderr)
 
 
-def told_in(stderr):
+def events_in(stderr):
     """Return the events in a command's stderr."""
     lines = stderr.splitlines(keepends=True)
     return [json.loads(line) for line in lines if line.startswith("{") and line.endswith("\n")]
 
 
-def until_told(command, process, action, *, event="step.started", node="", but=(), timeout_s=300):
+def until_reported(command, process, action, *, event="step.started", node="", but=(), timeout_s=300):
     """Wait for an event of an action, on `node` or on any node except `but`. Return its node."""
     nodes = []
 

@@ -124,7 +124,7 @@ def test_run_killed_at_any_point_resumes_to_the_same_state_as_an_undisturbed_one
     for number, death in enumerate(reference.life.sampled()):
         world = a_world(root / str(number))
         killed(lambda life, world=world: world.start(reference.plan, life=life), Life(death))
-        world.go_on(reference.plan)
+        world.proceed(reference.plan)
 
         assert settled(world) == reference.end, death
         assert surplus(world.effects, reference.life.effects) <= 1, death
@@ -142,9 +142,9 @@ def test_a_run_killed_twice_resumes_to_the_same_state_anyway(reference, root):
         world = a_world(root / str(number))
         killed(lambda life, world=world: world.start(reference.plan, life=life), Life(first))
         with suppress(Crash):
-            world.go_on(reference.plan, twice := Life(second))
+            world.proceed(reference.plan, twice := Life(second))
         died += twice.dead
-        world.go_on(reference.plan)
+        world.proceed(reference.plan)
 
         assert settled(world) == reference.end, (first, second)
         assert surplus(world.effects, reference.life.effects) <= 2, (first, second)

@@ -92,9 +92,9 @@ def test_api_that_is_down_is_tried_once(store, clock, sink):
         assert store.requests == ["read"]
 
     assert (store.requests, clock.now()) == (["read"], began)
-    [told] = sink.events
-    assert (told.name, told.level) == ("lease.unseen", "warning")
-    assert (told.fields["run"], "no answer" in told.fields["why"]) == ("restore-1", True)
+    [reported] = sink.events
+    assert (reported.name, reported.level) == ("lease.unseen", "warning")
+    assert (reported.fields["run"], "no answer" in reported.fields["why"]) == ("restore-1", True)
 
 
 def test_run_continues_without_permission_for_the_lease(store, clock, sink):

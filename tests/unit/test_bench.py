@@ -117,9 +117,11 @@ def test_each_target_is_reported_as_reached_or_missed_and_the_worst_row_counts()
         (row(KUBECTL), row(OURS, **good), row(KUBECTL, scenario="tenth"), row(OURS, scenario="tenth", **bad))
     ).with_startup({TYPER: 0.2, PLAIN_TYPER: 0.1, "`--help` of `orchestrator`": 0.23})
 
-    told = {cells[1]: cells[3:5] for line in report.targets(figures).splitlines()[2:] if (cells := line.split(" | "))}
+    reported = {
+        cells[1]: cells[3:5] for line in report.targets(figures).splitlines()[2:] if (cells := line.split(" | "))
+    }
 
-    assert told == {
+    assert reported == {
         "<= 0.12": ["reached |"],
         "<= 0.4": ["**missed** |"],
         "<= 0.55": ["**missed** |"],
@@ -258,10 +260,10 @@ def restored(tool, away_s, **changed):
 
 @pytest.mark.parametrize(("ours_s", "verdict"), [(35.0, "<= 0.5: reached"), (36.0, "<= 0.5: **missed**")])
 def test_a_restore_is_judged_by_its_api_downtime_compared_with_the_manual_procedure(ours_s, verdict):
-    told = restores.text([restored("textbook", 70.0), restored("orchestrator", ours_s, took_s=45.0)])
+    reported = restores.text([restored("textbook", 70.0), restored("orchestrator", ours_s, took_s=45.0)])
 
-    assert f"| 3+1 | API downtime, s | 70.0 | {ours_s} | **{ours_s / 70:.2f}** | {verdict} |" in told
-    assert "| 3+1 | whole time, s | 90.0 | 45.0 | **0.50** |  |" in told
+    assert f"| 3+1 | API downtime, s | 70.0 | {ours_s} | **{ours_s / 70:.2f}** | {verdict} |" in reported
+    assert "| 3+1 | whole time, s | 90.0 | 45.0 | **0.50** |  |" in reported
 
 
 def test_one_tool_alone_is_not_a_comparison():

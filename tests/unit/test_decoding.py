@@ -46,8 +46,8 @@ def test_one_thread_at_a_time_builds_a_decoder(often):
         start.wait()
         return decoder(Late).decode(b'{"size": 3}').size
 
-    with ThreadPoolExecutor(AT_ONCE) as crew:
-        found = list(crew.map(first, range(AT_ONCE)))
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        found = list(pool.map(first, range(AT_ONCE)))
 
     assert (found, max(most)) == ([3] * AT_ONCE, 1)
 

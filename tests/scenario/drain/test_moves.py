@@ -383,7 +383,7 @@ def drain_again(world):
     world.start(drain("node-1"), run="run-2")
 
 
-@pytest.mark.parametrize("then", [lambda world: world.go_on(drain("node-1")), drain_again], ids=["resume", "drain"])
+@pytest.mark.parametrize("then", [lambda world: world.proceed(drain("node-1")), drain_again], ids=["resume", "drain"])
 def test_a_run_that_is_killed_at_any_point_ends_its_moves_when_it_continues(tmp_path, then):
     _, life = killed(tmp_path, "reference", None)
 

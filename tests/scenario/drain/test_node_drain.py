@@ -65,7 +65,7 @@ def test_a_drain_cordons_the_node_and_empties_it_of_all_that_can_live_elsewhere(
 def test_a_node_without_pods_is_drained_without_asking_for_anything(world, cluster):
     world.start(drain("node-1"))
 
-    assert world.crews == []
+    assert world.drain_workers == []
     assert world.sink.steps("step.skipped") == ["1/node-1/node.drain"]
 
 
@@ -527,7 +527,7 @@ def test_parallel_limits_concurrent_evictions(world, cluster):
 
     world.start(drain("node-1", parallel=7))
 
-    assert world.crews[0].most_submitted == 7
+    assert world.drain_workers[0].most_submitted == 7
 
 
 def test_pods_that_a_busy_server_turned_away_are_asked_for_again_when_it_said(world, cluster):
@@ -650,20 +650,20 @@ def test_a_pod_that_comes_onto_the_node_during_the_drain_goes_too(world, cluster
 
 def test_progress_is_reported_at_least_every_ten_seconds_and_no_more_than_every_second(world, cluster):
     web(cluster, 1, grace_s=60.0, stops_after_s=None)
-    told = []
+    reported = []
     emit = world.sink.emit
 
     def noted(event):
         emit(event)
         if event.name == "drain.progress":
-            told.append(world.clock.now())
+            reported.append(world.clock.now())
 
     world.sink.emit = noted
 
     world.start(drain("node-1"))
 
-    gaps = [later - earlier for earlier, later in pairwise(told)]
-    assert 6 <= len(told) <= 8
+    gaps = [later - earlier for earlier, later in pairwise(reported)]
+    assert 6 <= len(reported) <= 8
     assert max(gaps) <= 10.1
     assert progress(world)[0]["grace_left_s"] == 59
     assert progress(world)[-1]["left"] == 0

@@ -140,21 +140,23 @@ def test_a_pause_that_the_server_asked_for_and_that_ends_after_the_deadline_is_n
 
 
 def test_each_retry_is_reported_with_its_pause(clock):
-    told = []
+    reported = []
 
-    retry.call(API_READ, failing(2), clock=clock, scheduled=lambda err, pause: told.append((str(err), pause)))
+    retry.call(API_READ, failing(2), clock=clock, scheduled=lambda err, pause: reported.append((str(err), pause)))
 
-    assert told == [("no answer", pause) for pause in clock.slept]
-    assert len(told) == 2
+    assert reported == [("no answer", pause) for pause in clock.slept]
+    assert len(reported) == 2
 
 
 def test_final_error_is_not_reported_as_a_retry(clock):
-    told = []
+    reported = []
 
     with pytest.raises(ApiUnreachable):
-        retry.call(API_READ, failing(math.inf), clock=clock, deadline=0.01, scheduled=lambda *what: told.append(what))
+        retry.call(
+            API_READ, failing(math.inf), clock=clock, deadline=0.01, scheduled=lambda *what: reported.append(what)
+        )
 
-    assert told == []
+    assert reported == []
 
 
 def test_an_answer_that_is_not_good_is_asked_for_again(clock):

@@ -529,13 +529,13 @@ def test_a_request_to_stop_after_the_last_step_does_not_spoil_a_finished_run(ben
 
 
 def test_running_step_is_listed_and_sees_the_request_to_stop(bench):
-    told = []
+    reported = []
 
     class Patient(Deed):
         def apply(self, writer, step, facts, run):
-            told.append((run.stopping(), list(bench.stop.running)))
+            reported.append((run.stopping(), list(bench.stop.running)))
             bench.stop.request()
-            told.append(run.stopping())
+            reported.append(run.stopping())
             run.waiting()
 
     bench.deeds = {"deed.do": Patient()}
@@ -543,7 +543,7 @@ def test_running_step_is_listed_and_sees_the_request_to_stop(bench):
     with pytest.raises(Interrupted, match="waiting"):
         bench.start(plan(["a: sweep"]))
 
-    assert told == [(False, ["a/sweep"]), True]
+    assert reported == [(False, ["a/sweep"]), True]
     assert bench.stop.running == {}
     assert read(bench.place).state == "stopped"
 

@@ -13,13 +13,13 @@ PATIENCE_S = 60.0
 
 
 @pytest.fixture
-def crew():
-    with Workers(3) as crew:
-        yield crew
+def workers():
+    with Workers(3) as workers:
+        yield workers
 
 
-def taken(crew, count):
-    return [crew.take(PATIENCE_S) for _ in range(count)]
+def taken(workers, count):
+    return [workers.take(PATIENCE_S) for _ in range(count)]
 
 
 class Source:
@@ -46,39 +46,39 @@ class Source:
             yield item
 
 
-def test_result_of_a_task_is_returned(crew):
+def test_result_of_a_task_is_returned(workers):
     for i in range(10):
-        crew.submit(str(i), lambda i=i: i * i)
+        workers.submit(str(i), lambda i=i: i * i)
 
-    assert sorted(taken(crew, 10)) == [i * i for i in range(10)]
+    assert sorted(taken(workers, 10)) == [i * i for i in range(10)]
 
 
-def test_error_of_a_task_is_returned_with_its_name(crew):
-    crew.submit("web-1", lambda: 1 / 0)
+def test_error_of_a_task_is_returned_with_its_name(workers):
+    workers.submit("web-1", lambda: 1 / 0)
 
-    (found,) = taken(crew, 1)
+    (found,) = taken(workers, 1)
     assert isinstance(found, TaskFailed)
     assert found.name == "web-1"
     assert isinstance(found.error, ZeroDivisionError)
 
 
 def test_a_thread_continues_after_work_that_failed():
-    with Workers(1) as crew:
-        crew.submit("bad", lambda: 1 / 0)
-        crew.submit("good", lambda: "done")
+    with Workers(1) as workers:
+        workers.submit("bad", lambda: 1 / 0)
+        workers.submit("good", lambda: "done")
 
-        assert taken(crew, 2)[1] == "done"
+        assert taken(workers, 2)[1] == "done"
 
 
-def test_all_workers_run_in_parallel(crew):
+def test_all_workers_run_in_parallel(workers):
     together = threading.Barrier(3)
     for i in range(3):
-        crew.submit(str(i), lambda: together.wait(PATIENCE_S))
+        workers.submit(str(i), lambda: together.wait(PATIENCE_S))
 
-    assert sorted(taken(crew, 3)) == [0, 1, 2]
+    assert sorted(taken(workers, 3)) == [0, 1, 2]
 
 
-def test_parallel_tasks_are_limited_to_the_number_of_workers(crew):
+def test_parallel_tasks_are_limited_to_the_number_of_workers(workers):
     lock, running, most = threading.Lock(), [], []
     full = threading.Barrier(3)
 
@@ -92,58 +92,58 @@ def test_parallel_tasks_are_limited_to_the_number_of_workers(crew):
         return "done"
 
     for i in range(12):
-        crew.submit(str(i), work)
+        workers.submit(str(i), work)
 
-    assert taken(crew, 12) == ["done"] * 12
+    assert taken(workers, 12) == ["done"] * 12
     assert max(most) == 3
 
 
 def test_threads_are_started_only_for_work_that_is_there():
-    workers = set()
-    with Workers(50) as crew:
+    threads = set()
+    with Workers(50) as workers:
         for _ in range(20):
-            crew.submit("who", threading.current_thread)
-            workers.add(crew.take(PATIENCE_S))
+            workers.submit("who", threading.current_thread)
+            threads.add(workers.take(PATIENCE_S))
 
-    assert len(workers) == 1
+    assert len(threads) == 1
 
 
-def test_items_of_a_source_arrive_in_their_order(crew):
+def test_items_of_a_source_arrive_in_their_order(workers):
     source = Source()
-    crew.follow("watch", source.open())
+    workers.follow("watch", source.open())
     for i in range(5):
         source.items.put(i)
 
-    assert taken(crew, 5) == [0, 1, 2, 3, 4]
+    assert taken(workers, 5) == [0, 1, 2, 3, 4]
 
 
-def test_a_source_that_breaks_arrives_as_such_with_its_name(crew):
+def test_a_source_that_breaks_arrives_as_such_with_its_name(workers):
     source = Source()
-    crew.follow("watch.pods", source.open())
+    workers.follow("watch.pods", source.open())
     source.items.put("first")
     source.items.put(ValueError("broken"))
 
-    first, found = taken(crew, 2)
+    first, found = taken(workers, 2)
     assert first == "first"
     assert (found.name, str(found.error)) == ("watch.pods", "broken")
 
 
-def test_take_with_a_zero_timeout_does_not_wait(crew):
-    assert crew.take(0) is None
-    assert crew.take(-1) is None
+def test_take_with_a_zero_timeout_does_not_wait(workers):
+    assert workers.take(0) is None
+    assert workers.take(-1) is None
 
 
-def test_take_respects_its_timeout(crew):
-    assert crew.take(0.001) is None
+def test_take_respects_its_timeout(workers):
+    assert workers.take(0.001) is None
 
 
 def test_exit_closes_the_sources_and_stops_the_threads():
     source = Source()
-    with Workers(2) as crew:
-        crew.follow("watch", source.open())
+    with Workers(2) as workers:
+        workers.follow("watch", source.open())
         source.items.put("first")
-        crew.submit("who", threading.current_thread)
-        found = taken(crew, 2)
+        workers.submit("who", threading.current_thread)
+        found = taken(workers, 2)
 
     worker = next(item for item in found if isinstance(item, threading.Thread))
     worker.join(PATIENCE_S)
@@ -155,8 +155,8 @@ def test_exit_closes_the_sources_and_stops_the_threads():
 
 def test_hanging_request_does_not_block_the_exit():
     hangs = threading.Event()
-    with Workers(1) as crew:
-        crew.submit("hangs", hangs.wait)
+    with Workers(1) as workers:
+        workers.submit("hangs", hangs.wait)
         threads = [t for t in threading.enumerate() if t.name.startswith("worker-")]
 
     assert threads

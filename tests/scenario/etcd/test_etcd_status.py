@@ -59,9 +59,9 @@ def ran(desk, run, *planes, hosts=("cp-1", "cp-2", "cp-3", "node-1"), noted=None
     params = {"control_planes": planes} if planes else {}
     plan = Plan("drain", "drain", (Wave((Lane(hosts[0], (Step("1", "cluster.gate", hosts[0], params, 1.0),)),)),))
     where = noted or {name: (desk.site.machines[name].address, "") for name in hosts}
-    told = {"server": SERVER, runs.HOSTS: where, **meta}
+    reported = {"server": SERVER, runs.HOSTS: where, **meta}
     desk.clock.sleep(1)
-    Journal.create(runs.directory(run), run, plan, meta=told, wall=desk.clock.wall).close()
+    Journal.create(runs.directory(run), run, plan, meta=reported, wall=desk.clock.wall).close()
 
 
 # ---- where the names are from ---------------------------------------------------------------------------------------

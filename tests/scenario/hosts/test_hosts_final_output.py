@@ -12,7 +12,7 @@ FAR_S = 30.0
 
 
 class Channel:
-    """It is silent at the first look, and has spoken and ended by the time of the next one."""
+    """It is silent at the first poll, and has written output and exited by the next one."""
 
     def __init__(self):
         self.status_event = threading.Event()

@@ -16,11 +16,11 @@ MANY = f"head -c {LINES * (LINE - 1)} /dev/zero | tr '\\0' x | fold -w {LINE - 1
 
 @pytest.mark.matrix
 def test_memory_does_not_grow_with_what_a_detached_command_says(tmp_path):
-    told = 0
+    reported = 0
 
     def heard(line):
-        nonlocal told
-        told += len(line) + 1
+        nonlocal reported
+        reported += len(line) + 1
 
     tracemalloc.start()
     try:
@@ -36,7 +36,7 @@ def test_memory_does_not_grow_with_what_a_detached_command_says(tmp_path):
     finally:
         tracemalloc.stop()
 
-    assert (done.rc, told) == (0, LINES * LINE + len("the end\n"))
+    assert (done.rc, reported) == (0, LINES * LINE + len("the end\n"))
     assert (done.stdout[:10], done.stdout[-10:]) == (b"xxxxxxxxxx", b"x\nthe end\n")
     assert len(done.stdout) <= 2 * KEEP_BYTES
     assert most_bytes < 30_000_000

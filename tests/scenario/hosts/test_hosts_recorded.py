@@ -78,17 +78,17 @@ def test_interrupted_command_is_recorded_with_its_error(host, tmp_path, events):
 
 
 def test_lines_still_reach_the_callback(host):
-    told = []
+    reported = []
 
-    host.run(["echo", "hello"], timeout_s=LONG_S, on_line=told.append)
+    host.run(["echo", "hello"], timeout_s=LONG_S, on_line=reported.append)
 
-    assert told == ["hello"]
+    assert reported == ["hello"]
 
 
 def test_output_of_a_private_command_is_not_recorded(host, tmp_path):
-    told = []
+    reported = []
 
-    done = host.run(["echo", "a-join-token"], timeout_s=LONG_S, private=True, on_line=told.append)
+    done = host.run(["echo", "a-join-token"], timeout_s=LONG_S, private=True, on_line=reported.append)
 
     assert done.text == "a-join-token"
     assert "a-join-token" not in record(tmp_path, 1).read_text().split("\n", 1)[1]

@@ -310,12 +310,12 @@ def test_a_jump_that_breaks_under_a_command_is_noticed_at_once(tmp_path, server,
         (tmp_path / "known_hosts").write_text(server.known + first.known)
         configured(tmp_path, "first", first.port)
         host = over_ssh(configured(tmp_path, "far", server.port, ProxyJump="first"), "far", patience_s=5.0)
-        told = threading.Event()
-        cutting = threading.Thread(target=lambda: told.wait(LONG_S) and first.cut(), daemon=True)
+        reported = threading.Event()
+        cutting = threading.Thread(target=lambda: reported.wait(LONG_S) and first.cut(), daemon=True)
         cutting.start()
 
         with pytest.raises(HostConnectionLost, match="far"):
-            host.run(["sh", "-c", "echo begun; sleep 20"], timeout_s=LONG_S, on_line=lambda _: told.set())
+            host.run(["sh", "-c", "echo begun; sleep 20"], timeout_s=LONG_S, on_line=lambda _: reported.set())
 
         cutting.join()  # else the next connection is cut, too
         assert hello(host) == "hello"
@@ -371,9 +371,9 @@ def test_commands_beyond_max_sessions_wait_for_each_other(config, server, sessio
     host = over_ssh(config)
     hello(host)
 
-    with ThreadPoolExecutor(16) as crew:
+    with ThreadPoolExecutor(16) as pool:
         said = list(
-            crew.map(lambda n: host.run(["sh", "-c", f"sleep {takes_s}; echo {n}"], timeout_s=LONG_S).text, range(16))
+            pool.map(lambda n: host.run(["sh", "-c", f"sleep {takes_s}; echo {n}"], timeout_s=LONG_S).text, range(16))
         )
 
     assert said == [str(n) for n in range(16)]
@@ -393,11 +393,11 @@ def test_host_that_allows_no_sessions_is_reported(config, server):
 
 @pytest.mark.parametrize("repeatable", [False, True])
 def test_a_connection_that_breaks_under_a_command_is_raised_unless_it_may_be_repeated(config, server, repeatable):
-    told = threading.Event()
+    reported = threading.Event()
     host = over_ssh(config, patience_s=20.0 if repeatable else 0.0)
-    threading.Thread(target=lambda: told.wait(LONG_S) and server.cut(), daemon=True).start()
+    threading.Thread(target=lambda: reported.wait(LONG_S) and server.cut(), daemon=True).start()
     argv = ["sh", "-c", "echo begun; sleep 0.4; echo done"]
-    how = {"timeout_s": LONG_S, "repeatable": repeatable, "on_line": lambda _: told.set()}
+    how = {"timeout_s": LONG_S, "repeatable": repeatable, "on_line": lambda _: reported.set()}
 
     if repeatable:
         assert host.run(argv, **how).text == "begun\ndone"
@@ -504,8 +504,8 @@ def test_subsystems_count_as_sessions(config, server, sessions):
     server.subsystems["echo"] = "cat"
     host = over_ssh(config)
 
-    with ThreadPoolExecutor(16) as crew:
-        said = list(crew.map(lambda _: host.converse("echo", greeted, silence_s=LONG_S), range(16)))
+    with ThreadPoolExecutor(16) as pool:
+        said = list(pool.map(lambda _: host.converse("echo", greeted, silence_s=LONG_S), range(16)))
 
     assert said == [b"hello\n"] * 16
     assert len(server.transports) == 1

@@ -194,11 +194,11 @@ def test_plugin_gets_the_cluster_info_on_request(asking, front, tmp_path):
 
     asking(Login(plugin(provideClusterInfo=True), {}, cluster, GIVEN))
 
-    told = json.loads((tmp_path / "told").read_text())
-    assert told["apiVersion"] == "client.authentication.k8s.io/v1"
-    assert told["spec"]["interactive"] is False
-    assert told["spec"]["cluster"]["server"] == f"https://127.0.0.1:{front.port}"
-    assert told["spec"]["cluster"]["config"] == {"audience": "x"}
+    reported = json.loads((tmp_path / "told").read_text())
+    assert reported["apiVersion"] == "client.authentication.k8s.io/v1"
+    assert reported["spec"]["interactive"] is False
+    assert reported["spec"]["cluster"]["server"] == f"https://127.0.0.1:{front.port}"
+    assert reported["spec"]["cluster"]["config"] == {"audience": "x"}
 
 
 @pytest.mark.parametrize(

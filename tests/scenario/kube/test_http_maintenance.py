@@ -68,10 +68,10 @@ PROXY = "/api/v1/nodes/n1/proxy"
 def test_a_kubelet_is_asked_once_by_the_api_server(server, reader, answer, alive, text):
     server.on("GET", f"{PROXY}/healthz", answer)
 
-    told = reader.ask_kubelet("n1")
+    reported = reader.ask_kubelet("n1")
 
-    assert told.alive is alive
-    assert text in told.text
+    assert reported.alive is alive
+    assert text in reported.text
 
 
 @pytest.mark.parametrize(
@@ -88,10 +88,10 @@ def test_a_kubelet_is_asked_once_by_the_api_server(server, reader, answer, alive
 def test_a_kubelet_whose_certificate_nobody_has_approved_is_reached(server, reader, answer, failure):
     server.on("GET", f"{PROXY}/healthz", answer)
 
-    told = reader.kubelet_failure("n1")
+    reported = reader.kubelet_failure("n1")
 
-    assert told.endswith(failure)
-    assert bool(told) is bool(failure)
+    assert reported.endswith(failure)
+    assert bool(reported) is bool(failure)
 
 
 def test_a_server_that_has_just_started_does_not_ask_kubelets_yet(server, reader):

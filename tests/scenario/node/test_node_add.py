@@ -257,10 +257,10 @@ def test_accepted_workloads_are_not_passed_to_kubeadm(world):
 def test_unusual_etcd_data_directory_is_a_warning_for_a_new_control_plane_node(world):
     world.data_dir = "/var/lib/etcd-from-backup"
 
-    told, *_ = prepared(world, role=PLANE).warnings
+    reported, *_ = prepared(world, role=PLANE).warnings
 
-    assert told.startswith("cp-1: ")
-    assert all(word in told for word in ("etcd.local.dataDir", "/var/lib/etcd-from-backup"))
+    assert reported.startswith("cp-1: ")
+    assert all(word in reported for word in ("etcd.local.dataDir", "/var/lib/etcd-from-backup"))
 
 
 def test_new_control_plane_node_gets_warnings_about_flags_load_balancer_and_quorum(world):

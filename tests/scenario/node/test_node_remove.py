@@ -108,13 +108,13 @@ def test_undo_uncordons_intact_nodes_and_reports_the_others(world):
 
     known = world.read()
     back = plan_undo("run-1", known.plan, known.previous)
-    told = {p.step.node: p.decision for p in world.preview(back)}
+    reported = {p.step.node: p.decision for p in world.preview(back)}
     world.clock.sleep(60)
     world.start(back, run="release-1")
 
-    assert all(isinstance(told[name], Done) for name in ("node-1", "cp-1"))
-    assert "orchestrator node add" in told["node-1"].why
-    assert "orchestrator node remove cp-1" in told["cp-1"].why
+    assert all(isinstance(reported[name], Done) for name in ("node-1", "cp-1"))
+    assert "orchestrator node add" in reported["node-1"].why
+    assert "orchestrator node remove cp-1" in reported["cp-1"].why
     assert [name for name, owner in world.site.cordons().items() if owner] == ["cp-1"]
 
 

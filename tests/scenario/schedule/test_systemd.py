@@ -92,7 +92,7 @@ def test_an_installed_schedule_is_listed_and_removed_and_others_stay(systemd, pr
         ("", ""),
     ],
 )
-def test_a_schedule_has_how_its_last_run_ended(systemd, programs, ended, last):
+def test_a_schedule_shows_how_its_last_run_ended(systemd, programs, ended, last):
     systemd.install(JOB)
     (programs / "ended").write_text(ended)
 

@@ -230,7 +230,7 @@ def test_reboots_killed_at_any_point_resume_to_their_end_and_no_node_boots_twice
         with suppress(Crash):
             world.start(plan, life=Life(death))
         world.cluster.pass_time((0.0, 7.0, 1000.0)[number % 3])
-        world.go_on(plan)
+        world.proceed(plan)
 
         assert world.shortcomings(VERSION) == [], death
         assert boots(world) == boots(reference), death

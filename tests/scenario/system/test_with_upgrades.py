@@ -76,7 +76,7 @@ def test_an_upgrade_with_reboots_killed_at_any_point_resumes_to_its_end(tmp_path
         with suppress(Crash):
             world.start(plan, life=Life(death))
         world.cluster.pass_time((0.0, 7.0, 1000.0)[number % 3])
-        world.go_on(plan)
+        world.proceed(plan)
 
         assert world.shortcomings(TO) == [], death
         assert systems(world) == systems(reference), death

@@ -229,7 +229,7 @@ def test_missing_kubelet_permission_is_reported_once(world):
     for baseline in baselines:
         baseline.doing = actions["cluster.note"]
 
-    told = [baseline.decide().why for baseline in (*baselines, baselines[0])]
+    reported = [baseline.decide().why for baseline in (*baselines, baselines[0])]
 
-    assert [KUBELETS_UNASKED in why for why in told] == [True, False, True]
+    assert [KUBELETS_UNASKED in why for why in reported] == [True, False, True]
     assert gate(world, "node-1", "kubelet").decide() == Done(ANY)

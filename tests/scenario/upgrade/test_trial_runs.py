@@ -250,7 +250,7 @@ def test_killed_anywhere_a_trial_and_its_rollback_are_resumed(tmp_path, kubeconf
         operator = prepared(str(number))
         with suppress(Crash):
             operator.run(*words, life=Life(death))
-        operator.world.go_on(operator.plan)
+        operator.world.proceed(operator.plan)
 
         assert (operator.planes(), operator.site.rules.broken) == (then, []), death
         assert operator.site.emulated("kube-apiserver") == ("" if before else "1.36"), death
@@ -261,6 +261,6 @@ def test_a_finish_that_is_killed_after_it_changed_the_configuration_is_resumed(o
     with pytest.raises(Crash):
         one.run(*FINISH, life=At(("configure",)))
 
-    one.world.go_on(one.plan)
+    one.world.proceed(one.plan)
 
     assert one.planes() == {(NEW, NEW, "3.7.0-0", NEW, NEW)}

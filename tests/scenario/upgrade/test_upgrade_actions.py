@@ -42,8 +42,8 @@ def test_snapshot_is_downloaded_verified_and_removed_from_the_host(world):
     path = world.site.kept / "upgrade-1-v1.37.2.db"
     assert found == Done(Mentions(str(path)))
     assert [path for path in world.machine("cp-1").files if path.endswith(".db")] == []
-    told = {"file": str(path), "size_bytes": path.stat().st_size, "keys": 3, "revision": world.site.revision}
-    assert stage.events == [("etcd.snapshot", told)]
+    reported = {"file": str(path), "size_bytes": path.stat().st_size, "keys": 3, "revision": world.site.revision}
+    assert stage.events == [("etcd.snapshot", reported)]
     assert read_record(path).reason == "pre-upgrade"
 
 

@@ -205,7 +205,7 @@ def test_upgrade_killed_at_any_point_resumes_to_the_same_result(root, kind, part
             world.start(plan, life=(killed := Life(death)))
         died += killed.dead
         world.cluster.pass_time((0.0, 7.0, 1000.0)[number % 3])
-        world.go_on(plan)
+        world.proceed(plan)
 
         assert world.shortcomings(TO) == [], death
         assert world.site.standing() == reference.site.standing(), death
@@ -229,8 +229,8 @@ def test_upgrade_killed_repeatedly_finishes(root):
             world.start(plan, life=Life(deaths[0]))
         for death in deaths[1:]:
             with suppress(Crash):
-                world.go_on(plan, Life(death))
-        world.go_on(plan)
+                world.proceed(plan, Life(death))
+        world.proceed(plan)
 
         assert world.shortcomings(TO) == []
         assert world.site.standing() == reference.site.standing(), deaths

@@ -32,7 +32,7 @@ def test_packages_are_installed_from_their_sources_and_held_again(host, held, ho
 def asked(host):
     """The calls of apt-get, except those that only ask what it would download."""
     lines = [line for line in host.log.read_text().splitlines() if line.startswith("apt-get ")]
-    return [told for line, told in zip(lines, host.did("apt-get"), strict=True) if " --print-uris " not in line]
+    return [reported for line, reported in zip(lines, host.did("apt-get"), strict=True) if " --print-uris " not in line]
 
 
 def test_downloaded_packages_install_without_the_repository(host):

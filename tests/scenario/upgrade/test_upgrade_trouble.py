@@ -141,10 +141,10 @@ def test_hanging_kubeadm_times_out_and_the_state_is_reported(root):
 
     err = stopped(world, CommandTimedOut)
 
-    told = "\n".join(err.__notes__)
-    assert told == Mentions("30m", "--kubeadm-timeout")
-    assert "etcd.yaml, kube-apiserver.yaml, kube-controller-manager.yaml" in told
-    assert "kube-controller-manager v1.36.3 (manifest v1.37.2)" in told
+    reported = "\n".join(err.__notes__)
+    assert reported == Mentions("30m", "--kubeadm-timeout")
+    assert "etcd.yaml, kube-apiserver.yaml, kube-controller-manager.yaml" in reported
+    assert "kube-controller-manager v1.36.3 (manifest v1.37.2)" in reported
     world.machine("cp-1").faults.clear()
     world.resume()
     assert world.shortcomings(TO) == []
@@ -470,7 +470,7 @@ def test_downloaded_version_may_disappear_from_the_repository(root):
 
 
 def test_static_pod_reverted_during_the_run_is_upgraded_again(root):
-    """What is done is looked at, and not remembered: neither by the run nor by the command that ended well."""
+    """Progress is probed, not remembered: neither by the run nor by the command that succeeded."""
     world = SiteWorld(root, workers=1)
     machine = world.machine("cp-1")
     killed_after(world, world.upgrade(TO), ("start", "cp-1", "2/cp-1/kubeadm.upgrade"))

@@ -134,10 +134,10 @@ def test_file_saved_on_another_system_is_read_the_same(file, encoding, end):
     ],
 )
 def test_editing_mistakes_are_reported_with_their_line(file, text, line, cause):
-    told = refused(file(text))
+    reported = refused(file(text))
 
-    assert told.startswith(f":{line}: ")
-    assert cause in told
+    assert reported.startswith(f":{line}: ")
+    assert cause in reported
 
 
 def test_spaces_pasted_from_a_web_page_count_as_spaces(file):
@@ -164,17 +164,17 @@ def test_file_in_a_legacy_code_page_is_refused_with_the_line(file):
 
 
 def test_invalid_policy_is_refused_with_its_line(file):
-    told = refused(file("backup:\n  to: [/x]\n  keep: dayly=7\n"))
+    reported = refused(file("backup:\n  to: [/x]\n  keep: dayly=7\n"))
 
-    assert told.startswith(":3: ")
-    assert "dayly" in told
+    assert reported.startswith(":3: ")
+    assert "dayly" in reported
 
 
 @pytest.mark.parametrize("rule", ["web=never", "shop/web", "shop/web=maybe", "/web=auto", "shop/a/b=auto"])
 def test_rule_without_a_deployment_name_is_refused_with_its_line(file, rule):
-    told = refused(file(f"move-first-of:\n  - shop/db=never\n  - {rule}\n"))
+    reported = refused(file(f"move-first-of:\n  - shop/db=never\n  - {rule}\n"))
 
-    assert re.match(rf':3: .*"{rule}"', told)
+    assert re.match(rf':3: .*"{rule}"', reported)
 
 
 def test_invalid_wait_for_jobs_duration_is_refused_with_its_line(file):

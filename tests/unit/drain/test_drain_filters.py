@@ -131,7 +131,7 @@ def test_only_what_somebody_can_solve_is_waited_for():
     assert not verdict(pod()).waits
 
 
-def test_an_ended_pod_that_finalizers_keep_is_left():
+def test_a_finished_pod_that_finalizers_keep_is_left():
     kept = pod(phase="Failed", deleting_since=NOW - 60, deletion_grace_s=0, finalizers=("example.com/a", "b.io/c"))
 
     [reason] = verdict(kept).reasons

@@ -303,11 +303,11 @@ def test_a_member_that_gave_no_answer_is_unhealthy():
 def test_problems_list_each_missing_member_and_unhealthy_endpoint():
     found = cluster([], [member(1), member(2, name="")], {"https://10.0.0.1:2379": "slow"})
 
-    told = found.troubles
+    reported = found.troubles
 
-    assert "member 2 has never started" in told
-    assert "member m1 does not respond" in told
-    assert "https://10.0.0.1:2379 is not healthy: slow" in told
+    assert "member 2 has never started" in reported
+    assert "member m1 does not respond" in reported
+    assert "https://10.0.0.1:2379 is not healthy: slow" in reported
 
 
 def test_no_members_means_no_member_problems():

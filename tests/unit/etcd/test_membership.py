@@ -110,12 +110,12 @@ FIVE = tuple(member(n, name=f"cp-{n}") for n in range(1, 6))
     ],
 )  # fmt: skip
 def test_of_five_with_two_dead_either_is_replaced_where_etcd_adds_members_with_a_quorum(version, by_quorum):
-    told = [status(n, version=version) for n in (1, 2, 3)]
+    reported = [status(n, version=version) for n in (1, 2, 3)]
     health = {client(n): "" for n in (1, 2, 3)}
 
-    assert (unhealthy_members(EtcdFacts(FIVE, told, health), ["4"]) == ()) is by_quorum
-    assert (unhealthy_members(EtcdFacts(FIVE, told, health), ["5"]) == ()) is by_quorum
-    assert unhealthy_members(EtcdFacts(FIVE, told[:2], health), ["4"])
+    assert (unhealthy_members(EtcdFacts(FIVE, reported, health), ["4"]) == ()) is by_quorum
+    assert (unhealthy_members(EtcdFacts(FIVE, reported, health), ["5"]) == ()) is by_quorum
+    assert unhealthy_members(EtcdFacts(FIVE, reported[:2], health), ["4"])
 
 
 @pytest.mark.parametrize(("voters", "enough"), [(1, False), (2, True), (3, True), (4, True)])

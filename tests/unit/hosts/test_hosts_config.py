@@ -352,8 +352,8 @@ def test_ssh_is_asked_once_for_a_host_and_once_for_the_jump_of_many(home):
     config = SshConfig(saved("Host cp-*\n ProxyJump gate\n"), None, program=program)
     config.route("gate")
 
-    with ThreadPoolExecutor(4) as crew:
-        ways = list(crew.map(lambda n: config.route(f"cp-{n}", f"10.0.0.{n}"), range(8)))
+    with ThreadPoolExecutor(4) as pool:
+        ways = list(pool.map(lambda n: config.route(f"cp-{n}", f"10.0.0.{n}"), range(8)))
 
     assert {len(way) for way in ways} == {2}
     assert started() == 9

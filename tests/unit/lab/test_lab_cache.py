@@ -108,12 +108,12 @@ def test_build_in_progress_is_not_cleaned_up(root):
 
 
 def test_concurrent_requests_for_the_same_inputs_build_once(root, capsys):
-    begun, go_on = threading.Event(), threading.Event()
+    begun, proceed = threading.Event(), threading.Event()
     second = Build()
 
     def first(out):
         begun.set()
-        go_on.wait(10)
+        proceed.wait(10)
         (out / "made").write_text("first")
 
     made = []
@@ -123,7 +123,7 @@ def test_concurrent_requests_for_the_same_inputs_build_once(root, capsys):
     begun.wait(10)
     other.start()
     waits = any("waiting for it" in said(capsys, other) for _ in range(TRIES))
-    go_on.set()
+    proceed.set()
     one.join(10)
     other.join(10)
 

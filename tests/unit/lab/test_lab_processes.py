@@ -26,7 +26,7 @@ def command(pid):
 
 
 def over(pid):
-    """Whether a process has ended, collected or not."""
+    """Whether a process has exited, reaped or not."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
     except (FileNotFoundError, ProcessLookupError):

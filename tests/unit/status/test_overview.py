@@ -66,7 +66,7 @@ def test_pods_that_wait_for_a_node_count_but_are_hosted_nowhere():
     assert (web.pods, web.nodes) == (1, ())
 
 
-def test_a_deployment_without_pods_is_an_application_and_an_ended_job_is_not():
+def test_a_deployment_without_pods_is_an_application_and_a_finished_job_is_not():
     job = Workload("Job", "shop", "import", "j1", None, 1, 0)
 
     found = look(workloads=[WEB, job]).applications

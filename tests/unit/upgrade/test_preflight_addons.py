@@ -23,12 +23,12 @@ def answer(now, new, name="coredns"):
 
 
 def test_edited_coredns_is_reported_with_both_values():
-    told = only(situation(addons=answer(addon("512Mi"), addon())), "EditedAddons")
+    reported = only(situation(addons=answer(addon("512Mi"), addon())), "EditedAddons")
 
     line = 'containers[coredns].resources.limits.memory: "512Mi" -> "170Mi"'
-    assert (told.severity, told.detail) == (Severity.ERROR, line)
-    assert line in told.text
-    assert "corednsdeployment+strategic.yaml" in told.remedy
+    assert (reported.severity, reported.detail) == (Severity.ERROR, line)
+    assert line in reported.text
+    assert "corednsdeployment+strategic.yaml" in reported.remedy
 
 
 def test_settings_that_kubeadm_preserves_are_ignored():
@@ -50,9 +50,9 @@ def test_a_policy_that_refuses_what_kubeadm_creates_is_quoted():
 
 
 def test_kube_proxys_settings_have_patches_only_since_1_37():
-    told = only(situation(addons=answer(addon("1Gi"), addon(), "kube-proxy")), "EditedAddons")
+    reported = only(situation(addons=answer(addon("1Gi"), addon(), "kube-proxy")), "EditedAddons")
 
-    assert "1.37" in told.remedy
+    assert "1.37" in reported.remedy
 
 
 def test_absent_kube_proxy_that_kubeadm_would_install_is_reported():

@@ -111,14 +111,14 @@ def test_snapshot_is_downloaded_and_recorded(world):
     assert (record.revision, record.keys, record.prefixes) == (4, 3, {"/registry/pods": 3})
     assert (record.size_bytes, record.sha256) == (len(content), hashlib.sha256(content).hexdigest())
     assert [(m.id, m.name, m.peer_urls) for m in record.members] == [("1", "cp-1", ("https://198.18.0.11:2380",))]
-    told = {"file": str(path), "size_bytes": len(content), "keys": 3, "revision": 4}
-    assert stage.events == [("etcd.snapshot", told)]
+    reported = {"file": str(path), "size_bytes": len(content), "keys": 3, "revision": 4}
+    assert stage.events == [("etcd.snapshot", reported)]
 
 
 def test_a_snapshot_is_recorded_with_the_hash_that_its_member_had_at_its_revision(world):
-    told = parse_hash(world.site.reader().ask("cp-1", ETCD_HASH, "4"))
+    reported = parse_hash(world.site.reader().ask("cp-1", ETCD_HASH, "4"))
 
-    assert taken(world).hashed == KeyHash(value=told.hash, compact_revision=1)
+    assert taken(world).hashed == KeyHash(value=reported.hash, compact_revision=1)
 
 
 @pytest.mark.parametrize("revision", [None, 5, 0])
@@ -338,9 +338,9 @@ def test_configuration_comes_from_the_snapshot_if_the_api_is_down(world, recipie
     world.machine("cp-1").components.pop("kube-apiserver")
     stage = stage_of(world, "etcd.recovery", recipients=recipients, lock="cp-1")
     stage.writer.machines.add_nodes([Node.at("cp-1", "198.18.0.11")])
-    told = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n"
+    reported = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n"
     kept = boltfiles.Keys().put(
-        b"/registry/configmaps/kube-system/kubeadm-config", boltfiles.config_map(ClusterConfiguration=told)
+        b"/registry/configmaps/kube-system/kubeadm-config", boltfiles.config_map(ClusterConfiguration=reported)
     )
     staged(world).parent.mkdir(parents=True)
     staged(world).write_bytes(boltfiles.snapshot(kept.pairs))
@@ -349,7 +349,7 @@ def test_configuration_comes_from_the_snapshot_if_the_api_is_down(world, recipie
 
     unpack(staged(world, "backup-1.recovery.tar"), tmp_path / "set", compressed=True, identities=[key])
     with (tmp_path / "set").open("rb") as archive:
-        assert read(archive, "it").info.configuration == told
+        assert read(archive, "it").info.configuration == reported
 
 
 def test_file_that_the_cluster_never_had_is_only_a_warning(world, recipients):
@@ -358,9 +358,9 @@ def test_file_that_the_cluster_never_had_is_only_a_warning(world, recipients):
 
     assert isinstance(stage.apply(), Done)
 
-    _, (name, told) = stage.events
-    assert (name, told["level"]) == ("etcd.reserved", "warning")
-    assert f"{PKI}/front-proxy-ca.key" in told["why"]
+    _, (name, reported) = stage.events
+    assert (name, reported["level"]) == ("etcd.reserved", "warning")
+    assert f"{PKI}/front-proxy-ca.key" in reported["why"]
 
 
 def test_partial_recovery_set_is_replaced(world, recipients):
@@ -389,9 +389,9 @@ def test_a_snapshot_is_stored_at_every_destination_with_its_record(world):
         data = structs.replace(record.data, file=f"{record.name}.db")
         assert found.record == structs.replace(record, data=data)
         assert (world.destination(name) / f"{record.name}.db").read_bytes() == staged(world).read_bytes()
-    told = {"file": f"{record.name}.db", "size_bytes": record.size_bytes}
+    reported = {"file": f"{record.name}.db", "size_bytes": record.size_bytes}
     assert stage.events == [
-        ("etcd.stored", {"destination": str(world.destination(name)), **told}) for name in ("a", "b")
+        ("etcd.stored", {"destination": str(world.destination(name)), **reported}) for name in ("a", "b")
     ]
 
 

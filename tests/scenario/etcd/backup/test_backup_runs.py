@@ -88,7 +88,7 @@ class Backups:
             self.world.start(self.plan, run=run, life=life)
         return life
 
-    def go_on(self, death=None):
+    def proceed(self, death=None):
         """Do what an operator does after a crash: resume the last run, or start again if it has no plan yet."""
         begun = len(tuple(self.world.root.iterdir()))
         life = self.life(death)
@@ -226,7 +226,7 @@ def test_a_backup_killed_at_any_point_resumes_to_one_whole_snapshot_at_each_dest
         killed = backups.start(death)
         backups.world.cluster.pass_time((0.0, 7.0, 1000.0)[number % 3])
         backups.world.site.revision += number % 2
-        backups.go_on()
+        backups.proceed()
 
         assert killed.dead, death
         assert backups.shortcomings() == [], death
@@ -243,8 +243,8 @@ def test_a_backup_killed_twice_resumes_to_the_same(root, identity):
         second = points[(number * 7 + len(points) // 3) % len(points)]
         backups = Backups(root / str(number), identity)
         backups.start(first)
-        died += backups.go_on(second).dead
-        backups.go_on()
+        died += backups.proceed(second).dead
+        backups.proceed()
 
         assert backups.shortcomings() == [], (first, second)
     assert died > (10 if WHOLE else 1)
@@ -259,7 +259,7 @@ def test_plaintext_left_by_a_kill_is_deleted_by_the_resume(root, identity):
     staged = backups.world.site.kept / "staging" / "backup-1.db"
     assert read_record(staged) is not None
 
-    backups.go_on()
+    backups.proceed()
 
     assert not staged.exists()
 
@@ -317,7 +317,7 @@ def test_a_run_whose_destination_is_down_stops_with_its_name_and_continues_when_
     world.bring_back("b")
     world.site.revision += 1
 
-    backups.go_on()
+    backups.proceed()
 
     assert backups.shortcomings() == []
     assert sum(of[0] == "save" for of in world.effects) == 1
@@ -331,7 +331,7 @@ def test_a_destination_that_goes_down_in_the_middle_is_caught_up_with(root, iden
     with pytest.raises(StoreError):
         world.start(backups.plan, life=life)
     world.bring_back("b")
-    backups.go_on()
+    backups.proceed()
 
     assert backups.shortcomings() == []
 
@@ -346,7 +346,7 @@ def test_a_host_that_loses_power_after_the_snapshot_is_tidied_when_it_is_back(ro
     machine.power_on()
     backups.world.cluster.pass_time(60)
 
-    backups.go_on()
+    backups.proceed()
 
     assert machine.left == set()
     assert [len(good(backups.world.destination(name))) for name in ("a", "b", "c")] == [3, 3, 1]
@@ -358,7 +358,7 @@ def test_stopped_run_exits_between_steps_and_resumes(root, identity):
     with pytest.raises(Interrupted):
         backups.world.start(backups.plan, life=life, stop=stop)
 
-    backups.go_on()
+    backups.proceed()
 
     assert backups.shortcomings() == []
 

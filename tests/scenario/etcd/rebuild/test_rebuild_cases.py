@@ -78,7 +78,7 @@ class Desk:
         """A snapshot with its recovery set, as a backup stores them."""
         self.stored.mkdir(exist_ok=True)
         content = snapshot(objects=objects)
-        told = {
+        reported = {
             "name": NAME, "at": 1_794_990_000.0, "reason": "manual", "cluster": "prod", "cluster_id": "1",
             "ca_sha256": CA_SHA256, "node": "cp-1", "etcd": "3.6.8", "kubernetes": "v1.36.3", "revision": 2, "keys": 1,
             "size_bytes": len(content), "sha256": hashlib.sha256(content).hexdigest(),
@@ -87,7 +87,7 @@ class Desk:
             "members": (Peer(id="1", name="cp-1", peer_urls=("https://198.18.0.11:2380",)),),
             "recipients": self.recipients, **changes,
         }  # fmt: skip
-        self.record = Record(**told)
+        self.record = Record(**reported)
         (self.stored / f"{NAME}.json").write_bytes(records.encode(self.record))
 
     def prepare(self, name="last", onto=ALL, **more):

@@ -118,12 +118,12 @@ def test_the_old_state_is_compared_with_the_restored_one_once(site, trailer):
     apply(action, site, step)
 
     assert isinstance(action.decide(action.probe(site, step), step, {}), Done)
-    told = found(site)
-    assert [(g.fate, g.kind, g.names) for g in told.groups] == [
+    reported = found(site)
+    assert [(g.fate, g.kind, g.names) for g in reported.groups] == [
         ("lost", "ConfigMap", ("a",)),
         ("back", "ConfigMap", ("c",)),
     ]
-    assert (told.before, told.before_revision, told.unknown) == (OLD, 70, "")
+    assert (reported.before, reported.before_revision, reported.unknown) == (OLD, 70, "")
 
 
 @pytest.mark.parametrize(
@@ -274,9 +274,9 @@ def looked(app, plan=None, said=None):
 def test_temporary_problems_are_waited_out_until_the_cluster_is_stable(app):
     said = []
 
-    told = looked(app, said=said)
+    reported = looked(app, said=said)
 
-    assert told.findings == []
+    assert reported.findings == []
     assert 20.0 + verify.STABLE_S - verify.PAUSE_S <= app.clock.now() < 30.0
     assert "leader" in said[0]
 
@@ -284,18 +284,18 @@ def test_temporary_problems_are_waited_out_until_the_cluster_is_stable(app):
 def test_remaining_problem_is_reported_after_the_timeout(app):
     app.read_only.speaks["n2"] = 1e9
 
-    told = looked(app)
+    reported = looked(app)
 
-    assert [each.check for each in told.findings] == ["NodeSilent"]
+    assert [each.check for each in reported.findings] == ["NodeSilent"]
     assert app.clock.now() >= verify.SETTLE_S
 
 
 def test_skipped_node_is_not_waited_for(app):
     app.read_only.speaks["n2"] = 1e9
 
-    told = looked(app, plan_of(dead=("n2",)))
+    reported = looked(app, plan_of(dead=("n2",)))
 
-    assert [each.check for each in told.findings] == ["NodeDead"]
+    assert [each.check for each in reported.findings] == ["NodeDead"]
     assert app.clock.now() < 30.0
 
 
@@ -331,19 +331,21 @@ def test_report_has_the_comparison_and_the_commands(app):
     states(app.read_only)
     apply(CompareStates(), app.read_only, compare_of())
 
-    told = looked(app)
+    reported = looked(app)
 
-    assert told.lost == 1
-    assert told.diff == f"orchestrator etcd diff {OLD} prod-7 --from 's3://a b'"
-    assert [(each.path, each.size_bytes) for each in told.old_data] == [("/var/lib/etcd.before-restore-1", 5000)] * 2
-    assert (told.confirm, told.release) == ("orchestrator etcd cleanup run-1", "orchestrator undo run-1")
+    assert reported.lost == 1
+    assert reported.diff == f"orchestrator etcd diff {OLD} prod-7 --from 's3://a b'"
+    assert [(each.path, each.size_bytes) for each in reported.old_data] == [
+        ("/var/lib/etcd.before-restore-1", 5000)
+    ] * 2
+    assert (reported.confirm, reported.release) == ("orchestrator etcd cleanup run-1", "orchestrator undo run-1")
 
 
 def test_no_diff_command_without_a_comparison(app):
-    told = looked(app)
+    reported = looked(app)
 
-    assert "comparison" in told.unknown
-    assert told.diff == ""
+    assert "comparison" in reported.unknown
+    assert reported.diff == ""
 
 
 def test_old_run_without_a_comparison_step_still_gets_a_report(app):
@@ -356,9 +358,9 @@ def test_old_run_without_a_comparison_step_still_gets_a_report(app):
 def test_unreachable_host_does_not_hide_the_others(app):
     app.read_only.unreachable = ("cp-2",)
 
-    told = looked(app)
+    reported = looked(app)
 
-    assert [(each.node, each.path is not None, each.why) for each in told.old_data] == [
+    assert [(each.node, each.path is not None, each.why) for each in reported.old_data] == [
         ("cp-1", True, ""),
         ("cp-2", False, "cp-2: no connection"),
     ]

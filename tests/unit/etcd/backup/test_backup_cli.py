@@ -287,10 +287,10 @@ def test_failed_backup_is_in_the_metrics_file(backup, unwell, tmp_path):
 
     found = backup("--to", tmp_path / "a", "--metrics-file", path)
 
-    [told] = read_backups(path)
+    [reported] = read_backups(path)
     assert found.code == 20
-    assert (told.attempt_ok, told.success_at) == (False, None)
-    assert [(copy.destination, copy.ok) for copy in told.copies] == [(f"{tmp_path}/a", False)]
+    assert (reported.attempt_ok, reported.success_at) == (False, None)
+    assert [(copy.destination, copy.ok) for copy in reported.copies] == [(f"{tmp_path}/a", False)]
 
 
 def test_refused_dry_run_is_not_a_failed_backup(backup, unwell, tmp_path):
@@ -318,8 +318,8 @@ def test_signal_before_the_run_starts_counts_as_a_failed_attempt(run, tmp_path, 
     finally:
         signal.signal(signal.SIGTERM, before)
 
-    [told] = read_backups(path)
-    assert (found.code, told.attempt_ok) == (130, False)
+    [reported] = read_backups(path)
+    assert (found.code, reported.attempt_ok) == (130, False)
     assert "<lambda>" in repr(after), "as it was before"
 
 

@@ -224,8 +224,8 @@ def test_a_long_free_list_has_its_length_in_its_first_entry():
     pages = Pages()
     spare = [pages.add(LEAF, 0, b"") for _ in range(3)]
     root = pages.tree(boltfiles.buckets(pages, pods().pairs), per_page=64, flags=1)
-    told = [len(spare), *spare]
-    freelist = pages.add(boltfiles.FREELIST, 0xFFFF, struct.pack(f"<{len(told)}Q", *told))
+    reported = [len(spare), *spare]
+    freelist = pages.add(boltfiles.FREELIST, 0xFFFF, struct.pack(f"<{len(reported)}Q", *reported))
 
     found = examine(opened(sealed(pages.database(root, freelist=freelist))))
 
@@ -346,9 +346,9 @@ def test_invalid_meta_pages_are_refused(change, expected):
 
 
 def test_a_big_endian_file_is_refused_by_name():
-    told = boltfiles.page(0, 4, 0, 0, struct.pack(">II", 0xED0CDAED, 2))
+    reported = boltfiles.page(0, 4, 0, 0, struct.pack(">II", 0xED0CDAED, 2))
 
-    assert "big-endian" in refused(sealed(told.ljust(7 * PAGE, b"\0")))
+    assert "big-endian" in refused(sealed(reported.ljust(7 * PAGE, b"\0")))
 
 
 @pytest.mark.parametrize("name", ["key", "meta"])

@@ -68,11 +68,11 @@ def test_learner_in_sync_is_only_promoted():
 
 
 def test_every_member_step_knows_the_other_members_and_the_old_one(plan):
-    told = [s.params for s in plan.steps() if s.action.startswith("member.") and s.action != "member.quorum"]
+    reported = [s.params for s in plan.steps() if s.action.startswith("member.") and s.action != "member.quorum"]
 
-    assert {p.others for p in told} == {("cp-1", "cp-2")}
-    assert {p.old for p in told} == {("cc",)}
-    assert {(p.plan, p.data, p.member, *p.peers) for p in told} == {
+    assert {p.others for p in reported} == {("cp-1", "cp-2")}
+    assert {p.old for p in reported} == {("cc",)}
+    assert {(p.plan, p.data, p.member, *p.peers) for p in reported} == {
         ("replace-1", "/var/lib/etcd", "cp-3", "https://198.18.0.3:2380")
     }
 
