@@ -1,1 +1,1 @@
-"""The rehearsal lab: real clusters on one machine, to prove the tool on. Not part of what is shipped."""
+"""The test lab: real clusters on one machine. It is not part of the distribution."""

@@ -67,7 +67,7 @@ def serve(offered: Iterable[str]) -> None:
     )
     if daemon.pid() is None:
         raise LabError(
-            f"the apt server ended:\n{daemon.last_words()}", remedy=f"free port {PORT}: ss -ltnp 'sport = :{PORT}'"
+            f"the apt server exited:\n{daemon.last_words()}", remedy=f"free port {PORT}: ss -ltnp 'sport = :{PORT}'"
         )
 
 

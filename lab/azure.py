@@ -1,4 +1,4 @@
-"""A server of Azure's blob protocol on loopback, over a directory: what object stores are tested against.
+"""An Azure Blob server on loopback, backed by a directory, for object store tests.
 
 It is Azurite, from npm, run by a Node.js from PyPI: both are pinned, with checksums, under `lab/locks`.
 """
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 ACCOUNT = "labaccount"
 KEY = base64.b64encode(b"the key of the lab's own storage account").decode()
 START_S = 30
-#: Of the protocol, as the headers name it. Source: Azure, "Versioning for the Azure Storage services".
+#: The protocol version in request headers. Source: Azure, "Versioning for the Azure Storage services".
 _VERSION = "2021-08-06"
 _LOCKED = ("package.json", "package-lock.json", "requirements.txt")
 
@@ -96,7 +96,7 @@ class Server:
 
 @contextmanager
 def running(directory: Path) -> Iterator[Server]:
-    """Run a server in a new directory while the context lasts; it ends with this process, however that ends."""
+    """Run a server in a new directory for the duration of the context. It never outlives this process."""
     directory.mkdir(mode=0o700, parents=True)
     made = Server(directory, free_port())
     made.start()

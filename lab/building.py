@@ -1,4 +1,4 @@
-"""All that a cluster is made of, built at the same time where one thing does not wait for another."""
+"""Build everything that a cluster needs, in parallel where possible."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ if TYPE_CHECKING:
 
 
 def node_image(version: str, offered: Sequence[str]) -> Image:
-    """Build the node image of one version with the images of all offered versions, and their packages beside it."""
+    """Build one version's node image, with the container images of all offered versions, and their packages."""
     with ThreadPoolExecutor(thread_name_prefix="build") as pool:
         waiting = [pool.submit(rootfs.root), pool.submit(debs.signing_key)]
-        # The compiler uses all cores by itself, so one program is built after the other, and meanwhile all the rest.
+        # The compiler already uses all cores, so binaries are built one at a time, in parallel with everything else.
         for offer in offered:
             programs.control_plane(offer)
             programs.node(offer)

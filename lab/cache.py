@@ -1,4 +1,4 @@
-"""What the lab builds, kept by the digest of what it was built from: made once, whole or not at all."""
+"""The build cache. Each artifact is keyed by a digest of its inputs, and is built once, atomically."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _STILL_AFTER_S = 30
 
 
 def root() -> Path:
-    """Return the directory of all that the lab keeps, in the user's cache directory.
+    """Return the lab's directory inside the user's cache directory.
 
     Source: XDG Base Directory Specification 0.8: an empty or relative `XDG_CACHE_HOME` counts as unset.
     """
@@ -35,7 +35,7 @@ def artifact(name: str, inputs: Sequence[str | Path], build: Callable[[Path], No
     """Return the directory that `build` fills; build it unless it is there already.
 
     Args:
-        name: What it is, in a word; the digest of the inputs is put behind it.
+        name: A short name. The digest of the inputs is appended to it.
         inputs: All that the outcome depends on: texts, and files, of which name and contents count.
         build: Fills the empty directory that it is given. That one has another name until it is complete.
     """
@@ -45,7 +45,7 @@ def artifact(name: str, inputs: Sequence[str | Path], build: Callable[[Path], No
         return ready
     root().mkdir(parents=True, exist_ok=True, mode=0o700)
     _sweep()
-    with _locked(identity, waiting=f"another process builds {identity}: waiting for it"):
+    with _locked(identity, waiting=f"another process is building {identity}: waiting for it"):
         if not ready.exists():
             _build(identity, ready, build)
     return ready
@@ -83,7 +83,7 @@ def _build(identity: str, ready: Path, build: Callable[[Path], None]) -> None:
 
 
 def _write_through(part: Path) -> None:
-    """Have the disk hold all files of a build."""
+    """Flush all files of a build to disk."""
     if sys.platform == "linux":
         run(["sync", "--file-system", str(part)])  # without waiting for other disks
     else:
@@ -123,11 +123,11 @@ def _part(identity: str) -> Path:
 
 @contextmanager
 def _locked(identity: str, *, waiting: str | None) -> Iterator[bool]:
-    """Hold the lock of one artifact. The kernel lets go of it whatever ends the process.
+    """Hold an artifact's lock. The kernel releases it however the process exits.
 
     Args:
-        identity: Of the artifact.
-        waiting: What to say when somebody else has it, before waiting; None: yield False instead of waiting.
+        identity: The artifact's name and digest.
+        waiting: The message to print before waiting for another process. If None, yield False instead of waiting.
     """
     with (root() / f".{identity}.lock").open("w") as handle:
         try:

@@ -1,4 +1,4 @@
-"""The lab's command line: arguments in, one stage called, one line out."""
+"""The lab's command line: each command parses its arguments, calls one stage and prints one line."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="python -m lab", description="real clusters on this machine, to rehearse on")
+    parser = argparse.ArgumentParser(prog="python -m lab", description="run real test clusters on this machine")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
     _add_cluster_commands(commands)
     _add_node_commands(commands)
@@ -52,51 +52,51 @@ def _parser() -> argparse.ArgumentParser:
 
 def _add_cluster_commands(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     everything = tuple(versions.KUBERNETES)
-    up = commands.add_parser("up", help="start a cluster, or use the one that is there")
+    up = commands.add_parser("up", help="start a cluster, or reuse an existing one")
     up.add_argument("--name", default=DEFAULT_NAME)
-    up.add_argument("--shape", default="1+2", help="control planes + workers (default: 1+2)")
-    up.add_argument("--version", default=versions.DEFAULT, help=f"of Kubernetes: {', '.join(everything)}")
-    up.add_argument("--offer", nargs="+", default=versions.USUAL, metavar="VERSION", help="packages and images at hand")
-    up.add_argument("--image", default="", metavar="kindest/node:TAG", help="a published node image instead of our own")
-    up.add_argument("--packages", choices=packaging.CHOICES, help="what installs Kubernetes (default: apt)")
+    up.add_argument("--shape", default="1+2", help="control plane nodes + workers (default: 1+2)")
+    up.add_argument("--version", default=versions.DEFAULT, help=f"Kubernetes version: {', '.join(everything)}")
+    up.add_argument("--offer", nargs="+", default=versions.USUAL, metavar="VERSION", help="versions to upgrade to")
+    up.add_argument("--image", default="", metavar="kindest/node:TAG", help="use a published node image")
+    up.add_argument("--packages", choices=packaging.CHOICES, help="how Kubernetes is installed (default: apt)")
     up.add_argument(
         "--from-scratch",
         nargs="?",
         const="services",
         choices=state.FORMS,
-        help="systemd services from plain programs. hard-way: no kubelet on control planes. mixed: kubeadm beside etcd",
+        help="run components as systemd services (hard-way: no control plane kubelet; mixed: kubeadm, external etcd)",
     )
-    up.add_argument("--etcd-hosts", type=int, default=0, metavar="N", help="from scratch: etcd on N hosts of its own")
-    up.add_argument("--like", choices=state.IMITATIONS, help="imitate this installer's nodes, flaws included")
+    up.add_argument("--etcd-hosts", type=int, default=0, metavar="N", help="from scratch: run etcd on N separate hosts")
+    up.add_argument("--like", choices=state.IMITATIONS, help="imitate this installer's nodes, including their quirks")
     up.set_defaults(run=_up)
 
-    prepare = commands.add_parser("prepare", help="build all that clusters need, and start nothing")
-    prepare.add_argument("--offer", nargs="+", default=versions.USUAL, metavar="VERSION", help="for these versions")
-    prepare.add_argument("--version", default=versions.DEFAULT, help="of the node image")
-    prepare.add_argument("--packages", choices=packaging.CHOICES, default="apt", help="of the node image")
+    prepare = commands.add_parser("prepare", help="build everything that clusters need, without starting one")
+    prepare.add_argument("--offer", nargs="+", default=versions.USUAL, metavar="VERSION", help="versions to build")
+    prepare.add_argument("--version", default=versions.DEFAULT, help="Kubernetes version of the node image")
+    prepare.add_argument("--packages", choices=packaging.CHOICES, default="apt", help="the nodes' package manager")
     prepare.set_defaults(run=_prepare)
 
-    down = commands.add_parser("down", help="remove a cluster, also one that was left half made")
+    down = commands.add_parser("down", help="remove a cluster, even a partially created one")
     which = down.add_mutually_exclusive_group()
     which.add_argument("--name", default=DEFAULT_NAME)
     which.add_argument("--all", action="store_true")
     down.set_defaults(run=_down)
 
-    commands.add_parser("status", help="clusters and nodes").set_defaults(run=_status)
-    kubeconfig = commands.add_parser("kubeconfig", help="the path of a cluster's kubeconfig")
+    commands.add_parser("status", help="list clusters and nodes").set_defaults(run=_status)
+    kubeconfig = commands.add_parser("kubeconfig", help="print the path of a cluster's kubeconfig")
     kubeconfig.add_argument("--name", default=DEFAULT_NAME)
     kubeconfig.set_defaults(run=_kubeconfig)
-    commands.add_parser("images", help="the image archives that were built").set_defaults(run=_images)
-    commands.add_parser("clean", help="remove all that was built").set_defaults(run=_clean)
+    commands.add_parser("images", help="list the built image archives").set_defaults(run=_images)
+    commands.add_parser("clean", help="delete all build results").set_defaults(run=_clean)
 
 
 def _add_node_commands(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    shell = commands.add_parser("ssh", help="a shell or a command on a node")
+    shell = commands.add_parser("ssh", help="open a shell or run a command on a node")
     shell.add_argument("node")
     shell.add_argument("command", nargs=argparse.REMAINDER, metavar="-- COMMAND")
     shell.set_defaults(run=_ssh)
 
-    power = commands.add_parser("power", help="the power button of a node")
+    power = commands.add_parser("power", help="power a node off or on")
     power.add_argument("node")
     power.add_argument("action", choices=("off", "on", "cycle"))
     power.set_defaults(run=_power)
@@ -106,18 +106,18 @@ def _add_node_commands(commands: argparse._SubParsersAction[argparse.ArgumentPar
     cable.add_argument("action", choices=("cut", "heal", "readdress"))
     cable.set_defaults(run=_network)
 
-    packages = commands.add_parser("packages", help="system packages of a node, for upgrades of its system")
+    packages = commands.add_parser("packages", help="install a node's older or newer system packages, for OS upgrades")
     packages.add_argument("node")
     packages.add_argument("state", choices=("older", "newer"))
     packages.set_defaults(run=_packages)
 
 
 def _add_machine_commands(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser("machine", help="bare machines that can join a cluster")
+    parser = commands.add_parser("machine", help="add or remove bare machines that can join a cluster")
     actions = parser.add_subparsers(required=True, metavar="ACTION")
-    add = actions.add_parser("add", help="start a machine with sshd, and the system of the nodes")
+    add = actions.add_parser("add", help="start a machine with sshd and the same OS as the nodes")
     add.add_argument("name")
-    add.add_argument("--cluster", default=DEFAULT_NAME, help="beside this one")
+    add.add_argument("--cluster", default=DEFAULT_NAME, help="the cluster that it can join")
     add.add_argument("--vm", action="store_true", help="a virtual machine with its own kernel, which joins as a worker")
     add.set_defaults(run=_add_machine)
     remove = actions.add_parser("remove", help="remove a machine")
@@ -194,7 +194,7 @@ def _clean(_: argparse.Namespace) -> int:
 def _ssh(args: argparse.Namespace) -> NoReturn:
     where, node = cluster.find_node(args.node)
     if node.role == "load-balancer":
-        raise LabError(f"{node.name} has no ssh: it is no node", remedy=f"docker exec -it {node.name} bash")
+        raise LabError(f"{node.name} is a load balancer and has no sshd", remedy=f"docker exec -it {node.name} bash")
     words = args.command[1:] if args.command[:1] == ["--"] else args.command
     ssh.become(where, node.name, words)
 
@@ -238,7 +238,7 @@ def _remove_machine(args: argparse.Namespace) -> int:
 
 
 def _leave_at_once_when_interrupted() -> None:
-    """On Ctrl-C or SIGTERM do as after kill -9, but say what next: what works for us ends with us, daemons stay."""
+    """On Ctrl-C or SIGTERM, print a hint and exit as if killed. Child commands exit too; daemons keep running."""
 
     def leave(_signal: int, _frame: object) -> NoReturn:
         print("stopped; `python -m lab down` removes what was begun, `up` begins again", file=sys.stderr, flush=True)

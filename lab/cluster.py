@@ -1,4 +1,4 @@
-"""A cluster from nothing to Ready, and back to nothing."""
+"""Create a cluster, wait until it is Ready, and remove it."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _EXTRA_BINARIES = ("/usr/bin/busybox", "/usr/bin/jq", "/usr/bin/rsync", "/usr/bi
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What a person asks for."""
+    """The requested cluster settings."""
 
     name: str
     shape: Shape
@@ -87,7 +87,7 @@ class Request:
     def _check_form(self) -> None:
         if self.own_etcd_hosts and not self.scratch:
             raise LabError(
-                "kind runs etcd on the control planes", remedy="add --from-scratch, or leave out --etcd-hosts"
+                "kind runs etcd on the control plane nodes", remedy="add --from-scratch, or omit --etcd-hosts"
             )
         if not 0 <= self.own_etcd_hosts <= _MOST_ETCD_HOSTS:
             raise LabError(f"invalid --etcd-hosts {self.own_etcd_hosts}", remedy=f"give 0 to {_MOST_ETCD_HOSTS}")
@@ -97,7 +97,7 @@ class Request:
             raise LabError("a cluster from scratch has no packages", remedy="leave out --packages")
         if self.scratch == "hard-way" and not self.shape.workers:
             remedy = f"--shape {self.shape.control_planes}+1"
-            raise LabError("control planes without a kubelet need a worker for DNS", remedy=remedy)
+            raise LabError("control plane hosts without a kubelet need a worker for DNS", remedy=remedy)
 
     def cluster(self, *, slot: int) -> Cluster:
         """Return the record to begin with."""
@@ -109,7 +109,7 @@ class Request:
 
 
 def up(request: Request) -> Cluster:
-    """Start the cluster that was asked for, or use one that is there already. Return it when it is healthy."""
+    """Start the requested cluster, or reuse an existing one. Return it once it is healthy."""
     host.check_machine()
     with state.lock(f"cluster-{request.name}"), state.starting():
         known = state.load(request.name)
@@ -126,7 +126,7 @@ def up(request: Request) -> Cluster:
             cluster = replace(draft, image=image).save()
             _serve(runs_on, cluster)
         maker = "kind" if cluster.by_kind else "the lab"
-        with progress.step(f"{maker} creates {cluster.name}, {cluster.shape} nodes"):
+        with progress.step(f"creating {cluster.name} with {maker}, {cluster.shape} nodes"):
             _create(runs_on, cluster, balancer)
         return _finish(runs_on, cluster)
 
@@ -141,7 +141,7 @@ def _create(runs_on: Docker, cluster: Cluster, balancer_image: str) -> None:
 
 
 def down(name: str) -> bool:
-    """Remove a cluster, however far it came; with the last one goes all that the lab runs."""
+    """Remove a cluster, even a partial one. Removing the last cluster also stops the lab's daemons."""
     with state.lock(f"cluster-{name}"):
         known = state.load(name)
         if known is not None:
@@ -199,7 +199,7 @@ def cut(node: Node, cluster: Cluster, *, heal: bool) -> None:
     runs_on = daemon()
     if node.name not in _running(runs_on, cluster):
         raise LabError(
-            f"{node.name} is off, and its network comes back with its power",
+            f"{node.name} is off; power it on to reconnect it",
             remedy=f"python -m lab power {node.name} on",
         )
     (network.heal if heal else network.cut)(_port(runs_on, cluster, node))
@@ -211,7 +211,7 @@ def _port(runs_on: Docker, cluster: Cluster, node: Node) -> str:
 
 
 def _is_cut(runs_on: Docker, cluster: Cluster, node: Node) -> bool:
-    """Whether a running node is cut off; not, where it is about to stop and has no port any more."""
+    """Whether a running node is disconnected. False if it is stopping and no longer has a port."""
     try:
         return network.is_cut(_port(runs_on, cluster, node))
     except LabError:
@@ -361,7 +361,7 @@ def pod_routes(cluster: Cluster, node: Node, ranges: Mapping[str, str]) -> str:
     A pod that asks for a service before kube-proxy knows it is refused, so that it asks again at once: unanswered, its
     connection would be tried for 30 s, and connection tracking would keep it from kube-proxy's rules all that time.
 
-    Nor does a pod reach anything outside the lab. The machine would see to that too, but its refusal would not reach
+    Nor does a pod reach anything outside the lab. The machine would block that too, but its refusal would not reach
     the pod, whose address it has no route to.
     """
     address = {other.name: other.address for other in cluster.hosts()}
@@ -414,7 +414,7 @@ def _wait_until_healthy(runs_on: Docker, cluster: Cluster) -> None:
 
 
 def _kubectl(runs_on: Docker, cluster: Cluster, *args: str) -> dict[str, Any]:
-    """Return what kubectl says on the first control plane, which has it in every kind of node image."""
+    """Run kubectl on the first control plane node and return its output. Every node image has kubectl there."""
     kubectl = (f"{cluster.binaries}/kubectl", f"--kubeconfig={cluster.admin_kubeconfig}", "--request-timeout=5s")
     answer: dict[str, Any] = json.loads(runs_on.run("exec", cluster.nodes()[0].name, *kubectl, *args))
     return answer
@@ -426,7 +426,7 @@ def _condition(item: Mapping[str, Any], kind_of: str) -> bool:
 
 
 def _available(item: Mapping[str, Any]) -> bool:
-    """Whether all that a Deployment or DaemonSet wants is there."""
+    """Whether a Deployment or DaemonSet has all its desired pods."""
     status = item["status"]
     if item["kind"] == "DaemonSet":
         wanted: int = status["desiredNumberScheduled"]
@@ -466,7 +466,7 @@ def _remove(cluster: Cluster) -> None:
         return cluster.status == "up" or not any(_is_being_made(runs_on, cluster, node) for node in cluster.nodes())
 
     with progress.step(f"removing {cluster.name}"):
-        wait_for(f"the nodes of {cluster.name} to go", gone, timeout_s=120, remedy="docker ps --all")
+        wait_for(f"the nodes of {cluster.name} to be removed", gone, timeout_s=120, remedy="docker ps --all")
     cluster.forget()
 
 
@@ -489,7 +489,7 @@ def daemon() -> Docker:
     """Return the Docker daemon that the clusters run on."""
     found = docker.current()
     if found is None:
-        raise LabError("no Docker daemon runs", remedy="python -m lab up")
+        raise LabError("no Docker daemon is running", remedy="python -m lab up")
     return found
 
 

@@ -22,7 +22,7 @@ WIDTH = 80
 _INDENT = 24
 #: An option that so many commands have is described once.
 _COMMON = 10
-#: What the usage of a command says besides its arguments.
+#: The parts of a command's usage line other than its arguments.
 _IMPLIED = ("[OPTIONS]", "COMMAND [ARGS]...")
 _HEAD = """\
 # Commands
@@ -85,7 +85,7 @@ def _long(name: str) -> str:
 
 
 def _rows(entries: Iterable[tuple[str, str]]) -> str:
-    """Return names, and beside or below them what they mean."""
+    """Return names with their descriptions next to or below them."""
     lines = []
     for name, text in entries:
         head = f"    {name}"

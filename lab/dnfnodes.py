@@ -1,4 +1,4 @@
-"""Nodes of the RHEL family: Debian with dnf in the place of apt and dpkg, which says that it is Rocky Linux."""
+"""RHEL-like nodes: Debian with dnf instead of apt and dpkg, identifying as Rocky Linux."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Docker daemon that the nodes run on: the machine's own where it will do, else one of the lab's."""
+"""The Docker daemon that runs the nodes: the machine's if it is usable, otherwise the lab's own."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Docker:
         return run(["docker", *args], stdin=stdin, env=self.env())
 
     def succeeds(self, *args: str) -> bool:
-        """Whether a docker command ends well."""
+        """Whether a docker command succeeds."""
         return attempt(["docker", *args], env=self.env()).returncode == 0
 
     def containers(self, cluster: str) -> dict[str, str]:
@@ -155,7 +155,7 @@ def _start_own() -> None:
     # No bridge of its own: it could be another daemon's docker0. Each container of the lab names its network.
     argv += ["--bridge=none", *_runtime_options(directory)]
     env = {**os.environ, "PATH": f"{os.environ.get('PATH', os.defpath)}:{_SYSTEM_DIRECTORIES}"}
-    with progress.step("starting a Docker daemon of the lab's own"):
+    with progress.step("starting the lab's own Docker daemon"):
         _daemon().start(argv, env)
         wait_for(
             "the Docker daemon to answer",
@@ -194,7 +194,7 @@ def _runtime_options(directory: Path) -> list[str]:
 
 
 def _unmount_below(directory: Path) -> None:
-    """Take away mounts that lie below a directory, innermost first."""
+    """Unmount everything below a directory, innermost first."""
     mounted = [line.split()[1] for line in Path("/proc/self/mounts").read_text().splitlines()]
     for path in reversed([path for path in mounted if path.startswith(f"{directory}/")]):
         run(["umount", path])

@@ -1,4 +1,4 @@
-"""What the lab says when it cannot go on."""
+"""The error that the lab raises when it cannot continue."""
 
 
 class LabError(Exception):

@@ -1,6 +1,6 @@
 """Go programs, built from their published modules, whose versions and checksums are pinned under `lab/locks`.
 
-`python -m lab.gobuild relock [NAME]` writes the pins of all programs, or of one, anew.
+`python -m lab.gobuild relock [NAME]` regenerates the pins of all programs, or of one.
 """
 
 from __future__ import annotations
@@ -37,12 +37,12 @@ class Program:
     """Commands that are built together.
 
     Attributes:
-        name: Of the directory under `lab/locks`, before the version.
+        name: The directory name under `lab/locks`, without the version.
         version: Without a leading v.
         commands: Import path of the package -> file name of the binary.
         modules: The modules that the packages are in.
         link: Values that the linker sets: variable -> value.
-        source: A main program of ours that is built in the place of the only command's.
+        source: Our own main package, built instead of the only command's.
     """
 
     name: str
@@ -85,7 +85,7 @@ def volumes() -> Path:
 
 
 def pause() -> Path:
-    """Return a directory with pause, the program of pods' sandboxes, out of our own source."""
+    """Return a directory with pause, the pod sandbox binary, built from our own source."""
     # It needs no module; kind has the fewest pins.
     source = Path(__file__).parent / "files/pause.go"
     return _built(Program("kind", versions.KIND, {"pause": "pause"}, (), {}, source))
@@ -171,7 +171,7 @@ def _kube_router() -> Program:
 
 
 def _built(program: Program) -> Path:
-    """Build a program unless that was done before, and return the directory of its binaries."""
+    """Build a program unless it is cached, and return the directory of its binaries."""
     forbidden.check("go", program.locked.name)
     if program.name == "kubernetes":
         forbidden.check("compile-kubernetes", program.locked.name)
@@ -224,7 +224,7 @@ def _environment() -> dict[str, str]:
 
 
 def _go(program: Program) -> str:
-    """Return a `go` that may build the program: this machine's, else a ready-made one.
+    """Return a `go` that can build the program: this machine's, or else a prebuilt one.
 
     A Go that is too old for the program's go.mod fetches the version that this asks for, as a module.
     Source: Go Toolchains, https://go.dev/doc/toolchain: since 1.21.
@@ -236,7 +236,7 @@ def _go(program: Program) -> str:
 
 
 def relock(name: str = "") -> None:
-    """Write the pins of all programs, or of those called `name`, anew from what their published modules require."""
+    """Regenerate the pins of all programs, or of those called `name`, from their published modules."""
     chosen = [each for each in programs() if name in ("", each.name, each.locked.name)]
     if not chosen:
         known = ", ".join(sorted({each.name for each in programs()}))

@@ -1,4 +1,4 @@
-"""What the machine must have, and gets from its own apt sources when it lacks it."""
+"""Requirements for the host machine. Missing packages are installed from its own apt sources."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def check_machine() -> None:
     if platform.system() != "Linux" or platform.machine() != "x86_64":
         raise LabError(
             f"the lab runs on Linux/amd64 only, this is {platform.system()}/{platform.machine()}",
-            remedy="use a Debian 12 machine, or point the demo at a cluster that you have",
+            remedy="use a Debian 12 machine, or point the demo at an existing cluster",
         )
     if os.geteuid() != 0:
         raise LabError(
@@ -129,7 +129,7 @@ def capabilities() -> frozenset[int]:
 
 @dataclass(frozen=True, slots=True)
 class AptSource:
-    """One place that apt fetches packages from."""
+    """One apt source."""
 
     uri: str
     suite: str

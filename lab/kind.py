@@ -1,4 +1,4 @@
-"""kind: what it is asked for, and what it is told behind its back because it has no setting for it."""
+"""kind's configuration, and workarounds for things that it has no setting for."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def create(docker: Docker, cluster: Cluster, *, balancer_image: str) -> None:
     log.write_text(done.stdout + done.stderr)
     if done.returncode:
         tail = "\n".join(log.read_text().splitlines()[-_TAIL_LINES:])
-        raise LabError(f"kind could not create {cluster.name}:\n{tail}", remedy=f"the whole story is in {log}")
+        raise LabError(f"kind could not create {cluster.name}:\n{tail}", remedy=f"see the full log in {log}")
 
 
 def configuration(cluster: Cluster) -> dict[str, Any]:
@@ -105,7 +105,7 @@ def wrapper_script(real: str, cluster: Cluster, balancer_image: str) -> str:
     Docker hands a stopped container's address to the next that asks: nodes that are switched off and on would swap
     theirs. kind has settings for neither, nor for the image. Source: kind 0.33 runs `docker run --name NODE ...`.
 
-    What it calls ends with kind, which the kernel ends with us: else a killed lab's nodes would come up after it.
+    Its children exit with kind, and kind exits with us. Otherwise nodes would still start after the lab is killed.
 
     Nor do names outside the lab have to be waited for: kind's entrypoint looks one up, 5 s of every boot.
     """

@@ -1,4 +1,4 @@
-"""A key management plugin on a socket of this machine: what encryption at rest by KMS is tried with.
+"""A KMS plugin on a local socket, for testing encryption at rest.
 
     python -m lab.kms SOCKET KEY
 
@@ -45,7 +45,7 @@ def configuration(*providers: dict[str, Any]) -> dict[str, Any]:
 
 @dataclass(frozen=True, slots=True)
 class Plugin:
-    """One that runs, or ran.
+    """A running or stopped plugin.
 
     Attributes:
         directory: All of it. Its name is short: that of a socket has to be.
@@ -84,7 +84,7 @@ class Plugin:
 
 @contextmanager
 def running(directory: Path) -> Iterator[Plugin]:
-    """Run a plugin in a new directory while the context lasts; it ends with this process, however that ends."""
+    """Run a plugin in a new directory for the duration of the context. It never outlives this process."""
     directory.mkdir(mode=0o700, parents=True)
     made = Plugin(directory)
     made.start()

@@ -76,7 +76,7 @@ class Image:
 
 
 def seal(directory: Path) -> Layer:
-    """Digest the `layer.tar` in a directory, and keep the digest beside it."""
+    """Compute the digest of a directory's `layer.tar`, and store it next to the file."""
     digest = hashlib.sha256()
     with (directory / "layer.tar").open("rb") as content:
         while chunk := content.read(_CHUNK_BYTES):
@@ -124,7 +124,7 @@ def in_root(
     Args:
         root: The root file system.
         script: For /bin/sh, with -eu.
-        scratch: A directory for the overlay, beside `root` on the same disk.
+        scratch: A directory for the overlay, on the same disk as `root`.
         binds: Directory in the root -> directory here, writable, not part of what changed.
         may_remove: The script may remove files of `root`. The result then has a whiteout file for each.
 
@@ -148,7 +148,7 @@ def in_root(
     removed = [path for path in upper.rglob("*") if _is_whiteout(path.lstat())]
     if removed and not may_remove:
         raise LabError(
-            f"the script removed {removed[0]} from the root below it", remedy="report this: a bug of the lab"
+            f"the script removed {removed[0]} from the root below it", remedy="report this as a bug in the lab"
         )
     # Source: OCI image specification, "Whiteouts": an empty file `.wh.NAME` removes NAME from the layers below.
     for path in removed:

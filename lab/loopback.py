@@ -1,4 +1,4 @@
-"""Where servers on this machine listen."""
+"""Loopback ports for local servers."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _PORTS = range(20000, 32000)
 
 
 def free_port() -> int:
-    """One that nobody listens at."""
+    """Return a free port."""
     for port in random.sample(_PORTS, len(_PORTS)):
         with socket.socket() as probe:
             try:
@@ -26,14 +26,14 @@ def free_port() -> int:
             except OSError:
                 continue
             return port
-    raise LabError("no port is free on loopback", remedy="stop what listens there: `ss -ltnp`")
+    raise LabError("no port is free on loopback", remedy="stop some of the listening processes: `ss -ltnp`")
 
 
 def until_listens(what: str, daemon: Daemon, port: int, *, timeout_s: float) -> None:
     """Return once a server that was started listens.
 
     Raises:
-        LabError: It ended, or does not in time.
+        LabError: The server exited, or did not start listening in time.
     """
 
     def listens() -> bool:

@@ -1,4 +1,4 @@
-"""Machines beside a cluster: bare ones with sshd and apt, which can become nodes, and virtual ones, which join."""
+"""Extra machines for a cluster: bare ones with sshd and apt that can become nodes, and VMs that join as workers."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _EMULATED_CONNECT_S = 30  # a busy emulated machine takes more than the usual 5 
 
 
 def add(name: str, beside: str) -> Node:
-    """Start a bare machine beside a cluster, from the image of its nodes, and return it when it answers over SSH."""
+    """Start a bare machine from a cluster's node image, and return it once it is reachable over SSH."""
     state.check_name(name)
     with state.lock(f"cluster-{beside}"):
         made = _cluster(beside)
@@ -51,7 +51,7 @@ def add_virtual(name: str, beside: str) -> Node:
         machine = Node(name, "machine", made.free_address())
         runs_on, virtual = cluster.daemon(), VirtualMachine(made, machine)
         made.save_machines((*made.machines(), machine))
-        with progress.step(f"making the disks of {name}"):
+        with progress.step(f"creating the disks of {name}"):
             ssh.add(made, machine, virtual.create(), connect_timeout_s=_EMULATED_CONNECT_S)
         with progress.step(f"starting {name}, {machine.address}"):
             virtual.start()
@@ -88,12 +88,14 @@ def _cluster(name: str) -> Cluster:
     if known is None or known.status != "up":
         raise LabError(f"there is no cluster {name}", remedy=f"python -m lab up --name {name}")
     if known.like:
-        raise LabError(f"{name} imitates {known.like}, and takes no machines", remedy="python -m lab up --name OTHER")
+        raise LabError(
+            f"{name} imitates {known.like}, so machines cannot be added", remedy="python -m lab up --name OTHER"
+        )
     if not known.by_kubeadm:
-        raise LabError(f"{name} has no kubeadm, with which machines join", remedy="python -m lab up --name OTHER")
+        raise LabError(f"{name} has no kubeadm, which machines need to join", remedy="python -m lab up --name OTHER")
     if known.published or not (known.directory / cluster.POD_RANGES).exists():
         raise LabError(
-            f"{name} has no pod network of the lab's, which machines need",
+            f"{name} does not use the lab's pod network, which machines need",
             remedy="python -m lab up --name OTHER, without --image",
         )
     return known

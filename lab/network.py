@@ -1,4 +1,4 @@
-"""The network that the nodes stand in, what keeps its packets inside, and the switch port of each node."""
+"""The node network, the firewall rules that isolate it, and each node's bridge port."""
 
 from __future__ import annotations
 
@@ -43,14 +43,14 @@ def ensure(docker: Docker, *, sealed: bool) -> None:
 
 
 def remove(docker: Docker) -> None:
-    """Take away the rules and the network."""
+    """Remove the rules and the network."""
     _unguard()
     if docker.succeeds("network", "inspect", NAME):
         docker.run("network", "rm", NAME)
 
 
 def cut(interface: str) -> None:
-    """Let nothing through to or from a node, until `heal` or its next start; the node sees no change of its link."""
+    """Drop all traffic to and from a node until `heal` or its next start. The node's link stays up."""
     run(["ip", "link", "set", "dev", interface, "nomaster", "arp", "off"])
 
 
@@ -65,7 +65,7 @@ def is_cut(interface: str) -> bool:
 
 
 def port(docker: Docker, node: str) -> str:
-    """Return the machine's end of a node's network cable."""
+    """Return the host's end of a node's network link."""
     peer = docker.run("exec", node, "cat", "/sys/class/net/eth0/iflink").strip()
     for interface in Path("/sys/class/net").iterdir():
         if (interface / "ifindex").read_text().strip() == peer:

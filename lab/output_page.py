@@ -84,7 +84,7 @@ def _fields(shape: type[Shape]) -> Iterator[tuple[str, str, str]]:
 
 
 def _comments(shape: type[Shape]) -> dict[str, str]:
-    """Return the comment beside or above each field."""
+    """Return the comment next to or above each field."""
     found: dict[str, str] = {}
     above: list[str] = []
     for line in inspect.getsource(shape).splitlines():

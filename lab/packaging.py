@@ -1,4 +1,4 @@
-"""How Kubernetes comes onto the nodes of a cluster: by apt, by dnf, or as plain files."""
+"""How Kubernetes is installed on a cluster's nodes: with apt, with dnf, or as standalone binaries."""
 
 from __future__ import annotations
 

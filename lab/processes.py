@@ -1,4 +1,4 @@
-"""Commands that end with the lab, and daemons that outlive it but are known by more than a number."""
+"""Commands that exit with the lab, and daemons that outlive it and are identified by more than a PID."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from lab.errors import LabError
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-# The kernel ends the command when the lab is gone, however it went. Source: setpriv(1), util-linux 2.33 and later.
+# The kernel kills the command however the lab exits. Source: setpriv(1), util-linux 2.33 and later.
 # macOS has nothing like that.
 TIED_TO_US = ("setpriv", "--pdeathsig", "KILL", "--") if sys.platform == "linux" else ()
 _TAIL_LINES = 15
@@ -31,17 +31,17 @@ def run(
     cwd: Path | None = None,
     timeout_s: float | None = None,
 ) -> str:
-    """Run a command that has to end well, and return its standard output.
+    """Run a command that must succeed, and return its standard output.
 
     Raises:
-        LabError: it did not; the message holds the end of what it said.
+        LabError: The command failed. The message contains the end of its output.
     """
     done = attempt(argv, stdin=stdin, env=env, cwd=cwd, timeout_s=timeout_s)
     if done.returncode:
         said = "\n".join((done.stderr + done.stdout).strip().splitlines()[-_TAIL_LINES:])
         raise LabError(
             f"`{' '.join(argv[:8])}` ended with {done.returncode}:\n{said}",
-            remedy="see the message above; the same command can be run by hand",
+            remedy="see the message above; you can also run the command manually",
         )
     return done.stdout
 
@@ -84,7 +84,7 @@ def attempt(
 
 
 def wait_for(what: str, ready: Callable[[], bool], *, timeout_s: float, pause_s: float = 0.2, remedy: str) -> None:
-    """Wait until `ready` says yes.
+    """Wait until `ready` returns true.
 
     Raises:
         LabError: it did not within the time.
@@ -115,7 +115,7 @@ class Daemon:
         self.record.parent.mkdir(parents=True, exist_ok=True)
         become = ["sh", "-c", 'read -r _ && exec "$@" < /dev/null', "sh", *argv]
         with self.log.open("ab") as log:
-            # Signals that we ignore stay ignored: a full disk, for one, is an error there and not the end.
+            # Ignored signals stay ignored, so that a full disk, for example, causes an error instead of killing it.
             begun = subprocess.Popen(
                 become,
                 stdin=subprocess.PIPE,
@@ -176,7 +176,7 @@ def _start_in_proc(pid: int) -> str | None:
 
 
 def start_by_ps(pid: int) -> str | None:
-    """Return the date and second at which a process started, as ps of Linux and macOS tells it."""
+    """Return a process's start time, to the second, as ps reports it on Linux and macOS."""
     argv = ["ps", "-o", "stat=,lstart=", "-p", str(pid)]
     env = {**os.environ, "LC_ALL": "C", "TZ": "UTC"}
     said = subprocess.run(argv, capture_output=True, text=True, check=False, env=env).stdout

@@ -1,4 +1,4 @@
-"""Kubernetes' own programs: ready-made where conda-forge has the version, else compiled."""
+"""Kubernetes binaries: prebuilt if conda-forge has the version, otherwise compiled."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def kubectl(version: str) -> Path:
 
 
 def kind(*, newest: bool) -> Path:
-    """Return kind: ready-made, or the newest one, which takes a minute to compile.
+    """Return kind: a prebuilt version, or the newest one, which takes a minute to compile.
 
     Only the newest one starts the lab's load balancer, and configures kubeadm 1.37 and later.
     """

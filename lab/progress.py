@@ -1,4 +1,4 @@
-"""Lines that say what the lab does, since when, and how long it took."""
+"""Progress lines with timestamps and durations."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _LOCK = threading.Lock()
 
 
 def say(text: str) -> None:
-    """One line on stderr, behind the seconds since the lab began."""
+    """Print one line to stderr, prefixed with the seconds since the lab started."""
     with _LOCK:
         print(f"[{time.monotonic() - _STARTED:6.1f} s] {text}", file=sys.stderr, flush=True)
 

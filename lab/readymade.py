@@ -1,4 +1,4 @@
-"""Programs that conda-forge has ready-made, installed into a directory: without conda, a compiler or root."""
+"""Install prebuilt binaries from conda-forge into a directory, without conda, a compiler or root."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 CHANNEL = "conda-forge"
-#: What py-rattler raises when something cannot be fetched or unpacked; they have no base class of their own.
+#: py-rattler's download and extraction errors, which have no common base class.
 _FAILURES = (
     exceptions.GatewayError,
     exceptions.FetchRepoDataError,
@@ -29,11 +29,11 @@ _FAILURES = (
 
 
 def programs(name: str, *packages: str) -> Path:
-    """Return a directory with the programs of some packages.
+    """Return a directory with the binaries of some packages.
 
     Args:
-        name: What they are, in a word.
-        packages: Of conda-forge, with their versions, such as `kubernetes-server ==1.34.3`.
+        name: A short name for the set of packages.
+        packages: conda-forge packages with versions, such as `kubernetes-server ==1.34.3`.
     """
 
     def build(out: Path) -> None:

@@ -55,7 +55,7 @@ _ADVISORY = f"""\
 
 @dataclass(frozen=True, slots=True)
 class Rpm:
-    """What rpmbuild makes a package of."""
+    """The input for one rpmbuild package."""
 
     name: str
     version: str
@@ -117,7 +117,7 @@ def runtime() -> Path:
 
 
 def system() -> Path:
-    """Return a directory with the package that stands for the system, and small ones in two versions."""
+    """Return a directory with a package that represents the base system, and small packages in two versions."""
     given = ("/bin/sh", "iptables = 1.8.10", "util-linux", "system-release", "system-release(releasever) = 9")
     small = (
         # Several kernels are installed at once, so each has a file of its own.
@@ -161,7 +161,7 @@ def _install_tools(out: Path) -> None:
 
 
 def _download_missing(packages: Sequence[str], status: Path, into: Path) -> None:
-    """Download packages of Debian, and all that they need and a file system with dpkg's `status` lacks."""
+    """Download Debian packages, and any dependencies that are missing from dpkg's `status` file."""
     with tempfile.TemporaryDirectory(prefix="lab-") as scratch:
         (Path(scratch) / "lists/partial").mkdir(parents=True)
         source = Path(scratch) / "sources.list"
@@ -190,7 +190,7 @@ def packed(name: str, *packages: Rpm) -> Path:
 
 
 def _lay_out(package: Rpm, tree: Path) -> None:
-    """Write the files of a package into a directory, and its spec file beside it."""
+    """Write a package's files into a directory, and its spec file next to it."""
     tree.mkdir(parents=True)
     listed = []
     for path, source in package.files.items():

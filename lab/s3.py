@@ -1,4 +1,4 @@
-"""A server of S3's protocol on loopback, over a directory: what object stores are tested against."""
+"""An S3 server on loopback, backed by a directory, for object store tests."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ class Server:
     Attributes:
         directory: All of it.
         port: Where it listens.
-        access, secret: What it lets in.
-        certificate: Of its TLS, PEM; None when it speaks without.
+        access, secret: The credentials that it accepts.
+        certificate: Its TLS certificate in PEM format; None without TLS.
     """
 
     directory: Path
@@ -84,7 +84,7 @@ class Server:
 
 @contextmanager
 def running(directory: Path, *, tls: bool = False) -> Iterator[Server]:
-    """Run a server in a new directory while the context lasts; it ends with this process, however that ends."""
+    """Run a server in a new directory for the duration of the context. It never outlives this process."""
     (directory / "buckets").mkdir(parents=True, mode=0o700)
     certificate = _certified(directory) if tls else None
     made = Server(directory, free_port(), "lab-access", "lab-secret-of-the-lab", certificate)
@@ -96,7 +96,7 @@ def running(directory: Path, *, tls: bool = False) -> Iterator[Server]:
 
 
 def _certified(directory: Path) -> Path:
-    """Create a certificate that nobody trusts who was not given it."""
+    """Create a certificate that clients must be configured to trust."""
     certificate = directory / "tls.crt"
     words = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
     names = ["-subj", "/CN=lab", "-addext", f"subjectAltName=IP:{ADDRESS}", "-addext", "basicConstraints=CA:FALSE"]

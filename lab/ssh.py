@@ -1,4 +1,4 @@
-"""SSH to the nodes: one client key of the lab's, and host keys that are known before the first connection."""
+"""SSH access to the nodes, with one client key and host keys that are known before the first connection."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def client_key() -> Path:
-    """Return the private key that every node accepts for root; its public half lies beside it."""
+    """Return the private key that every node accepts for root. The public key is next to it."""
     return cache.artifact("ssh-key", [Path(__file__).name], _make_key) / "id_ed25519"
 
 

@@ -1,4 +1,4 @@
-"""OpenSSH's server on loopback, with keys of its own: what the transport over SSH is tested and measured against."""
+"""An OpenSSH server on loopback, with its own keys, for testing and benchmarking the SSH transport."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Sshd:
     Attributes:
         directory: All of it: keys, configuration, log.
         port: Where it listens.
-        kinds: Of its host keys.
+        kinds: The host key types.
     """
 
     directory: Path
@@ -63,7 +63,7 @@ class Sshd:
         return Daemon(f"sshd-{self.port}", self.directory / "sshd.pid", self.directory / "sshd.log")
 
     def host_key(self, kind: str) -> Path:
-        """Its private key of a kind."""
+        """Return the private host key of a type."""
         return self.directory / f"host_{kind}"
 
     def ssh_config(self, known_hosts: Path, *, alias: str = "*") -> str:
@@ -87,7 +87,7 @@ class Sshd:
         until_listens("sshd", self.daemon, self.port, timeout_s=START_S)
 
     def stop(self) -> None:
-        """No new connections; those that there are go on."""
+        """Stop accepting connections. Existing connections stay open."""
         self.daemon.stop()
 
     def sessions(self) -> tuple[int, ...]:
@@ -151,7 +151,7 @@ def _allow_privilege_separation() -> None:
 
 @contextmanager
 def running(directory: Path, *, kinds: tuple[str, ...] = ("ed25519",), only_sftp: bool = False) -> Iterator[Sshd]:
-    """Run a server while the context lasts; it ends with this process, however that ends."""
+    """Run a server for the duration of the context. It never outlives this process."""
     made = create(directory, kinds=kinds, only_sftp=only_sftp)
     made.start()
     try:

@@ -1,4 +1,4 @@
-"""What the lab remembers of its clusters: one directory each, with a file that is replaced as a whole."""
+"""The stored state of the lab's clusters: one directory each, with a file that is replaced atomically."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
     from pathlib import Path
 
-#: Clusters from scratch: control planes are nodes; they have no kubelet; only etcd is a service, beside kubeadm.
+#: Forms from scratch: control plane hosts are nodes; they have no kubelet; etcd is a service, kubeadm does the rest.
 FORMS = ("services", "hard-way", "mixed")
 #: The installers that `up --like` imitates.
 IMITATIONS = ("kind", "minikube", "kubespray")
@@ -29,7 +29,7 @@ _SLOTS = range(1, 127)  # third octet of the addresses of a cluster's nodes
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """How many control planes and workers."""
+    """The number of control plane nodes and workers."""
 
     control_planes: int
     workers: int
@@ -39,7 +39,7 @@ class Shape:
         """`1+2` as one control plane and two workers."""
         match = re.fullmatch(r"([1-9])\+(\d{1,2})", text)
         if not match:
-            raise LabError(f"`{text}` is no shape", remedy="give control planes + workers, such as --shape 1+2")
+            raise LabError(f"`{text}` is no shape", remedy="use control plane nodes + workers, such as --shape 1+2")
         return cls(int(match[1]), int(match[2]))
 
     def __str__(self) -> str:
@@ -53,7 +53,7 @@ class Shape:
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A node of a cluster, or a bare machine beside it."""
+    """A cluster node, or a bare machine that can join the cluster."""
 
     name: str
     role: Literal["control-plane", "worker", "etcd", "load-balancer", "machine"]
@@ -76,7 +76,7 @@ class Cluster:
     packages: str = "apt"
     #: One of `FORMS`; empty if kind makes the cluster.
     scratch: str = ""
-    #: How many hosts run only etcd. With none, the control planes run it.
+    #: The number of dedicated etcd hosts. With 0, etcd runs on the control plane hosts.
     own_etcd_hosts: int = 0
     #: One of `IMITATIONS`; empty if the cluster imitates no installer.
     like: str = ""
@@ -168,7 +168,7 @@ class Cluster:
         return tuple(node for node in self.nodes() if node.role == ("etcd" if self.own_etcd_hosts else "control-plane"))
 
     def machines(self) -> tuple[Node, ...]:
-        """Return the bare machines beside the nodes, in the order in which they came."""
+        """Return the cluster's bare machines, in the order in which they were added."""
         if not self._machines.exists():
             return ()
         return tuple(Node(name, "machine", address) for name, address in json.loads(self._machines.read_text()).items())
@@ -210,7 +210,7 @@ class Cluster:
         return self
 
     def forget(self) -> None:
-        """Remove all that is remembered of it."""
+        """Delete the cluster's stored state."""
         (self.directory / "state.json").unlink(missing_ok=True)
         shutil.rmtree(self.directory, ignore_errors=True)
 
@@ -251,13 +251,13 @@ def check_name(name: str) -> str:
 
 @contextmanager
 def lock(what: str) -> Iterator[None]:
-    """One lab command at a time on `what`; the kernel lets go of it whatever ends the command."""
+    """Allow one lab command at a time on `what`. The kernel releases the lock however the command exits."""
     run_directory().mkdir(parents=True, exist_ok=True, mode=0o700)
     with (run_directory() / f"{what}.lock").open("w") as handle:
         try:
             fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            progress.say(f"another lab command works on {what}: waiting for it")
+            progress.say(f"another lab command is working on {what}: waiting for it")
             fcntl.flock(handle, fcntl.LOCK_EX)
         yield
 

@@ -22,7 +22,7 @@ _QUESTION = "[y/N]"
 def record(
     argv: Sequence[str], environ: Mapping[str, str], on_change: Callable[[list[str]], str] = lambda _: ""
 ) -> tuple[int, list[str]]:
-    """Run a command to its end. Return its exit code and the lines that are left on the screen.
+    """Run a command to completion. Return its exit code and the lines that remain on the screen.
 
     `on_change` gets the lines whenever they change, and returns what to type.
     """

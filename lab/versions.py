@@ -1,4 +1,4 @@
-"""Which versions the lab is made of. Each has its modules pinned, with checksums, under `lab/locks`."""
+"""The versions that the lab uses. Their modules are pinned, with checksums, under `lab/locks`."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """A version of Kubernetes, and what its kubeadm starts beside it.
+    """A Kubernetes version, and the component versions that its kubeadm deploys.
 
     Source: kubeadm 1.33 to 1.38, `cmd/kubeadm/app/constants`: etcd by minor version, CoreDNS, pause.
 
     Attributes:
-        ready_made: conda-forge has its programs. The others are compiled, which takes minutes.
+        ready_made: conda-forge has prebuilt binaries. Other versions are compiled, which takes minutes.
     """
 
     version: str
@@ -55,10 +55,10 @@ READY_MADE_KIND = "0.31.0"
 #: For machines without Go: conda-forge's version, and its build that needs no C compiler.
 GO = "1.26.3 h1a1113d_0"
 
-#: What nodes are offered unless somebody asks for more.
+#: The versions that nodes are offered by default.
 USUAL = ("1.33.4", "1.34.3")
 DEFAULT = "1.33.4"
-#: Of control planes without nodes: the newest whose programs are ready-made.
+#: The API tier's version: the newest one with prebuilt binaries.
 API_TIER = "1.34.3"
 DEMO = API_TIER
 #: For tests that need the newest release.

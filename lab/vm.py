@@ -126,7 +126,7 @@ class VirtualMachine:
             remedy=remedy,
         )
         if not self.running:
-            raise LabError(f"QEMU of {self.node.name} ended:\n{self._qemu.last_words()}", remedy=remedy)
+            raise LabError(f"QEMU for {self.node.name} exited:\n{self._qemu.last_words()}", remedy=remedy)
 
     @property
     def _qemu(self) -> Daemon:

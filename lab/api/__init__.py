@@ -1,1 +1,1 @@
-"""A real control plane as processes on loopback, with pretended kubelets: thousands of nodes, no containers."""
+"""A real control plane as processes on loopback, with simulated kubelets: thousands of nodes, no containers."""

@@ -1,4 +1,4 @@
-"""`python -m lab api`: a control plane without nodes of its own, to try things on."""
+"""`python -m lab api`: a control plane with simulated nodes, for experiments."""
 
 from __future__ import annotations
 
@@ -20,21 +20,23 @@ NAME = "api"
 
 def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add `api` to the lab's command line."""
-    api = commands.add_parser("api", help="a control plane as processes on loopback, with simulated nodes")
+    api = commands.add_parser("api", help="run a control plane as processes on loopback, with simulated nodes")
     actions = api.add_subparsers(required=True, metavar="COMMAND")
-    up = actions.add_parser("up", help="start one, or use the one that is there")
+    up = actions.add_parser("up", help="start a control plane, or reuse an existing one")
     up.add_argument("--name", default=NAME)
-    up.add_argument("--version", default=versions.API_TIER, help=f"of Kubernetes: {', '.join(versions.KUBERNETES)}")
-    up.add_argument("--nodes", type=int, default=2, help="simulated nodes to begin with (default: 2)")
+    up.add_argument(
+        "--version", default=versions.API_TIER, help=f"Kubernetes version: {', '.join(versions.KUBERNETES)}"
+    )
+    up.add_argument("--nodes", type=int, default=2, help="initial number of simulated nodes (default: 2)")
     up.set_defaults(run=_up)
-    down = actions.add_parser("down", help="stop one and remove its data")
+    down = actions.add_parser("down", help="stop a control plane and delete its data")
     down.add_argument("--name", default=NAME)
     down.set_defaults(run=_down)
-    actions.add_parser("status", help="those that were started").set_defaults(run=_status)
+    actions.add_parser("status", help="list the control planes").set_defaults(run=_status)
 
 
 def directory() -> Path:
-    """Where control planes are that `up` started."""
+    """Return the directory of the control planes that `up` started."""
     return state.run_directory() / "api"
 
 
@@ -50,20 +52,20 @@ def down(name: str) -> bool:
 
 
 def names() -> tuple[str, ...]:
-    """Of all that were started, also of those that were left half made."""
+    """Return the names of all control planes, including partially created ones."""
     return tuple(sorted(path.name for path in directory().glob("*") if path.is_dir()))
 
 
 def up(name: str, *, version: str, nodes: int, ready_made: bool = False) -> ControlPlane:
-    """Return a control plane that runs and has Ready nodes: the one that is there, or a new one.
+    """Return a running control plane with Ready nodes, reusing an existing one if possible.
 
     A new one that does not start is removed again.
 
     Args:
-        name: Of the control plane.
-        version: Of Kubernetes, for a new one.
+        name: The control plane's name.
+        version: The Kubernetes version of a new control plane.
         nodes: How many at least. They are called node-1, node-2, and so on.
-        ready_made: Compile nothing, for a new one. `versions.DEMO` needs nothing else compiled.
+        ready_made: Use prebuilt binaries for a new one. With `versions.DEMO`, nothing is compiled.
     """
     place = directory() / state.check_name(name)
     with state.lock(f"api-{name}"):

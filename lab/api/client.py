@@ -1,4 +1,4 @@
-"""Many small requests to a control plane of the lab, as one of its users: for filling it and for looking."""
+"""A small API client for populating and inspecting a lab control plane as one of its users."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Client:
         """Send a request, and return the answer's JSON.
 
         Raises:
-            LabError: It is not a success.
+            LabError: The request failed.
         """
         status, answer = self.attempt(method, path, body, content_type=content_type)
         if status >= 300:
@@ -84,15 +84,15 @@ class Client:
                     raise LabError(f"DELETE {path}: {status}", remedy="see the API server's log")
 
     def wait(self, what: str, ready: Callable[[], bool], *, timeout_s: float = 120, pause_s: float = 0.05) -> None:
-        """Return once `ready` says yes.
+        """Wait until `ready` returns true.
 
         Raises:
-            LabError: It did not within the time.
+            LabError: The wait timed out.
         """
         deadline = time.monotonic() + timeout_s
         while not ready():
             if time.monotonic() > deadline:
-                raise LabError(f"waited {timeout_s:.0f} s for {what}", remedy="see the logs of the control plane")
+                raise LabError(f"waited {timeout_s:.0f} s for {what}", remedy="see the control plane logs")
             time.sleep(pause_s)
 
 

@@ -1,4 +1,4 @@
-"""Keys and certificates of one control plane, made anew for each."""
+"""Keys and certificates, generated separately for each control plane."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Pair:
 
 
 class CertificateAuthority:
-    """A certificate authority. The one whose files are in the directory, or else a new one."""
+    """A CA, loaded from the directory if its files exist and generated otherwise."""
 
     def __init__(self, directory: Path, name: str = "orchestrator-lab") -> None:
         self._directory = directory

@@ -1,6 +1,6 @@
 """Simulated kubelets, one process for all nodes: nodes are Ready, pods start and stop at once, no container runs.
 
-`python -m lab.api.kubelets SERVER CERTIFICATE_AUTHORITY TOKEN_FILE` goes on until it is stopped.
+`python -m lab.api.kubelets SERVER CERTIFICATE_AUTHORITY TOKEN_FILE` runs until it is stopped.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ import urllib3
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-#: A pod with this annotation takes as long to stop as it says, such as `10s`. Others stop at once.
+#: How long a pod takes to stop, such as `10s`. Pods without this annotation stop immediately.
 GOES_AFTER = "lab.kube-orchestrator.io/goes-after"
-#: A pod with this annotation takes as long to start as it says. Others start at once.
+#: How long a pod takes to start. Pods without this annotation start immediately.
 READY_AFTER = "lab.kube-orchestrator.io/ready-after"
 #: A pod with this annotation does not start.
 NEVER_READY = "lab.kube-orchestrator.io/never-ready"

@@ -1,4 +1,4 @@
-"""Objects to fill a control plane with: nodes, applications, budgets, bare pods."""
+"""Objects for populating a control plane: nodes, applications, PDBs and unmanaged pods."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def node(name: str, *, labels: Mapping[str, str] | None = None) -> dict[str, Any
 
 
 def ensure_nodes(client: Client, names: Sequence[str]) -> None:
-    """Have nodes of these names, Ready."""
+    """Create Ready nodes with these names."""
     there = {each["metadata"]["name"] for each in client.get("/api/v1/nodes")["items"]}
     client.create(*(node(name) for name in names if name not in there))
     wanted = set(names)
@@ -50,12 +50,12 @@ def deployment(
     """Return an application.
 
     Args:
-        name: Its label `app`, too.
+        name: The name, also used as the `app` label.
         replicas: How many pods.
-        namespace: Its own.
+        namespace: The namespace.
         node: Preferred for its pods, so that all of them begin there; others take them when it is cordoned.
         labels: Further ones of its pods.
-        annotations: Of its pods, such as those of `kubelets`.
+        annotations: Pod annotations, such as those in `kubelets`.
         spec: Further fields of the pods' spec.
     """
     chosen = {"app": name, **(labels or {})}
@@ -74,7 +74,7 @@ def deployment(
 
 
 def budget(name: str, rule: Mapping[str, Any], *, namespace: str = NAMESPACE, app: str = "") -> dict[str, Any]:
-    """Return a disruption budget for the application `app`, by default the one of its own name."""
+    """Return a PDB for the application `app`, which defaults to the PDB's name."""
     spec = {"selector": {"matchLabels": {"app": app or name}}, **rule}
     metadata = {"name": name, "namespace": namespace}
     return {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": metadata, "spec": spec}

@@ -30,14 +30,14 @@ CONTEXT = "lab-api"
 SERVICES = "198.19.128.0/20"
 READY_S = 300
 PORTS_S = 5
-#: The command that lists who listens.
+#: The command that lists listening processes.
 LISTENERS = "ss -ltnp" if sys.platform == "linux" else "lsof -nP -iTCP -sTCP:LISTEN"
 #: etcd sets 128 MB aside. Its data and the logs grow.
 _NEEDED_MB = 256
 #: Below the range that the kernel takes the ports of outgoing connections from, which would be in the way.
 _PORTS = range(20000, 32000, 10)
 
-#: Who talks to the API server, each with a token of its own, so that the audit log tells them apart.
+#: The API server's users. Each has its own token, so the audit log can distinguish them.
 ADMINS = ("operator", "load", "controllers", "scheduler", "kubelets", "other")
 #: Whose requests are in the audit log.
 AUDITED = ("operator",)
@@ -60,7 +60,7 @@ class Ports:
             chosen = range(base, base + 5)
             if all(_is_free(port) for port in chosen):
                 return cls(*chosen)
-        raise LabError("no port is free on loopback", remedy=f"stop some of those who listen: {LISTENERS}")
+        raise LabError("no port is free on loopback", remedy=f"stop some of the listening processes: {LISTENERS}")
 
 
 @dataclass(frozen=True)
@@ -70,9 +70,9 @@ class ControlPlane:
     Attributes:
         directory: Everything of it: data, keys, logs.
         ports: Where it listens.
-        version: Of Kubernetes.
-        tied: It ends with the process that started it.
-        ready_made: Its etcd is an older one, which need not be compiled.
+        version: The Kubernetes version.
+        tied: Whether it exits with the process that started it.
+        ready_made: Whether it uses an older, prebuilt etcd.
         gates: Feature gates that are on, of the API server and the controllers.
         apis: Versions of APIs that are off by default, and served, such as `lifecycle.k8s.io/v1alpha1`.
     """
@@ -87,12 +87,12 @@ class ControlPlane:
 
     @property
     def server(self) -> str:
-        """Its URL."""
+        """The API server's URL."""
         return f"https://{ADDRESS}:{self.ports.api}"
 
     @property
     def binaries(self) -> Path:
-        """Of Kubernetes, kubectl among them."""
+        """The Kubernetes binaries, including kubectl."""
         return programs.control_plane(self.version)
 
     @property
@@ -107,7 +107,7 @@ class ControlPlane:
 
     @property
     def kubeconfig(self) -> Path:
-        """For the user `operator`, who may do everything."""
+        """The kubeconfig of the user `operator`, who has full access."""
         return self.kubeconfig_of("operator")
 
     def kubeconfig_of(self, user: str) -> Path:
@@ -116,7 +116,7 @@ class ControlPlane:
 
     @property
     def audit_log(self) -> Path:
-        """One JSON line for each request of AUDITED users that was answered."""
+        """The audit log: one JSON line for each completed request by an AUDITED user."""
         return self.directory / "audit.log"
 
     @property
@@ -178,7 +178,7 @@ class ControlPlane:
                 partial(_is_free, port, again=True),
                 timeout_s=PORTS_S,
                 pause_s=0.05,
-                remedy=f"see who listens there, and stop it: {LISTENERS}",
+                remedy=f"find and stop the process that uses the port: {LISTENERS}",
             )
 
     def stop(self, *names: str) -> None:
@@ -199,7 +199,7 @@ class ControlPlane:
 
         def answers() -> bool:
             if daemon.pid() is None:
-                raise LabError(f"{daemon.name} ended:\n{daemon.last_words()}", remedy="see its last lines above")
+                raise LabError(f"{daemon.name} ended:\n{daemon.last_words()}", remedy="see the end of its log above")
             return self._answers(urls[daemon.name])
 
         wait_for(
@@ -316,9 +316,9 @@ def create(directory: Path, *, version: str = versions.API_TIER, tied: bool, rea
 
     Args:
         directory: Where everything of it will be.
-        version: Of Kubernetes.
+        version: The Kubernetes version.
         tied: End it with this process.
-        ready_made: Use an older etcd, which need not be compiled. `versions.DEMO` has all other programs ready-made.
+        ready_made: Use an older, prebuilt etcd. With `versions.DEMO`, all other binaries are prebuilt too.
     """
     directory.parent.mkdir(parents=True, exist_ok=True)
     free_mb = shutil.disk_usage(directory.parent).free // 10**6
@@ -364,7 +364,7 @@ def running(
     gates: Sequence[str] = (),
     apis: Sequence[str] = (),
 ) -> Iterator[ControlPlane]:
-    """Run a fresh control plane while the context lasts; it ends with this process at the latest."""
+    """Run a fresh control plane for the duration of the context. It never outlives this process."""
     made = replace(create(directory, version=version, tied=True, ready_made=ready_made), gates=gates, apis=apis)
     try:
         made.start()

@@ -1,1 +1,1 @@
-"""Drains side by side with kubectl's, as ratios."""
+"""Benchmarks against kubectl and the manual procedures."""

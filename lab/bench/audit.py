@@ -21,13 +21,13 @@ _PATIENCE_S = 30.0
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One request that was answered.
+    """One completed request.
 
     Attributes:
-        verb: `get`, `list`, `watch`, `create`, …; of a path that is no resource, its HTTP method in small letters.
+        verb: `get`, `list`, `watch`, `create`, …; for a non-resource path, the HTTP method in lowercase.
         resource: `pods`, `pods/eviction`; of others, the path.
         status: HTTP status of the answer.
-        agent: The client, as it names itself: what stands before the first `/` of its user agent.
+        agent: The client's name: the part of its user agent before the first `/`.
     """
 
     verb: str
@@ -37,7 +37,7 @@ class Request:
 
 
 def parse(lines: Iterable[str]) -> tuple[Request, ...]:
-    """Return the requests that lines of the log tell of, in their order, each once.
+    """Return the requests in these log lines, in order and without duplicates.
 
     Source: audit.k8s.io/v1 Event: stages of one request share `auditID`; `ResponseComplete` comes last, and for a
     watch when it ends. `objectRef` is left out for paths that are no resource.
@@ -57,8 +57,8 @@ class Log:
     """A log that is read on from where it was read to.
 
     Args:
-        path: Its file.
-        quiet_s: It is complete when nothing was added to it for this long.
+        path: The log file.
+        quiet_s: The log is considered complete after this long without new lines.
     """
 
     def __init__(self, path: Path, *, quiet_s: float = QUIET_S) -> None:
@@ -70,13 +70,15 @@ class Log:
         """Return the requests since the last call, once no more come.
 
         Raises:
-            LabError: They do not end.
+            LabError: Requests keep arriving.
         """
         deadline = time.monotonic() + _PATIENCE_S
         size = -1
         while (now := self._path.stat().st_size if self._path.exists() else 0) != size:
             if time.monotonic() > deadline:
-                raise LabError("requests of the user `operator` do not end", remedy=f"see who makes them: {self._path}")
+                raise LabError(
+                    "the user `operator` is still sending requests", remedy=f"see the audit log: {self._path}"
+                )
             size = now
             time.sleep(self._quiet_s)
         if not size:

@@ -1,4 +1,4 @@
-"""`python -m lab bench backup`: a backup of a large etcd: what other clients feel of it, and its copy beside scp's."""
+"""`python -m lab bench backup`: how a large etcd backup affects other clients, and its transfer compared with scp."""
 
 from __future__ import annotations
 
@@ -89,11 +89,11 @@ class Measured:
     """A backup, and copies of its file.
 
     Attributes:
-        size_bytes: Of the database.
+        size_bytes: The database size.
         before_ms: Latencies that another client saw at rest before each backup, sorted.
         beside_ms: The same while a process without any part in it took as much of a processor as the backup's command.
         backups: Each with the latencies meanwhile.
-        copies: What copied -> seconds, each in turn.
+        copies: Copy tool -> seconds for each round.
     """
 
     size_bytes: int
@@ -105,11 +105,11 @@ class Measured:
 
 def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add `backup` to the command line of the benchmarks."""
-    backup = commands.add_parser(
-        "backup", help="a backup of a large etcd: others' latencies, and its copy beside scp's"
+    backup = commands.add_parser("backup", help="back up a large etcd: latency for other clients, and transfer vs. scp")
+    backup.add_argument(
+        "--megabytes", type=int, default=1000, metavar="N", help="total size of the values (default: 1000)"
     )
-    backup.add_argument("--megabytes", type=int, default=1000, metavar="N", help="of values in it (default: 1000)")
-    backup.add_argument("--write", action="store_true", help="put the table into docs/reference/measurements.md")
+    backup.add_argument("--write", action="store_true", help="write the table to docs/reference/measurements.md")
     backup.set_defaults(run=_bench)
 
 
@@ -134,13 +134,13 @@ def _measured(megabytes: int) -> Measured:
         with progress.step(f"filling etcd with {megabytes} MB"):
             access.ssh(plane, _FILL % {"count": max(1, megabytes * 1_000_000 // 1_048_576)})
         _far(access, plane)
-        # etcd's disk is not that of who backs it up.
+        # The backup client does not share a disk with etcd.
         with tempfile.TemporaryDirectory(prefix="bench-", dir=MEMORY) as directory:
             return _on(access, plane, Path(directory))
 
 
 def _far(access: Access, plane: str) -> None:
-    """Make a link as between two machines. On one there is none, and who copies as fast as memory takes all of it."""
+    """Emulate a link between two machines. Without one, a local copy runs at memory speed and uses all resources."""
     access.ssh(plane, _LINK % LINK)
 
 
@@ -153,7 +153,7 @@ def _on(access: Access, plane: str, directory: Path) -> Measured:
         with progress.step("orchestrator etcd backup"):
             backups.append(_backup(access, directory / str(number), probe))
         share = min(0.99, backups[-1].cpu_s / backups[-1].wall_s)
-        with progress.step(f"another client, beside a process that takes {share:.0%} of a processor"), _busy(share):
+        with progress.step(f"another client, while a process uses {share:.0%} of a CPU"), _busy(share):
             beside.append(at_rest(probe, REST_S))
         (newest,) = (directory / str(number)).glob("to/*.db")
         newest.replace(directory / "newest.db")
@@ -199,7 +199,9 @@ def _backup(access: Access, home: Path, probe: Callable[[], None]) -> Run:
     said = home / "said"
     done = measure(argv, environ, audit=lambda: (), probe=probe, servers=(), said=said)
     if done.code:
-        raise LabError(f"`{' '.join(argv)}` ended with {done.code}:\n{said.read_text()[-2000:]}", remedy="see above")
+        raise LabError(
+            f"`{' '.join(argv)}` exited with code {done.code}:\n{said.read_text()[-2000:]}", remedy="see above"
+        )
     return done
 
 
@@ -251,7 +253,7 @@ def text(found: Measured) -> str:
 
 
 def _other(found: Measured, percent: int) -> tuple[float, float, float]:
-    """Return what another client waited: at rest, beside a busy process, and during backups, of all rounds together."""
+    """Return another client's latencies over all rounds: idle, next to a busy process, and during backups."""
     rounds = (found.before_ms, found.beside_ms, tuple(each.other_ms for each in found.backups))
     at_rest_ms, busy_ms, during_ms = (percentile(sorted(chain.from_iterable(each)), percent) for each in rounds)
     return at_rest_ms, busy_ms, during_ms

@@ -1,4 +1,4 @@
-"""`python -m lab bench`: figures beside kubectl's, as ratios."""
+"""`python -m lab bench`: measurements relative to kubectl."""
 
 from __future__ import annotations
 
@@ -41,20 +41,22 @@ SWEPT = ("free", "tenth")
 
 def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add `bench` to the lab's command line."""
-    bench = commands.add_parser(
-        "bench", help="drains beside kubectl's in turn, as ratios (docs/reference/measurements.md)"
-    )
+    bench = commands.add_parser("bench", help="benchmark drains against kubectl (docs/reference/measurements.md)")
     parts = (*drains.SCENARIOS, SWEEP, STARTUP, SSH)
     bench.add_argument("--quick", action="store_true", help="one run each with 50 pods, without the slow scenarios")
     bench.add_argument("--sizes", nargs="+", type=int, metavar="PODS", help="default: 50 250 500")
-    bench.add_argument("--repeat", type=int, help=f"runs of each tool (default: {REPEAT[50]}; fewer where it is long)")
-    bench.add_argument("--only", nargs="+", choices=parts, metavar="PART", help=f"some of: {', '.join(parts)}")
-    bench.add_argument("--version", default=versions.API_TIER, help=f"of Kubernetes: {', '.join(versions.KUBERNETES)}")
-    bench.add_argument("--json", type=Path, metavar="FILE", help="keep the runs there, beside those of other parts")
-    bench.add_argument("--write", action="store_true", help="put the tables into docs/reference/measurements.md")
+    bench.add_argument(
+        "--repeat", type=int, help=f"runs of each tool (default: {REPEAT[50]}; fewer for slow scenarios)"
+    )
+    bench.add_argument("--only", nargs="+", choices=parts, metavar="PART", help=f"one or more of: {', '.join(parts)}")
+    bench.add_argument(
+        "--version", default=versions.API_TIER, help=f"Kubernetes version: {', '.join(versions.KUBERNETES)}"
+    )
+    bench.add_argument("--json", type=Path, metavar="FILE", help="add the results to this file")
+    bench.add_argument("--write", action="store_true", help="write the tables to docs/reference/measurements.md")
     bench.set_defaults(run=_bench)
     what = "defaults|drains|upgrade|os-upgrade|strategies|restore|backup|export|scale"
-    others = bench.add_subparsers(metavar=what, help="something else in place of drains")
+    others = bench.add_subparsers(metavar=what, help="run a different benchmark")
     default_drains.add(others)
     moves.add(others)
     upgrades.add(others)

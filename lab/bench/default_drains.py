@@ -28,10 +28,10 @@ _PATIENCE_S = 180.0
 
 def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add `defaults` to the command line of the benchmarks."""
-    parser = commands.add_parser("defaults", help="the time of drains with default flags, next to kubectl's")
+    parser = commands.add_parser("defaults", help="drain time with default flags vs. kubectl")
     parser.add_argument("--sizes", nargs="+", type=int, choices=GOALS, default=[*GOALS], help="pods on the node")
-    parser.add_argument("--repeat", type=int, default=3, help="drains of orchestrator (default: 3)")
-    parser.add_argument("--write", action="store_true", help="put the table into docs/reference/measurements.md")
+    parser.add_argument("--repeat", type=int, default=3, help="drains with orchestrator (default: 3)")
+    parser.add_argument("--write", action="store_true", help="write the table to docs/reference/measurements.md")
     parser.set_defaults(run=_bench)
 
 

@@ -42,11 +42,11 @@ _BUDGET = f"/apis/policy/v1/namespaces/{objects.NAMESPACE}/poddisruptionbudgets/
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """What stands on the node.
+    """The workload on the node.
 
     Attributes:
         title: For people.
-        unavailable: `maxUnavailable` of the budget; None for no budget.
+        unavailable: The PDB's `maxUnavailable`; None for no PDB.
         goes_after: How long each pod takes to go, such as `10s`; empty for at once.
     """
 
@@ -55,7 +55,7 @@ class Scenario:
     goes_after: str = ""
 
     def allowed(self, pods: int) -> int:
-        """Evictions that its budget allows at first.
+        """The number of evictions that the PDB allows initially.
 
         Source: disruption controller: a percentage of `maxUnavailable` is rounded up.
         """
@@ -83,8 +83,8 @@ class Row:
         scenario: Its key in SCENARIOS.
         pods: How many were on the node.
         tool: KUBECTL, OURS, or NOBODY for the control plane at rest.
-        parallel: What OURS was told with `--parallel`; 0 for its default.
-        run: What it cost.
+        parallel: The `--parallel` value passed to OURS; 0 for the default.
+        run: The measurements.
     """
 
     scenario: str
@@ -107,7 +107,7 @@ class Workbench:
     """A control plane with two nodes, on which drains are measured.
 
     Args:
-        plane: It runs.
+        plane: A running control plane.
         load: Fills it and clears it up; not counted.
         other: The client whose latency is taken.
         home: A directory for what the tools keep; on a disk, so that journals are synced for real.
@@ -162,7 +162,9 @@ class Workbench:
         left = 0 if tool == NOBODY else objects.ready_on(self._load, DRAINED)
         if run.code or left:
             words = "\n".join(said.read_text(errors="replace").splitlines()[-15:])
-            raise LabError(f"{tool} ended with {run.code}, {left} pods are left:\n{words}", remedy="see the message")
+            raise LabError(
+                f"{tool} exited with code {run.code}, {left} pods are left:\n{words}", remedy="see the message"
+            )
         progress.say(
             f"{name} {pods} {tool}{f' --parallel {parallel}' if parallel else ''}: {run.wall_s:.2f} s,"
             f" CPU {run.cpu_s:.2f} s, {run.peak_mib:.0f} MiB, {run.total} requests ({run.refused} refused),"

@@ -1,4 +1,4 @@
-"""`python -m lab bench export`: an export of a filled cluster beside a loop of `kubectl get`."""
+"""`python -m lab bench export`: an export of a populated cluster, compared with a `kubectl get` loop."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ OURS, KUBECTL = "`orchestrator resources export`", "loop of `kubectl get KIND -A
 ROUNDS = 3
 NAMESPACES = 20
 CONFIG_MAPS, SECRETS, DEPLOYMENTS = 2000, 500, 300
-#: What is to be reached: the part of the loop's time, and MiB.
+#: The targets: a fraction of the loop's time, and memory in MiB.
 TIME, MEMORY = 0.2, 150
 
 _LOOP = """
@@ -38,9 +38,11 @@ done
 
 def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add `export` to the command line of the benchmarks."""
-    parser = commands.add_parser("export", help="an export of all objects beside a loop of kubectl get")
-    parser.add_argument("--times", type=int, default=1, metavar="N", help="as many objects (default: 1)")
-    parser.add_argument("--write", action="store_true", help="put the table into docs/reference/measurements.md")
+    parser = commands.add_parser("export", help="an export of all objects vs. a kubectl get loop")
+    parser.add_argument(
+        "--times", type=int, default=1, metavar="N", help="multiplier for the number of objects (default: 1)"
+    )
+    parser.add_argument("--write", action="store_true", help="write the table to docs/reference/measurements.md")
     parser.set_defaults(run=_bench)
 
 
@@ -105,7 +107,7 @@ def _run(what: str, plane: ControlPlane, directory: Path) -> Run:
     said = directory / "said"
     done = measure(argv, environ, audit=lambda: (), probe=lambda: None, servers=(), said=said)
     if done.code:
-        raise LabError(f"{what} ended with {done.code}:\n{said.read_text()[-2000:]}", remedy="see above")
+        raise LabError(f"{what} exited with code {done.code}:\n{said.read_text()[-2000:]}", remedy="see above")
     return done
 
 

@@ -159,7 +159,7 @@ _IMAGES = [
 
 
 def _application(template: _Template, namespace: str, nodes: Sequence[str]) -> Iterator[Manifest]:
-    """Yield the controllers of an application, its Service, its budget, and a pod on each of the nodes."""
+    """Yield an application's controllers, Service and PDB, and a pod on each of the nodes."""
     name, replicas, chosen = template.name, len(nodes), {APP: template.name}
     labels = {**chosen, "app.kubernetes.io/version": "1.4.2", "app.kubernetes.io/managed-by": "Helm"}
     pod = _pod_spec(template)

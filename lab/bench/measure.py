@@ -1,4 +1,4 @@
-"""One command under measurement: wall time, CPU, peak memory, what it asked of the API server, and who else worked."""
+"""Measure one command: wall time, CPU, peak memory, API requests, and load from other processes."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ print(json.dumps([wall_s, usage.ru_utime + usage.ru_stime, usage.ru_maxrss, os.w
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """What one command cost.
+    """The resources that one command used.
 
     Attributes:
         wall_s: From start to exit.
@@ -97,7 +97,7 @@ def measure(
         audit: The requests since the last call.
         probe: One small request of another client; its latency is taken at intervals while the command runs.
         servers: Process ids of the daemons that the command makes work, for telling the machine's other work apart.
-        said: The file that what it says is added to.
+        said: The file that its output is appended to.
     """
     audit()
     before = _work(servers)
@@ -136,7 +136,7 @@ def at_rest(probe: Callable[[], None], rest_s: float) -> tuple[float, ...]:
 
 
 def probing(probe: Callable[[], None], latencies: list[float], over: threading.Event) -> None:
-    """One small request after another, each with its latency in milliseconds, until it is over."""
+    """Sends small requests in sequence until stopped, and records each latency in milliseconds."""
     while not over.is_set():
         began = time.monotonic()
         probe()

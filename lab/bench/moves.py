@@ -1,4 +1,4 @@
-"""`python -m lab bench drains`: how many requests an application loses in a drain, and what the drain takes."""
+"""`python -m lab bench drains`: how many requests fail during a drain, and how long the drain takes."""
 
 from __future__ import annotations
 
@@ -39,13 +39,13 @@ AFTER_S = 3.0
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """What is on the node that is drained.
+    """The workload on the drained node.
 
     Attributes:
         copies: How many applications, all alike.
         replicas: How many pods each has.
-        needed: How many of them its budget wants ready; 0 for no budget.
-        hook: They serve on for some seconds after they are told to end.
+        needed: How many ready pods the PDB requires; 0 for no PDB.
+        hook: Whether the pods keep serving for a few seconds after termination starts.
         policy: An enforced NetworkPolicy selects the pods by the label of their Service.
     """
 
@@ -73,7 +73,7 @@ class Case:
         return "1 replica" if self.copies == 1 else f"{self.copies} applications with 1 replica"
 
 
-#: CoreDNS takes 5 s to end. So it stays on the control plane, and each drain has the pods of its case alone.
+#: CoreDNS takes 5 s to stop. It stays on the control plane node, so each drain evicts only its own case's pods.
 _DNS = {"spec": {"template": {"spec": {"nodeSelector": {"node-role.kubernetes.io/control-plane": ""}}}}}
 #: Most nodes have pods of many applications, with few replicas each.
 CASES = (
@@ -103,16 +103,16 @@ class Drained:
 
 def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add `moves` to the command line of the benchmarks."""
-    parser = commands.add_parser("drains", help="requests that fail in drains, beside kubectl's")
+    parser = commands.add_parser("drains", help="failed requests during drains vs. kubectl")
     names = [case.name for case in CASES]
     parser.add_argument(
-        "--cases", nargs="+", choices=names, default=names, metavar="CASE", help=f"some of: {', '.join(names)}"
+        "--cases", nargs="+", choices=names, default=names, metavar="CASE", help=f"one or more of: {', '.join(names)}"
     )
-    parser.add_argument("--only", choices=TOOLS, help="one of them; with --json, beside the other one's kept drains")
-    parser.add_argument("--repeat", type=int, default=3, help="drains of each tool (default: 3)")
-    parser.add_argument("--name", default="bench-moves", help="of the cluster; one that runs is used, and stays up")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="keep the drains there, beside those of other cases")
-    parser.add_argument("--write", action="store_true", help="put the table into docs/reference/measurements.md")
+    parser.add_argument("--only", choices=TOOLS, help="run only this tool; --json keeps the other's results")
+    parser.add_argument("--repeat", type=int, default=3, help="drains per tool (default: 3)")
+    parser.add_argument("--name", default="bench-moves", help="cluster name; a running cluster is reused and stays up")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="add the results to this file")
+    parser.add_argument("--write", action="store_true", help="write the table to docs/reference/measurements.md")
     parser.set_defaults(run=_bench)
 
 
@@ -193,7 +193,9 @@ def _drain(
         time.sleep(AFTER_S)
         answers = client.stop().after(asked_since)
     if done.returncode:
-        raise LabError(f"`{' '.join(argv)}` ended with {done.returncode}:\n{done.stderr[-2000:]}", remedy="see it")
+        raise LabError(
+            f"`{' '.join(argv)}` exited with code {done.returncode}:\n{done.stderr[-2000:]}", remedy="see above"
+        )
     say(f"{took_s:.1f} s, {answers}")
     return took_s, answers.asked, len(answers.failures)
 

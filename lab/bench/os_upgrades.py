@@ -42,15 +42,15 @@ class Updated:
 
     took_s: float
     out_s: tuple[float, ...]  # of each worker, from cordon to uncordon
-    short: int  # how often the application's budget had too few pods
+    short: int  # how often the application's PDB had too few pods
 
 
 def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add `os-upgrade` to the command line of the benchmarks."""
-    bench = commands.add_parser("os-upgrade", help="updates of the nodes' systems beside a careful shell script")
-    bench.add_argument("--shape", default="1+2", help="control planes + workers (default: 1+2)")
-    bench.add_argument("--name", default="bench-os", help="of the cluster, which is new (default: bench-os)")
-    bench.add_argument("--write", action="store_true", help="put the table into docs/reference/measurements.md")
+    bench = commands.add_parser("os-upgrade", help="OS updates on all nodes vs. a careful shell script")
+    bench.add_argument("--shape", default="1+2", help="control plane nodes + workers (default: 1+2)")
+    bench.add_argument("--name", default="bench-os", help="name of the new cluster (default: bench-os)")
+    bench.add_argument("--write", action="store_true", help="write the table to docs/reference/measurements.md")
     bench.set_defaults(run=_bench)
 
 
@@ -96,7 +96,9 @@ def measure(access: Access, tool: str, argv: Sequence[str], env: dict[str, str],
         took_s = time.monotonic() - began
         held = watch.stop()
     if done.returncode:
-        raise LabError(f"`{' '.join(argv)}` ended with {done.returncode}:\n{done.stderr[-2000:]}", remedy="see it")
+        raise LabError(
+            f"`{' '.join(argv)}` exited with code {done.returncode}:\n{done.stderr[-2000:]}", remedy="see above"
+        )
     for node in nodes:
         _insist(access, node)
     return Updated(took_s, tuple(held.out_of_service_s(n.name) for n in access.workers()), len(held.shortages))
@@ -111,7 +113,7 @@ def _insist(access: Access, node: str) -> None:
     """Refuse the figures of an update that is not one."""
     found = access.ssh(node, _UPDATED).split()
     if found != [systempackages.NEWER] or access.read("node", node)["spec"].get("unschedulable"):
-        raise LabError(f"{node} was not updated: {found}", remedy="see what the tool said")
+        raise LabError(f"{node} was not updated: {found}", remedy="see the tool's output")
 
 
 def compared(case: str, script: Updated, ours: Updated) -> list[list[str]]:

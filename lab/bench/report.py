@@ -1,4 +1,4 @@
-"""Tables in Markdown out of measured runs; each figure is the median of its runs, each ratio that of two medians."""
+"""Markdown tables of measured runs. Each figure is a median, and each ratio compares two medians."""
 
 from __future__ import annotations
 

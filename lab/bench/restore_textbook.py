@@ -1,4 +1,4 @@
-"""A restore of etcd as it is taught, command after command, as a careful person types it.
+"""The manual etcd restore procedure, command by command, as a careful operator would run it.
 
 Source: Kubernetes, "Operating etcd clusters", "Restoring an etcd cluster": stop all API servers, restore the state in
 all members, start all API servers; kubeadm's static pods are stopped by moving their manifests away.
@@ -43,7 +43,7 @@ class Textbook:
         self._planes = access.control_planes()
 
     def save(self) -> None:
-        """Put a snapshot, and etcd's programs, on every control plane: none of this stops anything."""
+        """Copy a snapshot and the etcd binaries to every control plane node. This causes no downtime."""
         first = self._planes[0].name
         for node in self._planes:
             self._on(

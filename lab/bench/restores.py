@@ -1,4 +1,4 @@
-"""`python -m lab bench restore`: the textbook's restore of etcd and orchestrator's, on equal clusters."""
+"""`python -m lab bench restore`: manual and orchestrator etcd restores, on identical clusters."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 NAME = "bench-restore"
 SHAPES = ("1+2", "3+1")
-#: Of the time for which the API is away, as a part of the textbook's.
+#: The target API downtime, as a fraction of the manual procedure's.
 TARGET = 0.5
 _BACK_S = 120
 _SOME = 10
@@ -42,9 +42,9 @@ class Restored:
     """One restore of one cluster.
 
     Attributes:
-        tool: Of TOOLS.
+        tool: One of TOOLS.
         shape: Control planes + workers.
-        took_s: The whole, from the first command to the end of the last; the snapshot had been taken before.
+        took_s: The total time, from the first command to the end of the last. It excludes taking the snapshot.
         away_s: The longest time in which the API did not answer, asked every 0.2 s.
         failed: Requests that were not answered.
     """
@@ -58,11 +58,11 @@ class Restored:
 
 def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add `restore` to the command line of the benchmarks."""
-    restore = commands.add_parser("restore", help="restores of etcd beside the textbook's, on equal clusters")
+    restore = commands.add_parser("restore", help="etcd restores vs. the manual procedure, on identical clusters")
     restore.add_argument("--shapes", nargs="+", default=SHAPES, metavar="SHAPE", help="default: 1+2 3+1")
-    restore.add_argument("--name", default=NAME, help=f"of the clusters, which are new each time (default: {NAME})")
-    restore.add_argument("--json", type=Path, metavar="FILE", help="keep the runs there, beside those of other shapes")
-    restore.add_argument("--write", action="store_true", help="put the table into docs/reference/measurements.md")
+    restore.add_argument("--name", default=NAME, help=f"cluster name; recreated for each run (default: {NAME})")
+    restore.add_argument("--json", type=Path, metavar="FILE", help="add the results to this file")
+    restore.add_argument("--write", action="store_true", help="write the table to docs/reference/measurements.md")
     restore.set_defaults(run=_bench)
 
 
@@ -116,7 +116,9 @@ def _ours(access: Access, home: Path) -> _Run:
         argv = [str(Path(sys.executable).parent / OURS), "etcd", *what, *words]
         done = subprocess.run([*TIED_TO_US, *argv], env=env, capture_output=True, text=True, check=False)
         if done.returncode:
-            raise LabError(f"`{' '.join(argv)}` ended with {done.returncode}:\n{done.stderr[-2000:]}", remedy="see it")
+            raise LabError(
+                f"`{' '.join(argv)}` exited with code {done.returncode}:\n{done.stderr[-2000:]}", remedy="see above"
+            )
 
     command("backup")
     return lambda: command("restore", "last", "--yes")
@@ -126,7 +128,7 @@ def _insist(access: Access) -> None:
     """Refuse the figures of a restore that is not one."""
     names = {each["metadata"]["name"] for each in access.read("configmaps")["items"]}
     if "before" not in names or "after" in names:
-        raise LabError(f"it was not restored: {sorted(names)}", remedy="see what the tool said")
+        raise LabError(f"it was not restored: {sorted(names)}", remedy="see the tool's output")
 
 
 def text(runs: Sequence[Restored]) -> str:

@@ -1,4 +1,4 @@
-"""`python -m lab bench scale`: `status` and `forecast` in a large cluster beside `kubectl get pods`, and planning."""
+"""`python -m lab bench scale`: `status` and `forecast` in a large cluster vs. `kubectl get pods`, and planning."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from lab.api.tier import ControlPlane
 
 NODES, ROUNDS = 5000, 3
-#: What is to be reached: the parts of kubectl's wall time and peak memory.
+#: The targets, as fractions of kubectl's wall time and peak memory.
 TIME, MEMORY = 0.2, 0.1
 _NODE = large_cluster.node_name(0)
 KUBECTL = "kubectl get pods -A -o json"
@@ -46,11 +46,11 @@ _PREFIXES = {"nodes": "minions", "services": "services/specs"}
 
 def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add `scale` to the command line of the benchmarks."""
-    parser = commands.add_parser("scale", help="status and forecast in a large cluster, and the growth of planning")
+    parser = commands.add_parser("scale", help="status and forecast in a large cluster, and how planning scales")
     parser.add_argument("--part", choices=("reading", "planning"), help="only this one (default: both)")
-    parser.add_argument("--nodes", type=int, default=NODES, help=f"of the cluster that is read (default: {NODES})")
+    parser.add_argument("--nodes", type=int, default=NODES, help=f"number of nodes in the cluster (default: {NODES})")
     parser.add_argument("--rounds", type=int, default=ROUNDS, help=f"runs of each command (default: {ROUNDS})")
-    parser.add_argument("--write", action="store_true", help="put the tables into docs/reference/measurements.md")
+    parser.add_argument("--write", action="store_true", help="write the tables to docs/reference/measurements.md")
     parser.set_defaults(run=_bench)
 
 
@@ -101,7 +101,7 @@ def fill(plane: ControlPlane, nodes: int) -> None:
         while some := [*itertools.islice(puts, _PUTS)]:
             answer = etcd.request("POST", "/v3/kv/txn", body=msgspec.json.encode({"success": some}))
             if answer.status != 200:
-                raise LabError(f"etcd does not take the objects: {answer.data[:300]!r}", remedy="see etcd's log")
+                raise LabError(f"etcd rejected the objects: {answer.data[:300]!r}", remedy="see etcd's log")
 
 
 def _wait_for_cache(plane: ControlPlane, nodes: int) -> None:
@@ -128,7 +128,7 @@ def _run(command: str, plane: ControlPlane, home: Path) -> Run:
     servers = [pid for daemon in plane.daemons if (pid := daemon.pid())]
     done = measure(argv, environ, audit=lambda: (), probe=lambda: None, servers=servers, said=said)
     if done.code not in (0, WORK_NEEDED):
-        raise LabError(f"{command} ended with {done.code}:\n{said.read_text()[-2000:]}", remedy="see above")
+        raise LabError(f"{command} exited with code {done.code}:\n{said.read_text()[-2000:]}", remedy="see above")
     return done
 
 

@@ -1,4 +1,4 @@
-"""One command on many hosts over SSH, a new connection each, beside ansible's raw module, on one sshd on loopback."""
+"""One command on many SSH hosts, each with a new connection, vs. Ansible's raw module. Uses one sshd on loopback."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ def _case(
 
 
 def _timed(argv: Sequence[str], env: Mapping[str, str], hosts: int) -> Taken:
-    """One run; the processor's time is that of all its processes, of the server's none."""
+    """Measure one run. CPU time includes all client processes and excludes the server."""
     before, began = os.times(), time.monotonic()
     done = subprocess.run(
         [*TIED_TO_US, *argv], env=dict(env), stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False,

@@ -1,4 +1,4 @@
-"""How long the command takes to say something that needs no cluster, beside a Typer application of one command."""
+"""Startup time of a command that needs no cluster, compared with a single-command Typer application."""
 
 from __future__ import annotations
 
@@ -90,5 +90,5 @@ def _timed(argv: Sequence[str], environ: Mapping[str, str]) -> float:
     done = subprocess.run(argv, env=dict(environ), stdin=subprocess.DEVNULL, capture_output=True, check=False)
     took_s = time.monotonic() - began
     if done.returncode or not done.stdout:
-        raise LabError(f"`{' '.join(argv)}` said nothing", remedy="run it by hand")
+        raise LabError(f"`{' '.join(argv)}` printed nothing", remedy="run it by hand")
     return took_s

@@ -1,4 +1,4 @@
-"""`python -m lab bench strategies`: the same upgrade with each strategy of orchestrator, on equal clusters."""
+"""`python -m lab bench strategies`: the same upgrade with each strategy, on identical clusters."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ STRATEGIES = ("rolling", "all-at-once", "replace")
 
 def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add `strategies` to the command line of the benchmarks."""
-    parser = commands.add_parser("strategies", help="upgrades by each strategy, on equal clusters")
-    parser.add_argument("--shape", default="1+2", help="control planes + workers (default: 1+2)")
-    parser.add_argument("--only", choices=STRATEGIES, help="one of them; with --json, beside the others' kept runs")
-    parser.add_argument("--name", default=upgrades.NAME, help="of the clusters, which are new each time")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="keep the runs there")
+    parser = commands.add_parser("strategies", help="upgrades with each strategy, on identical clusters")
+    parser.add_argument("--shape", default="1+2", help="control plane nodes + workers (default: 1+2)")
+    parser.add_argument("--only", choices=STRATEGIES, help="run only this one; --json keeps the others' results")
+    parser.add_argument("--name", default=upgrades.NAME, help="cluster name; recreated for each run")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="save the results to this file")
     parser.set_defaults(run=_bench)
 
 

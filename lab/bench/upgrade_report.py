@@ -1,4 +1,4 @@
-"""Tables in Markdown out of measured upgrades."""
+"""Markdown tables of measured upgrades."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from lab.bench.upgrades import Upgraded
 
-#: To be reached, as a part of the textbook's: shape, workers at a time -> what -> at most.
+#: Targets as fractions of the manual procedure: (shape, workers at a time) -> metric -> maximum.
 WHOLE, OUT = "whole time", "worker out of service"
 TARGETS: Mapping[tuple[str, int], Mapping[str, float]] = {
     ("1+2", 1): {WHOLE: 1.0, OUT: 0.6},
@@ -114,7 +114,7 @@ def _seconds(
 
 
 def steps(runs: Sequence[Upgraded]) -> str:
-    """Where the seconds go: each step on control planes and on workers, the median of the nodes."""
+    """Break down the time by step, for control plane nodes and for workers, as the median across nodes."""
     body = []
     for run in runs:
         for what in dict.fromkeys(step.what for step in run.steps):

@@ -1,4 +1,4 @@
-"""`python -m lab bench upgrade`: the textbook's upgrade and orchestrator's, on equal clusters, one after the other."""
+"""`python -m lab bench upgrade`: manual and orchestrator upgrades, one after the other, on identical clusters."""
 
 from __future__ import annotations
 
@@ -42,19 +42,19 @@ _KNOWN_S = 60
 
 @dataclass(frozen=True, slots=True)
 class Upgraded:
-    """What one upgrade of one cluster took, and what those saw who were there meanwhile.
+    """The duration of one cluster upgrade, and what clients observed during it.
 
     Attributes:
-        tool: Of TOOLS.
+        tool: One of TOOLS.
         shape: Control planes + workers.
-        at_once: Workers at a time; the textbook takes one.
+        at_once: Workers upgraded at a time; one for the manual procedure.
         took_s: From the first command to the end of the last.
-        steps: Of both kinds of nodes; some may be contained in others.
+        steps: The steps on both kinds of nodes. Steps can be nested.
         out_s: Worker -> seconds from cordon to uncordon.
         asked: Requests to the application.
         failed: Those of them that were not answered right.
         gap_s: The longest time without a right answer.
-        short: How often a budget had too few pods.
+        short: How often a PDB had too few ready pods.
         api_s: The longest time in which the API did not answer.
         members: The fewest members of etcd that were alive at once.
     """
@@ -94,16 +94,16 @@ class Upgraded:
 
 def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add `upgrade` to the command line of the benchmarks."""
-    upgrade = commands.add_parser("upgrade", help="upgrades beside the textbook's sequence, on equal clusters")
-    upgrade.add_argument("--shape", default="1+2", help="control planes + workers (default: 1+2)")
+    upgrade = commands.add_parser("upgrade", help="upgrades vs. the manual procedure, on identical clusters")
+    upgrade.add_argument("--shape", default="1+2", help="control plane nodes + workers (default: 1+2)")
     upgrade.add_argument(
-        "--max-unavailable", type=int, default=1, metavar="N", help="workers at a time, orchestrator's"
+        "--max-unavailable", type=int, default=1, metavar="N", help="workers that orchestrator upgrades at a time"
     )
-    upgrade.add_argument("--only", choices=TOOLS, help="one of them; with --json, beside the other one's kept run")
-    upgrade.add_argument("--ssh", action="store_true", help="have orchestrator reach the nodes by SSH")
-    upgrade.add_argument("--name", default=NAME, help=f"of the clusters, which are new each time (default: {NAME})")
-    upgrade.add_argument("--json", type=Path, metavar="FILE", help="keep the runs there, beside those of other shapes")
-    upgrade.add_argument("--write", action="store_true", help="put the tables into docs/reference/measurements.md")
+    upgrade.add_argument("--only", choices=TOOLS, help="run only this tool; --json keeps the other's results")
+    upgrade.add_argument("--ssh", action="store_true", help="make orchestrator connect to the nodes over SSH")
+    upgrade.add_argument("--name", default=NAME, help=f"cluster name; recreated for each run (default: {NAME})")
+    upgrade.add_argument("--json", type=Path, metavar="FILE", help="add the results to this file")
+    upgrade.add_argument("--write", action="store_true", help="write the tables to docs/reference/measurements.md")
     upgrade.set_defaults(run=_bench)
 
 
@@ -155,7 +155,7 @@ def measure(
         seen, answers, answered = budgets.stop(), client.stop(), api.stop()
         progress.say(f"application: {answers}")
         away = ", ".join(f"{took_s:.1f} s" for _, took_s in answered.outages)
-        progress.say(f"API: {answered}; away: {away}")
+        progress.say(f"API: {answered}; downtime: {away}")
         return Upgraded(
             tool, str(shape), at_once, took_s, steps,
             {node.name: seen.out_of_service_s(node.name) for node in access.workers()},
@@ -165,7 +165,7 @@ def measure(
 
 
 def _application(access: Access, shape: Shape) -> Application:
-    """Two pods on each worker, of which a quarter may be away."""
+    """Two pods on each worker, of which a quarter may be unavailable."""
     pods = max(application.REPLICAS, _PODS_PER_WORKER * shape.workers)
     wanted = pods * application.NEEDED // application.REPLICAS
     return application.deploy(access, replicas=pods, needed=wanted, anywhere=shape.workers < 2)
@@ -183,15 +183,15 @@ def new_cluster(name: str, shape: Shape) -> Iterator[Access]:
 
 
 def _insist(access: Access) -> None:
-    """Refuse the figures of an upgrade that is not one. A kubelet tells its version soon after its start."""
+    """Reject the results of an incomplete upgrade. A kubelet reports its version shortly after it starts."""
 
     def left() -> list[str]:
         nodes = access.read("nodes")["items"]
         return [node["metadata"]["name"] for node in nodes if not _done(node)]
 
     wait_for(
-        f"all nodes to have {VERSION} and take pods", lambda: not left(),
-        timeout_s=_KNOWN_S, remedy="see what the tool said",
+        f"all nodes to run {VERSION} and be schedulable", lambda: not left(),
+        timeout_s=_KNOWN_S, remedy="see the tool's output",
     )  # fmt: skip
 
 
@@ -215,7 +215,9 @@ def _ours(access: Access, more: Sequence[str], *, at_once: int, by_ssh: bool) ->
                 last = [*last[-15:], line]
         if process.returncode:
             words = "".join(last)
-            raise LabError(f"`{' '.join(argv)}` ended with {process.returncode}:\n{words}", remedy="see the message")
+            raise LabError(
+                f"`{' '.join(argv)}` exited with code {process.returncode}:\n{words}", remedy="see the message"
+            )
         return (*steps, *_parts(steps, said))
 
 
@@ -228,7 +230,7 @@ def _parts(steps: Sequence[Step], said: Sequence[tuple[str, float, str]]) -> Ite
 
 
 def kubeadm_line(line: str) -> list[tuple[str, float, str]]:
-    """Node, time and words of an event that says where kubeadm is; nothing for another one."""
+    """Return the node, time and message of a kubeadm progress event, or nothing for other events."""
     event = json.loads(line) if line.startswith("{") else {}
     if event.get("event") != "kubeadm.said":
         return []
@@ -255,7 +257,7 @@ def environ(access: Access, home: Path) -> dict[str, str]:
 
 
 def heard(line: str) -> list[Step]:
-    """Return the step that an event says is done. A skipped one may have looked for a long time, as gates do."""
+    """Return the step that an event reports as done. Even a skipped step can take long, as health checks do."""
     if not line.startswith("{"):
         return []
     event = json.loads(line)

@@ -1,1 +1,1 @@
-"""`make demo`: a drain and an upgrade on a real cluster, told step by step."""
+"""`make demo`: a narrated drain and upgrade on a real cluster."""

@@ -1,4 +1,4 @@
-"""What the demo deploys: two applications with disruption budgets, and a pod that nothing would bring back."""
+"""The demo's workloads: two applications with PDBs, and an unmanaged pod."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ _GRACE_S = 2
 
 
 def all_of_them(node: str, place: Place) -> list[dict[str, Any]]:
-    """Return the objects, with the lonely pod on that node.
+    """Return the objects, with the unmanaged pod on that node.
 
-    The budget of search needs all its pods. Its strategy allows no further pod, so none can serve first in a drain.
+    The PDB of search requires all its pods. Its strategy allows no surge pod, so a replacement cannot start first.
     """
     namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}}
     shop = _application("shop", place, replicas=6, needed=5, strategy="RollingUpdate")
@@ -27,7 +27,7 @@ def all_of_them(node: str, place: Place) -> list[dict[str, Any]]:
 def _container(name: str, place: Place) -> dict[str, Any]:
     """Return a server that is ready when it listens; or what the image runs, which is ready when it does.
 
-    Either takes its whole grace period to end: the story kills a drain while pods are terminating.
+    Either one uses its whole grace period to stop, because the demo kills a drain while pods are terminating.
     """
     probe = {"readinessProbe": {"tcpSocket": {"port": 8080}, "periodSeconds": 1}}
     slow_end = {"lifecycle": {"preStop": {"sleep": {"seconds": _GRACE_S}}}}

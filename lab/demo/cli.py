@@ -16,13 +16,13 @@ if TYPE_CHECKING:
 def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add the demos to the lab's command line."""
     demo = commands.add_parser("demo", help="a drain on a real control plane with simulated nodes, step by step")
-    demo.add_argument("--context", default="", help="a kind or minikube cluster of yours, instead of a new one")
+    demo.add_argument("--context", default="", help="use your own kind or minikube cluster instead of a new one")
     demo.set_defaults(run=_quick)
 
     upgrade = commands.add_parser("demo-upgrade", help="the same drain and then an upgrade, on real nodes")
-    upgrade.add_argument("--image", default="", help="a published node image, instead of the usual one")
+    upgrade.add_argument("--image", default="", help="a published node image, instead of the default")
     upgrade.add_argument("--to", default="", metavar="IMAGE", help="the published node image to upgrade to")
-    upgrade.add_argument("--on", choices=places.REAL, help="what the nodes run on (default: the best that works)")
+    upgrade.add_argument("--on", choices=places.REAL, help="what the nodes run on (default: automatic)")
     upgrade.add_argument("--yes", action="store_true", help="do not ask before installing anything")
     upgrade.set_defaults(run=_with_upgrade)
 

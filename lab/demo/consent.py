@@ -66,7 +66,7 @@ def _wrapped(text: str, *, first: str = "", rest: str = "") -> str:
 
 def confirm(keyboard: TextIO, *, installs_packages: bool) -> None:
     """Ask at a terminal. Without one, continue only if no system package has to be installed."""
-    remedy = "to continue without a question, run: make demo-upgrade YES=1"
+    remedy = "to continue without a prompt, run: make demo-upgrade YES=1"
     if keyboard.isatty():
         print("Continue? [y/N] ", end="", flush=True)
         if keyboard.readline().strip().lower() not in ("y", "yes"):

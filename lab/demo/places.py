@@ -21,10 +21,10 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 NAME = "demo"
-#: Of a cluster that the lab did not make: small, public, and serves something.
+#: For clusters that the lab did not create: a small public image with an HTTP server.
 PUBLIC_IMAGE = "docker.io/library/busybox:stable"
 RECOGNISED = ("kind-", "minikube")
-#: What real nodes can run on, the best first.
+#: Where real nodes can run, in order of preference.
 REAL = ("docker", "lab")
 _CAP_SYS_ADMIN = 21
 _SERVE = ("/bin/busybox", "httpd", "-f", "-p", "8080", "-h", "/")
@@ -52,17 +52,17 @@ class Place:
     """The cluster to show it on.
 
     Attributes:
-        kubeconfig: Its file.
+        kubeconfig: The path of the kubeconfig.
         context: The context in it.
         kubectl: A kubectl for it.
-        image: Of the pods that are deployed.
-        serve: What they run, a server on port 8080; none for what the image runs by itself.
-        annotations: Of the pods.
+        image: The image of the deployed pods.
+        serve: The pods' command, a server on port 8080; empty for the image's default.
+        annotations: The pods' annotations.
         docker: The daemon that has the nodes, where it is not the usual one, as DOCKER_HOST.
-        stop: What removes the cluster; "" where it is somebody else's.
+        stop: The command that removes the cluster; "" for the user's own cluster.
         next: Commands that work on it, to try after the demo. NODE stands for the worker that was drained, OTHER for
             one that has taken its pods.
-        upgrade: What the cluster is upgraded to; None if it is not upgraded.
+        upgrade: The upgrade target; None for no upgrade.
         scratch: Where commands keep their runs and caches; "" for the user's own directories.
     """
 
@@ -92,7 +92,7 @@ def existing(context: str) -> Place:
         raise LabError("kubectl is not on PATH", remedy="install it, or run `make demo` without CONTEXT")
     if not context.startswith(RECOGNISED):
         raise LabError(
-            f"{context} is not a kind or minikube cluster: the demo drains a node of it",
+            f"{context} is not a kind or minikube cluster, and the demo would drain one of its nodes",
             remedy="name a context that begins with kind- or minikube, or leave CONTEXT out",
         )
     kubeconfig = os.environ.get("KUBECONFIG") or str(Path.home() / ".kube" / "config")
@@ -146,7 +146,7 @@ def _docker(image: str, to: str, *, yes: bool) -> Place:
     published.check_docker()
     consent.for_kind(image, upgrade.name, yes=yes)
     made = published.up(NAME, image)
-    progress.say("the demo runs on kind in Docker: 1 control plane, 2 workers")
+    progress.say("the demo runs on kind in Docker: 1 control plane node, 2 workers")
     kubectl = ("docker", "exec", "-i", made.nodes[0], "kubectl", "--kubeconfig=/etc/kubernetes/admin.conf")
     stop = f"docker rm -f {' '.join(made.nodes)}"
     return Place(
@@ -164,7 +164,7 @@ def _docker(image: str, to: str, *, yes: bool) -> Place:
 
 def _lab(*, yes: bool) -> Place:
     consent.for_lab(yes=yes)
-    progress.say("the demo runs on real nodes: Debian, kubelets and containerd, in containers of this machine")
+    progress.say("the demo runs on real nodes: Debian, kubelets and containerd, in containers on this machine")
     made = cluster.up(cluster.Request(NAME, Shape(1, 2), versions.DEFAULT, (), packages="none"))
     kubectl = (str(programs.kubectl(made.version)), "--context", made.context)
     runs_on = cluster.daemon()

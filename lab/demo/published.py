@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 IMAGE, NEWER_IMAGE = "kindest/node:v1.33.7", "kindest/node:v1.34.3"
 #: Fetching the image is most of it.
 _CREATE_S = 900
-#: kind's own machine-wide settings; a kubelet from 1.35 on starts on cgroup v1 only when it is told to.
+#: kind's cluster-wide settings. From 1.35, the kubelet starts on cgroup v1 only if configured to.
 _CONFIGURATION = {
     "kind": "Cluster",
     "apiVersion": "kind.x-k8s.io/v1alpha4",
@@ -35,7 +35,7 @@ class Published:
 
     Attributes:
         nodes: Names of its containers, the control plane's first.
-        pause: An image that every node has, whose program waits until it is ended.
+        pause: An image that every node has, whose process waits until it is terminated.
     """
 
     name: str
@@ -57,14 +57,14 @@ def check_docker() -> None:
 
 
 def up(name: str, image: str) -> Published:
-    """Start the cluster, or use the one that is there.
+    """Start the cluster, or reuse an existing one.
 
     Args:
-        name: Its name.
+        name: The cluster's name.
         image: A node image.
 
     Raises:
-        Unavailable: There is no kind, or the image cannot be pulled.
+        Unavailable: kind is not available, or the image cannot be pulled.
         LabError: kind failed.
     """
     kind = _kind()
@@ -73,20 +73,20 @@ def up(name: str, image: str) -> Published:
     if name in _attempt(kind, "get", "clusters").stdout.split():
         _run(kind, "export", "kubeconfig", f"--name={name}", f"--kubeconfig={kubeconfig}")
     else:
-        with progress.step(f"kind creates {name}; the first time, it fetches a node image of 400 MB"):
+        with progress.step(f"kind creates {name}; the first time, it pulls a 400 MB node image"):
             _create(kind, name, image, kubeconfig)
     nodes = sorted(_run(kind, "get", "nodes", f"--name={name}").split())
     return Published(name, kubeconfig, tuple(nodes), _pause(nodes[0]))
 
 
 def _kind() -> str:
-    """Return the user's own kind, or a ready-made one."""
+    """Return the user's own kind, or a prebuilt one."""
     if own := shutil.which("kind"):
         return own
     try:
         return str(programs.kind(newest=False))
     except LabError as error:
-        raise Unavailable(f"there is no kind command, and {error}") from error
+        raise Unavailable(f"the kind command was not found, and {error}") from error
 
 
 def _create(kind: str, name: str, image: str, kubeconfig: Path) -> None:
@@ -95,7 +95,7 @@ def _create(kind: str, name: str, image: str, kubeconfig: Path) -> None:
     done = _attempt(*argv, stdin=json.dumps(_CONFIGURATION), timeout_s=_CREATE_S)
     # Source: kind 0.33, pkg/cluster/internal/providers/docker/images.go
     if "failed to pull image" in done.stderr:
-        raise Unavailable(f"kind cannot fetch its node image: {_last(done.stderr)}")
+        raise Unavailable(f"kind cannot pull its node image: {_last(done.stderr)}")
     _check(argv, done)
 
 
@@ -117,15 +117,15 @@ def _run(*argv: str, stdin: str = "", timeout_s: float = 60) -> str:
 def _check(argv: Sequence[str], done: subprocess.CompletedProcess[str]) -> None:
     if done.returncode:
         said = "\n".join(done.stderr.strip().splitlines()[-25:])
-        raise LabError(f"`{os.path.basename(argv[0])} {argv[1]}` failed:\n{said}", remedy="see what it says above")  # noqa: PTH119
+        raise LabError(f"`{os.path.basename(argv[0])} {argv[1]}` failed:\n{said}", remedy="see the output above")  # noqa: PTH119
 
 
 def _attempt(*argv: str, stdin: str = "", timeout_s: float = 60) -> subprocess.CompletedProcess[str]:
     try:
         return subprocess.run(argv, input=stdin, capture_output=True, text=True, check=False, timeout=timeout_s)
     except subprocess.TimeoutExpired:
-        return subprocess.CompletedProcess(argv, 124, "", f"no end within {timeout_s:g} s")
+        return subprocess.CompletedProcess(argv, 124, "", f"timed out after {timeout_s:g} s")
 
 
 def _last(text: str) -> str:
-    return (text.strip().splitlines() or ["it said nothing"])[-1]
+    return (text.strip().splitlines() or ["no output"])[-1]

@@ -1,4 +1,4 @@
-"""A drain and an upgrade, told as they go: every command is printed as a person would type it, then run."""
+"""A narrated drain and upgrade. Each command is printed as a user would type it, then run."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ class Story:
         nodes = json.loads(self._kubectl("get", "nodes", "-o", "json"))["items"]
         oldest = min(_numbers(node["status"]["nodeInfo"]["kubeletVersion"]) for node in nodes)
         if oldest >= _numbers(image.version):
-            self._say(f"The cluster has {image.version} or later. To see the upgrade, begin with `{self._place.stop}`.")
+            self._say(f"The cluster has {image.version} or later. To see the upgrade, first run `{self._place.stop}`.")
             return
         self._say(
             f"Now an upgrade to {image.version}, which takes a few minutes. These nodes have no packages: binaries and"
@@ -113,7 +113,7 @@ class Story:
         workers = [n["metadata"]["name"] for n in found if not n["spec"].get("taints")]
         if len(workers) < 2:
             raise LabError(
-                f"{self._place.context} has {len(workers)} nodes that take pods, the demo needs 2",
+                f"{self._place.context} has {len(workers)} schedulable nodes, but the demo needs 2",
                 remedy="minikube start --nodes 3, or a kind configuration with two workers",
             )
         return sorted(workers)
@@ -126,7 +126,7 @@ class Story:
         self._kubectl("-n", NAMESPACE, "wait", f"pod/{SHELL}", "--for=condition=Ready", "--timeout=60s")
 
     def _open_budget(self) -> None:
-        """Print the command that opens the budget, run it, and wait until the budget's controller has seen that."""
+        """Print and run the command that relaxes the PDB, then wait for the disruption controller to observe it."""
         words = ("-n", NAMESPACE, "patch", "pdb", SEARCH, "-p", '{"spec":{"minAvailable":2}}')
         self._show("kubectl", *words)
         print(self._kubectl(*words), end="", flush=True)
@@ -148,14 +148,14 @@ class Story:
         print(" \\\n".join(lines), flush=True)
 
     def _orchestrator(self, *words: str, codes: Sequence[int]) -> None:
-        """Print the command, run it, and insist on its exit code: the demo must not tell what is not so."""
+        """Print and run the command, and check its exit code so that the narration stays true."""
         _insist(words, self._start(*words).wait(), codes)
 
     def _killed(self, node: str, *words: str) -> None:
         """Print the command, run it, and kill it while pods are on their way, but no eviction is.
 
         Source: Kubernetes, pkg/registry/core/pod/storage/eviction.go: an eviction that is cut short keeps its place in
-        the budget for two minutes.
+        the PDB for two minutes.
         """
         running = self._start(*words)
         seen: list[set[str]] = [set()]

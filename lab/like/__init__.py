@@ -1,1 +1,1 @@
-"""Imitations of kind, minikube and Kubespray, with the flaws of the originals."""
+"""Imitations of kind, minikube and Kubespray, including their quirks."""

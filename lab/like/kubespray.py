@@ -104,7 +104,7 @@ def _kubelet_configuration() -> dict[str, Any]:
 
 
 def _setup(cluster: Cluster, identities: Identities) -> kubeadm.Setup:
-    """Return what kubeadm is told. Kubespray installs CoreDNS itself, and gives the scheduler a configuration file.
+    """Return the kubeadm settings. Kubespray installs CoreDNS itself, and gives the scheduler a configuration file.
 
     Source: control-plane/templates/kubeadm-config.v1beta4.yaml.j2 and kubeadm/templates/kubeadm-client.conf.j2.
     """

@@ -1,1 +1,1 @@
-"""Clusters from scratch: components are systemd services from plain programs, as in Kubernetes the Hard Way."""
+"""Clusters from scratch: standalone binaries run as systemd services, as in Kubernetes the Hard Way."""

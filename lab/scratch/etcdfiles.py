@@ -1,4 +1,4 @@
-"""etcd's programs, laid out like the downloads of etcd's releases."""
+"""The etcd binaries, laid out like etcd's release downloads."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The certificate authorities of a cluster from scratch, and the kubeconfigs that they sign."""
+"""The CAs of a cluster from scratch, and the kubeconfigs that they sign."""
 
 from __future__ import annotations
 

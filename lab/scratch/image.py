@@ -1,4 +1,4 @@
-"""The image of hosts for clusters from scratch: Debian, containerd and plain programs. No kubeadm, no packages."""
+"""The host image for clusters from scratch: Debian, containerd and standalone binaries. No kubeadm or packages."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ systemctl mask systemd-binfmt.service haproxy.service
 
 
 def build(version: str) -> Image:
-    """Build the image with all programs of one version. Each host deletes the programs that it does not run."""
+    """Build the image with all binaries of one version. Each host deletes the binaries that it does not run."""
     script = _SYSTEM.format(share=SHARE, keyring=debs.KEYRING, pause=versions.KUBERNETES[version].pause)
     inputs: list[str | Path] = [rootfs.root().name, debs.signing_key().name, versions.KIND, script]
     inputs += sorted(_NODE_FILES.iterdir())

@@ -24,7 +24,7 @@ CRI_SOCKET = "unix:///run/containerd/containerd.sock"
 
 @dataclass(frozen=True, slots=True)
 class Setup:
-    """What an installer tells kubeadm."""
+    """The settings that an installer passes to kubeadm."""
 
     config: str = "/etc/kubernetes/kubeadm-config.yaml"  # where kubeadm's configuration is stored on each node
     pki: str = "/etc/kubernetes/pki"

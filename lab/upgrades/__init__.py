@@ -1,1 +1,1 @@
-"""Upgrades of the lab's clusters: the textbook's sequence, an application that serves meanwhile, and who watches."""
+"""Upgrade tooling for lab clusters: the manual procedure, a test application, and clients that monitor it."""

@@ -1,4 +1,4 @@
-"""Ways into a cluster of the lab from this machine: SSH, kubectl, and its API over connections of one's own."""
+"""Access to a lab cluster from this machine: SSH, kubectl, and direct API connections."""
 
 from __future__ import annotations
 
@@ -43,12 +43,12 @@ class Access:
         return tuple(node for node in self.cluster.nodes() if node.role == "worker")
 
     def ssh(self, node: str, script: str, *, timeout_s: float = _PATIENCE_S) -> str:
-        """Run a shell script on a node up to the first command that fails, and return what it said."""
+        """Run a shell script on a node, stopping at the first failure, and return its output."""
         argv = ssh.command(self.cluster, node, ("bash", "-eu", "-o", "pipefail", "-s"))
         return run(argv, stdin=script, timeout_s=timeout_s)
 
     def kubectl(self, *words: str, stdin: str | None = None, timeout_s: float = _PATIENCE_S) -> str:
-        """Run kubectl, which has to end well, and return what it said."""
+        """Run kubectl, which must succeed, and return its output."""
         return run(self._kubectl(words), stdin=stdin, timeout_s=timeout_s)
 
     def attempt(self, *words: str, timeout_s: float = _PATIENCE_S) -> subprocess.CompletedProcess[str]:
@@ -60,7 +60,7 @@ class Access:
         return json.loads(self.kubectl("get", *words, "-o", "json"))
 
     def api(self, server: str = "") -> Api:
-        """Return the API at that URL, such as one control plane's; without it, where the kubeconfig says."""
+        """Return the API at a URL, such as one control plane node's. The default is the kubeconfig's server."""
         return Api(self.cluster.kubeconfig, server)
 
     def server_of(self, node: Node) -> str:
@@ -87,7 +87,7 @@ class Api:
         self.host, self.port = str(url.hostname), url.port or 443
         authority = base64.b64decode(cluster["certificate-authority-data"]).decode()
         self.tls = ssl.create_default_context(cadata=authority)
-        # Only servers of this cluster have a certificate of its authority; a load balancer's address is in none.
+        # Only this cluster's servers have a certificate from its CA, and none lists the load balancer's address.
         self.tls.check_hostname = False
         with tempfile.TemporaryDirectory() as directory:
             pair = Path(directory) / "pair.pem"  # ssl takes them from files only
@@ -96,19 +96,19 @@ class Api:
             self.tls.load_cert_chain(pair)
 
     def get(self, path: str, *, timeout_s: float = 10.0) -> Any:
-        """Return the JSON that is there.
+        """Return the JSON document at a path.
 
         Raises:
             LabError: The server answered that there is none.
-            OSError: It did not answer.
-            http.client.HTTPException: It broke off.
+            OSError: The server did not respond.
+            http.client.HTTPException: The response was interrupted.
         """
         with closing(self._connection(timeout_s)) as connection:
             connection.request("GET", path)
             return json.loads(_accepted(connection.getresponse(), path).read())
 
     def lines(self, path: str, *, timeout_s: float) -> Iterator[Any]:
-        """Yield the JSON documents of an answer that goes on, such as a watch; errors as with `get`."""
+        """Yield the JSON documents of a streaming response, such as a watch. Raises the same errors as `get`."""
         with closing(self._connection(timeout_s)) as connection:
             connection.request("GET", path)
             for line in _accepted(connection.getresponse(), path):

@@ -1,4 +1,4 @@
-"""What a client was answered, and for how long it was not."""
+"""The responses that a client received, and the outages between them."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ from lab.upgrades.asking import RIGHT
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-#: Groups of failures that are told of.
+#: The number of failure groups to report.
 _TOLD = 6
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Answer:
-    """One answer, or none.
+    """The outcome of one request.
 
     Attributes:
         asked_at: Seconds since 1970.
         took_s: Until it was there, or given up.
-        said: RIGHT, or what was wrong.
+        said: RIGHT, or a description of the failure.
     """
 
     asked_at: float
@@ -31,7 +31,7 @@ class Answer:
 
     @property
     def right(self) -> bool:
-        """Whether it was what was expected."""
+        """Whether the response was the expected one."""
         return self.said == RIGHT
 
 
@@ -60,7 +60,7 @@ class Answers:
     def longest_gap_s(self) -> float:
         """The longest time between two askings that were answered right, or to the first and last ones at all.
 
-        It is never less than the interval of asking, and counts times in which nobody asked.
+        It is never less than the request interval, and includes periods in which no request was sent.
         """
         if not self.each:
             return float("inf")
@@ -70,7 +70,7 @@ class Answers:
 
     @property
     def outages(self) -> tuple[tuple[float, float], ...]:
-        """Times in which whoever asked got no right answer: since when, and seconds until one asked that got one."""
+        """The outages: when each began, and the seconds until the next successful request was sent."""
         found: list[tuple[float, float]] = []
         since = None
         for one in self.each:
@@ -96,7 +96,7 @@ class Answers:
         """Return the answers with late ones as failures, unless the whole machine was late then.
 
         Args:
-            machine: What a client was answered at the same time by a process that nobody touched.
+            machine: The responses from an undisturbed process during the same period.
             late_s: An answer that takes longer is late.
         """
         slow = [one for one in machine.each if one.took_s > late_s / 2 or not one.right]

@@ -1,4 +1,4 @@
-"""An application that can be asked all the time while its pods move: several pods, a budget, a service."""
+"""A test application that serves requests while its pods move: several pods, a PDB and a Service."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ if TYPE_CHECKING:
 
 NAME = "web"
 NAMESPACE = "shop"
-#: What each of its pods answers.
+#: The response body of each pod.
 CONTENT = "the-lab-serves-this"
 PORT = 8080
 REPLICAS, NEEDED = 4, 3
 _DRAINS_S = 5
-#: What all pods ask for together, at most: so one node can take them.
+#: The maximum total resource request of all pods, so that they fit on one node.
 _NODE_MILLICORES = 1500
 _CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
-#: On all that is deployed here.
+#: Set on every object that is deployed here.
 _LABELS = {"deployed-by": "lab"}
 _SELECTOR = "deployed-by=lab"
 _PATIENCE_S = 120.0
@@ -30,13 +30,13 @@ _PATIENCE_S = 120.0
 
 @dataclass(frozen=True, slots=True)
 class Application:
-    """One that serves.
+    """A running application.
 
     Attributes:
         namespace: Where it is.
-        address: Its service's.
+        address: The address of its Service.
         replicas: How many pods.
-        needed: How many its budget wants ready.
+        needed: How many ready pods its PDB requires.
         others: The addresses of further applications like this one.
     """
 
@@ -56,7 +56,7 @@ def objects(
     hook: bool = True,
     millicores: int = 100,
 ) -> list[dict[str, Any]]:
-    """Its deployment, budget and service.
+    """Return the application's Deployment, PDB and Service.
 
     A pod that is told to end serves on for some seconds: its address goes from the nodes' rules a little later than
     it hears of it. So no request fails when it is evicted. It asks for CPU time: a container without a request gets
@@ -64,10 +64,10 @@ def objects(
 
     Args:
         replicas: How many pods.
-        needed: How many its budget wants ready; 0 for no budget.
-        name: Of each object.
-        anywhere: On control planes too, as it has to be where there is one worker.
-        hook: Its pods serve on after they are told to end. Without the hook they end at once, as most applications do.
+        needed: How many ready pods its PDB requires; 0 for no PDB.
+        name: The name of each object.
+        anywhere: Also run on control plane nodes, which is necessary with only one worker.
+        hook: Keep serving after termination starts. Without the hook, pods exit immediately, like most applications.
         millicores: Each pod's share of CPU time.
     """
     labels = {"app": name}
@@ -118,7 +118,7 @@ def deploy(
     hook: bool = True,
     copies: int = 1,
 ) -> Application:
-    """Deploy the application, in a new namespace if need be. Wait until its pods serve and its budget counts them.
+    """Deploy the application, creating the namespace if needed. Wait until its pods serve and its PDB counts them.
 
     With `copies`, there are as many Deployments, each with its own service.
     """
@@ -151,7 +151,7 @@ def _roll_out(access: Access, namespace: str, replicas: int) -> None:
 
 
 def settle(access: Access, *, namespace: str = NAMESPACE, replicas: int = REPLICAS) -> None:
-    """Return once all pods are ready, and the budgets count them."""
+    """Wait until all pods are ready and the PDBs count them."""
     words = ("-n", namespace, "deployments,poddisruptionbudgets", "-l", _SELECTOR)
 
     def counted() -> bool:
@@ -159,6 +159,6 @@ def settle(access: Access, *, namespace: str = NAMESPACE, replicas: int = REPLIC
         return all(replicas == status.get("readyReplicas", status.get("currentHealthy")) for status in found)
 
     wait_for(
-        f"{replicas} ready pods of {NAME}, and its budget to count them", counted,
+        f"{replicas} ready pods of {NAME}, and its PDB to count them", counted,
         timeout_s=_PATIENCE_S, remedy=f"kubectl -n {namespace} describe pdb {NAME}",
     )  # fmt: skip

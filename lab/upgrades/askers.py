@@ -1,4 +1,4 @@
-"""Clients that ask all the time: the application through its service, the API, the members of etcd."""
+"""Clients that continuously probe the application's Service, the API, and the etcd members."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ WantedBy=multi-user.target
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """What is asked for: at an address as seen from the node, answered with `body`; `-` for any."""
+    """A probe target: an address as seen from the node, and the expected `body` (`-` for any)."""
 
     name: str
     host: str
@@ -51,7 +51,7 @@ class Target:
 
 
 class NodeAsker:
-    """Asks from a node's own network, in a unit of systemd that goes on without us and comes back after a reboot."""
+    """Sends probes from a node's network, in a systemd unit that outlives this process and survives reboots."""
 
     def __init__(
         self, access: Access, node: str, targets: Sequence[Target], *, every_s: float, timeout_s: float
@@ -93,7 +93,7 @@ class NodeAsker:
         """Name of the target -> all of its answers; nothing is left on the node.
 
         Raises:
-            LabError: It had ended before, and who knows what was not asked.
+            LabError: The client had already exited, so its results are incomplete.
         """
         active = self._access.ssh(self._node, f"systemctl is-active {self._unit} || true\n").strip()
         self._access.ssh(self._node, f"systemctl disable -q --now {self._unit}\n")
@@ -103,7 +103,9 @@ class NodeAsker:
             f"rm -rf {self._directory} /etc/systemd/system/{self._unit}.service\nsystemctl daemon-reload\n",
         )
         if active != "active" or set(found) != set(self._names):
-            raise LabError(f"who asked on {self._node} was {active}", remedy="start it again, after what ended it")
+            raise LabError(
+                f"the client on {self._node} was {active}", remedy="find out what stopped it, then start it again"
+            )
         return found
 
 
@@ -243,7 +245,7 @@ def _some_nodes(body: bytes) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class EtcdHealth:
-    """What was seen of the members of etcd.
+    """The observed state of the etcd members.
 
     Attributes:
         members: How many there are.

@@ -1,4 +1,4 @@
-"""Budgets held, and nodes cordoned, as the API server shows them to anybody."""
+"""Monitor PDB violations and node cordons through the API server."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _AGAIN_S = 0.1
 
 @dataclass(frozen=True, slots=True)
 class Shortage:
-    """A time in which a budget had fewer ready pods than it needs.
+    """A period in which a PDB had fewer ready pods than it requires.
 
     Attributes:
         budget: `namespace/name`.
@@ -56,7 +56,7 @@ class Cordon:
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """What was seen in all.
+    """All observations.
 
     Attributes:
         shortages: In the order of their beginning.
@@ -74,13 +74,13 @@ class Held:
 
 
 class BudgetWatch:
-    """Watches pods, budgets and nodes; goes on where it left off when the API server was away. A context manager.
+    """A context manager that watches pods, PDBs and nodes, and resumes its watches after API downtime.
 
-    A pod counts as the budgets' own controller counts it: ready, and not on its way out.
+    Pods are counted as the disruption controller counts them: ready and not terminating.
 
     Args:
         access: To the cluster.
-        namespace: Whose budgets; of all by default.
+        namespace: The namespace of the PDBs; all namespaces by default.
     """
 
     def __init__(self, access: Access, namespace: str = "") -> None:
@@ -102,7 +102,7 @@ class BudgetWatch:
         for mirror in self._mirrors:
             mirror.start()
         wait_for(
-            "the first look at pods, budgets and nodes",
+            "the first list of pods, PDBs and nodes",
             lambda: all(mirror.synced for mirror in self._mirrors),
             timeout_s=60, pause_s=0.05, remedy="is the API server up?",
         )  # fmt: skip
@@ -164,7 +164,7 @@ class BudgetWatch:
 
 
 def needed(budget: Mapping[str, Any]) -> int:
-    """How many pods a budget wants ready: its own number, or what the controller made of a share."""
+    """How many ready pods a PDB requires: its own number, or the controller's result for a percentage."""
     least = budget["spec"].get("minAvailable")
     return least if isinstance(least, int) else int(budget.get("status", {}).get("desiredHealthy", 0))
 
@@ -175,7 +175,7 @@ def _ready(pod: Mapping[str, Any]) -> bool:
 
 
 class _Mirror:
-    """What the API server has of one kind, followed in a thread: name or `namespace/name` -> object."""
+    """The objects of one kind, watched in a thread: name or `namespace/name` -> object."""
 
     def __init__(
         self, api: Api, path: str, changed: Callable[[], None], lock: threading.Lock, over: threading.Event
@@ -191,7 +191,7 @@ class _Mirror:
         self._heard = time.monotonic()
 
     def start(self) -> None:
-        """Begin to follow; it ends by itself soon after it is over."""
+        """Start watching. The thread exits shortly after monitoring stops."""
         threading.Thread(target=self._follow, daemon=True).start()
 
     def _follow(self) -> None:
@@ -204,7 +204,7 @@ class _Mirror:
                 self._over.wait(_AGAIN_S)
 
     def _list(self) -> str:
-        """List the budgets, and return the version that a watch goes on from."""
+        """List the PDBs, and return the resource version to start a watch from."""
         found = self._api.get(self._path)
         with self._lock:
             if self.synced:
@@ -215,7 +215,7 @@ class _Mirror:
         return str(found["metadata"]["resourceVersion"])
 
     def _watch(self, version: str) -> str:
-        """Watch the budgets, and return the version that the next watch goes on from, or "" to begin anew."""
+        """Watch the PDBs, and return the resource version for the next watch, or "" to list again."""
         query = f"?watch=1&timeoutSeconds={_WATCH_S}&allowWatchBookmarks=true&resourceVersion={version}"
         for event in self._api.lines(self._path + query, timeout_s=_WATCH_S + 3):
             if event["type"] == "ERROR":

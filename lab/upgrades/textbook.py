@@ -1,4 +1,4 @@
-"""The upgrade of a cluster as Kubernetes' guide has it, command after command, and how long each step took.
+"""The manual upgrade procedure from the Kubernetes documentation, with the duration of each step.
 
 Drain, the next minor's packages, kubeadm, `kubeadm upgrade`, kubelet, uncordon; one node after the other. It is what a
 careful person types: a node that was not drained is not upgraded, and it waits for the API server to be back.
@@ -34,7 +34,7 @@ _SOURCES = "/etc/apt/sources.list.d/kubernetes.list"
 _DRAIN_S = 300
 _BACK_S = 180
 _PAUSE_S = 1.0
-#: What an API server says while it comes or goes. A 403 is one of an API server that has not read its roles yet.
+#: Errors from an API server that is starting or stopping. A 403 means that it has not loaded its roles yet.
 _COMING = re.compile(
     r"\(Forbidden\)|forbidden:|refused|EOF|[Tt]imeout|timed out|reset by peer|unable to handle the request|Unauthorized"
 )
@@ -45,8 +45,8 @@ class Step:
     """One step on one node.
 
     Attributes:
-        node: Its name.
-        what: Of STEPS, or an action of another tool.
+        node: The node's name.
+        what: One of STEPS, or another tool's action.
         ended_at: Seconds since 1970.
         took_s: How long.
     """
@@ -123,7 +123,7 @@ class Textbook:
                 return
             if not _COMING.search(done.stderr) or time.monotonic() > deadline:
                 raise LabError(f"kubectl {' '.join(words)}: {done.stderr[-800:]}", remedy="see the message")
-            progress.say(f"kubectl {words[0]}: {done.stderr.strip().splitlines()[-1][:160]}; again")
+            progress.say(f"kubectl {words[0]}: {done.stderr.strip().splitlines()[-1][:160]}; retrying")
             time.sleep(_PAUSE_S)
 
     def _until_ready(self, node: str) -> None:
@@ -142,7 +142,7 @@ class Textbook:
         self._access.ssh(node, f"export DEBIAN_FRONTEND=noninteractive; {{ {script}; }} >&2\n")
 
     def _kubeadm(self, node: str, command: str) -> None:
-        """Run it and note, beside the whole, what each component took."""
+        """Run kubeadm, and record the total time and the time for each component."""
         argv = [*TIED_TO_US, *ssh.command(self._access.cluster, node, (command,))]
         lines: list[tuple[float, str]] = [(time.time(), "")]
         with subprocess.Popen(
@@ -151,7 +151,9 @@ class Textbook:
             lines += [(time.time(), line) for line in process.stdout or ()]
         if process.returncode:
             said = "".join(line for _, line in lines[-15:])
-            raise LabError(f"`{command}` on {node} ended with {process.returncode}:\n{said}", remedy="see the message")
+            raise LabError(
+                f"`{command}` on {node} exited with code {process.returncode}:\n{said}", remedy="see the message"
+            )
         self._steps += parts(node, [*lines, (time.time(), "")])
 
 
