@@ -3,7 +3,7 @@
 import pytest
 
 from orchestrator.cli.main import explain
-from orchestrator.cli.output import tell
+from orchestrator.cli.output import write_stderr
 from orchestrator.drain import plan as planners
 from orchestrator.errors import GoalNotReached
 from orchestrator.kube.model import CordonRecord
@@ -109,7 +109,7 @@ def drain_on_terminal(world, timeout_s):
         try:
             world.start(plan, sink=LinesWithoutLease(shown, world.clock))
         except GoalNotReached as err:
-            tell(explain(err))
+            write_stderr(explain(err))
     return shown.getvalue()
 
 
