@@ -30,6 +30,7 @@ WALL: Mapping[str, Mapping[int, float]] = {
 REQUESTS = 0.55
 MEMORY = 1.3
 STARTUP = 1.3
+_VERDICT = re.compile(r": (reached|\*\*missed\*\*)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +90,8 @@ def _measurement(row: Row) -> tuple[str, int, bool]:
 
 def text(figures: Figures) -> str:
     """All tables."""
-    return "\n\n".join(f"## {name}\n\n{content}" for name, content in _tables(figures).items())
+    tables = {"targets": targets(figures), **_tables(figures)}
+    return "\n\n".join(f"## {name}\n\n{content}" for name, content in tables.items())
 
 
 def write(figures: Figures, page: Path = PAGE) -> None:
@@ -111,10 +113,28 @@ def put(content: str, name: str, new: str, *, page: Path) -> str:
         LabError: The page has no place for it.
     """
     block = re.compile(rf"(<!-- {re.escape(name)} -->\n).*?(<!-- end -->)", re.DOTALL)
-    content, found = block.subn(partial(_filled, new), content)
+    content, found = block.subn(partial(_filled, without_goals(new)), content)
     if not found:
         raise LabError(f"{page.name} has no place for `{name}`", remedy=f"add <!-- {name} --> and <!-- end -->")
     return content
+
+
+def without_goals(text: str) -> str:
+    """Remove the comparisons with goals. They are printed for developers, and the manual has only the figures."""
+    lines, has_goal_column = [], False
+    for line in text.splitlines():
+        if not line.startswith("|"):
+            has_goal_column = False
+            if not _VERDICT.search(line):
+                lines.append(line)
+            continue
+        cells = line.split("|")
+        if " to reach " in cells:
+            has_goal_column, goal_column = True, cells.index(" to reach ")
+        if has_goal_column:
+            del cells[goal_column]
+        lines.append(re.sub(rf", wanted [\d.]+{_VERDICT.pattern}", "", "|".join(cells)))
+    return "\n".join(lines).rstrip()
 
 
 def _filled(new: str, block: re.Match[str]) -> str:
@@ -123,7 +143,6 @@ def _filled(new: str, block: re.Match[str]) -> str:
 
 def _tables(figures: Figures) -> dict[str, str]:
     tables = {
-        "targets": targets(figures),
         "drains": drains(figures),
         "requests": requests(figures),
         "others": others(figures),

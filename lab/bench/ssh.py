@@ -13,7 +13,7 @@ from statistics import median
 from typing import TYPE_CHECKING
 
 from lab import cache, progress, sshd
-from lab.bench.report import PAGE
+from lab.bench.report import PAGE, put
 from lab.errors import LabError
 from lab.processes import TIED_TO_US, run
 
@@ -159,9 +159,4 @@ def write(table: str, page: Path = PAGE) -> None:
     Raises:
         LabError: The page has no place for it.
     """
-    content, found = re.subn(
-        r"(<!-- ssh -->\n).*?(<!-- end -->)", lambda m: f"{m[1]}\n{table}\n\n{m[2]}", page.read_text(), flags=re.DOTALL
-    )
-    if not found:
-        raise LabError(f"{page.name} has no place for `ssh`", remedy="add <!-- ssh --> and <!-- end -->")
-    page.write_text(content)
+    page.write_text(put(page.read_text(), "ssh", table, page=page))

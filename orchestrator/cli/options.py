@@ -156,7 +156,7 @@ RunId = Annotated[
     typer.Argument(metavar="RUN", help="A run ID, a prefix of one, or `last`.", autocompletion=complete_runs),
 ]
 Snapshot = Annotated[
-    str, typer.Argument(metavar="SNAPSHOT", help="A snapshot name, a prefix of one, `last`, or a file.")
+    str, typer.Argument(metavar="SNAPSHOT", help="A snapshot name, a prefix, `last`, FILE or NODE:/FILE.")
 ]
 From = Annotated[
     list[str] | None,
@@ -180,7 +180,7 @@ Trailer = Annotated[
     bool,
     typer.Option(
         "--hash-check/--skip-hash-check", "--trailer/--no-trailer", show_default=False,
-        help="Skip the check for a file without a checksum, such as a copy of member/snap/db.",
+        help="Verify the checksum. Skip this for a file without one, such as a copy of member/snap/db.",
     ),
 ]  # fmt: skip
 OnNode = Annotated[

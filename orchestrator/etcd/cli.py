@@ -47,7 +47,7 @@ def status(
 ) -> None:  # fmt: skip
     """Show the etcd members with their role, version, health and size.
 
-    Add -v for each member's addresses, certificates, data directory and latencies.
+    With several members, add -v for each member's addresses, certificates, data directory and latencies.
 
     The command queries the members directly, so it also works while the API server is down. It then finds the control
     plane nodes in the saved node list, the newest snapshot, or an earlier run on this machine.

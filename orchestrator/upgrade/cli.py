@@ -81,7 +81,7 @@ WorkersWhen = Annotated[
 MaxUnavailable = Annotated[
     int,
     typer.Option(
-        "--max-unavailable", metavar="NUMBER", min=1, rich_help_panel=STRATEGY,
+        "--max-unavailable", metavar="N", min=1, rich_help_panel=STRATEGY,
         help="How many workers to upgrade at the same time.",
     ),
 ]  # fmt: skip

@@ -70,7 +70,7 @@ def test_missing_permission_is_reported(plane, command_as):
 
 def test_server_with_an_untrusted_certificate_is_not_contacted(plane, tmp_path):
     (tmp_path / "other").mkdir()
-    other = keys.Authority(tmp_path / "other").certificate
+    other = keys.CertificateAuthority(tmp_path / "other").certificate
     mine = plane.kubeconfig.read_text().replace(str(plane.certificate_authority), str(other))
     (tmp_path / "kubeconfig").write_text(mine)
 

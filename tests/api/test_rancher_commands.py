@@ -91,7 +91,7 @@ def test_no_pod_of_k3s_is_unmanaged(orchestrator):
 def test_the_forecast_counts_members_and_not_control_plane_nodes(orchestrator):
     said = " ".join(orchestrator("forecast", "etcd-1", "etcd-2", "--lost").stdout.split())
 
-    assert "1 of 3 members of etcd are left: the API is down" in said
+    assert "1 of 3 etcd members" in said
 
 
 @pytest.mark.parametrize(

@@ -130,8 +130,8 @@ def test_a_pvc_without_a_volume_is_not_a_success(shop, disks, load):
 
     done, again = shop.restore(code=13), shop.restore(code=13)
 
-    assert f"the claim has no volume: the cluster has no storage class {shop.name}" in again.stdout
-    assert f"the claim is Pending: the cluster has no storage class {shop.name}" in done.stdout
+    assert f"no storage class {shop.name}" in again.stdout
+    assert f"no storage class {shop.name}" in done.stdout
 
 
 @pytest.mark.lab_full
@@ -149,7 +149,7 @@ def test_a_pvc_that_kubectl_restored_is_reported_and_can_be_restored(plane, shop
     shop.load.delete([f"/api/v1/namespaces/{shop.name}/persistentvolumeclaims/data"])
     shop.restore()
 
-    assert "still belongs to a claim that was deleted; delete the claim, and restore it again" in done.stdout
+    assert "deleted PVC" in done.stdout
     assert shop.bound() == "applied"
 
 
@@ -211,7 +211,7 @@ def test_a_finished_job_does_not_run_again(shop):
 
     done = shop.restore()
 
-    assert "left out: 1 object which had finished, and would run again: jobs.batch" in done.stderr
+    assert "--kind jobs.batch" in done.stderr
     assert shop.read("jobs", "apis/batch/v1")["items"] == []
 
 

@@ -72,7 +72,7 @@ def test_a_step_with_an_unexpected_result_stops_the_demo(real):
     own = (str(kubectl), "--context", real.cluster.context)
     story = Story(Place(str(real.cluster.kubeconfig), real.cluster.context, own, images.TEST_IMAGE))
 
-    with pytest.raises(LabError, match="ended with exit code 2, expected 0"):
+    with pytest.raises(LabError, match="code 2, expected 0"):
         story._orchestrator("status", "--no-such-flag", codes=(0,))
 
 

@@ -156,7 +156,7 @@ class TestOnControlPlanes:
             (name, "service", "etcd.service") for name in site.hosts
         ]
         assert [(each["node"], each["health"]) for each in found["members"]] == [(name, "") for name in site.hosts]
-        assert unused.count("already defragmented") == len(site.hosts)
+        assert "Nothing to do" in unused
         assert drill["ok"]
         assert drill["apiServer"]["counts"]["configmaps"]
 

@@ -181,7 +181,7 @@ class TestOneCluster:
     def test_etcd_is_defragmented(self, site):
         site.command("etcd", "defrag", "--above", "0", "--at-least", "0")
 
-        assert "already defragmented" in site.command("etcd", "defrag").stdout
+        assert "Nothing to do" in site.command("etcd", "defrag").stdout
         assert site.command.json("etcd", "status")["troubles"] == []
 
     @pytest.mark.parametrize("command", ["os-upgrade", "reboot"])

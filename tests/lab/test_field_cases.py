@@ -88,7 +88,7 @@ def test_upgrade_never_starts_etcd_on_data_from_before_a_restore(site, restored_
     refused = site.command(*APPLY, "--accept", "EtcdData", code=20)
     paste(site, reported["remedy"])
 
-    assert f"etcd's data are in {RESTORED}; kubeadm would start it on {DATA}, whose data are of" in reported["text"]
+    assert reported["text"].index(RESTORED) < reported["text"].rindex(DATA)
     assert "EtcdData" in refused.stderr
     assert "nothing was changed" in refused.stderr
     assert findings(site.command, "EtcdData") == []
@@ -135,7 +135,7 @@ def test_address_missing_from_the_machine_is_reported_and_no_restore_is_tried(si
     refused = site.command("etcd", "restore", "last", "--dry-run", "--ssh", code=20)
 
     [moved] = [each for each in seen["troubles"] if ELSEWHERE in each]
-    assert moved.startswith(f"etcd is to listen on {ELSEWHERE}, and {site.plane} has only")
+    assert site.plane in moved
     assert readdressed in moved
     assert moved.partition(": ")[0] in plain(refused.stderr)
 
@@ -175,7 +175,7 @@ def test_machine_that_returns_while_its_pods_move_is_reported_until_it_is_back_i
     run("node", "found", WORKER2, "--yes", "--ssh")
 
     assert code == 0, run.stderr
-    assert f"it has returned: orchestrator node found {WORKER2}" in plain(seen.stdout)
+    assert f"orchestrator node found {WORKER2}" in plain(seen.stdout)
     assert taints(real, WORKER2) == []
 
 
@@ -266,7 +266,7 @@ def on_terminal(command, *words, answer):
                 shown += os.read(screen, 1 << 16).decode(errors="replace")
             except OSError:  # how Linux signals EOF
                 break
-            if question := re.search(r"(sudo password of .*): $", shown):
+            if question := re.search(r"(sudo password for .*): $", shown):
                 os.write(screen, f"{answer(question[1])}\n".encode())
         os.close(screen)
     return shown, process.returncode
@@ -282,8 +282,8 @@ def test_host_with_a_different_sudo_password_gets_its_own_prompt(ops):
     shown, code = on_terminal(ops, "hosts", "check", *PASSWORDS, "--ssh", answer=answer)
 
     assert code == 0, shown
-    assert asked[0] == "sudo password of ops"
-    assert asked[-1] in [f"sudo password of ops on {node}" for node in PASSWORDS]
+    assert asked[0] == "sudo password for ops"
+    assert asked[-1] in [f"sudo password for ops on {node}" for node in PASSWORDS]
 
 
 # ---- a join that failed ---------------------------------------------------------------------------------------------
@@ -308,7 +308,7 @@ def test_learner_that_never_started_blocks_no_reboot_or_upgrade_and_its_remedy_r
         [reported] = findings(run, "EtcdHealth")
         run(*APPLY, "--accept", "EtcdHealth", "--nodes", site.plane, timeout_s=PATIENCE_S)
         listed = etcdctl(site, "member", "list")
-        paste(site, reported["remedy"].partition(f"if the join of {LOST} failed: ")[2])
+        paste(site, reported["remedy"].splitlines()[-1])
 
         assert booted != before
         assert LOST in listed

@@ -294,3 +294,16 @@ def test_imports_of_standalone_programs_exist(program):
     assert imports
     for node in imports:
         assert {alias.name for alias in node.names} <= set(dir(importlib.import_module(node.module)))
+
+
+def test_goals_are_left_out_of_the_manual():
+    printed = report.table(("what", "ratio", "to reach", "CPU s"), [["time", "0.4", "<= 0.5: reached", "2"]])
+    printed += "\n\n| copy | **0.90**, wanted 1: **missed** |\n\n0.4 of the time, wanted 0.5: reached."
+
+    assert report.without_goals(printed).splitlines() == [
+        "| what | ratio | CPU s |",
+        "| --- | --- | --- |",
+        "| time | 0.4 | 2 |",
+        "",
+        "| copy | **0.90** |",
+    ]

@@ -26,7 +26,8 @@ class ExportResult(Document):
 def export(result: Exported) -> str:
     """Format the result of an export."""
     objects = count(sum(result.counts.values()), "object")
-    lines = [f"Exported {objects} of {count(len(result.counts), 'kind')} to {result.target}"]
+    target = result.target if result.destinations else result.target.absolute()
+    lines = [f"Exported {objects} of {count(len(result.counts), 'kind')} to {target}"]
     if result.created_again:
         lines.append(f"  skipped    {count(result.created_again, 'object')} that Kubernetes recreates (see --raw)")
     if result.secrets_left_out:

@@ -24,7 +24,7 @@ from orchestrator.etcd.hosts import Etcd
 from orchestrator.etcd.offline import read_status
 from orchestrator.operations import App
 
-Before = Annotated[str, typer.Argument(metavar="BEFORE", help="A snapshot name, a prefix of one, `last`, or a file.")]
+Before = Annotated[str, typer.Argument(metavar="BEFORE", help="A snapshot name, a prefix, `last`, FILE or NODE:/FILE.")]
 After = Annotated[
     str, typer.Argument(metavar="AFTER", help="The later snapshot. Omit it with --live.", show_default=False)
 ]
