@@ -9,7 +9,9 @@ from typing import Any
 from typer.core import TyperCommand, TyperGroup
 from typer.main import get_command
 
+from orchestrator import suggest
 from orchestrator.cli.help_layout import HelpExtras, rows_of, write_description, write_parameters
+from orchestrator.errors import BadUsage
 from orchestrator.features import Command, features, load
 
 #: Typer's own flags. If one has no default, typer imports pydantic to read it, which doubles the time of a help text.
@@ -24,6 +26,16 @@ _HEADINGS = {
     "Setup": ("hosts", "config", "completion", "version", "help"),
 }
 _EXAMPLES = ("orchestrator status", "orchestrator drain node-1 --ignore-daemonsets", "orchestrator help tutorial")
+#: What other tools call a command -> the last word of ours.
+_SYNONYMS = {
+    "cert": "certificates",
+    "certs": "certificates",
+    "downgrade": "rollback",
+    "join": "add",
+    "patch": "os-upgrade",
+    "shutdown": "stop",
+    "snapshot": "backup",
+}
 
 
 class Group(TyperGroup):
@@ -66,6 +78,9 @@ class Group(TyperGroup):
 
     def resolve_command(self, ctx: Any, args: list[str]) -> tuple[str | None, Any, list[str]]:
         """Return the command that is to run, and its arguments."""
+        if args[0] not in self.commands and not ctx.resilient_parsing and (meant := _similar_commands(args[0])):
+            choices = " or ".join(f"`{suggest.orchestrator(name).plain()}`" for name in meant)
+            raise BadUsage(f'no such command "{args[0]}"', remedy=f"did you mean {choices}?")
         name, _, rest = super().resolve_command(ctx, args)
         return name, self.commands[name] if name else None, rest
 
@@ -107,6 +122,12 @@ def _below(group: str) -> Iterator[Command]:
     """Yield the commands of a group; "" is the program."""
     commands = (command for feature in features(nested=bool(group)) for command in feature.commands)
     return (command for command in commands if command.name.rpartition(" ")[0] == group)
+
+
+def _similar_commands(word: str) -> list[str]:
+    """Return the commands of any group whose last word is this one or its synonym. Typer finds typos."""
+    commands = (command for feature in features() for command in feature.commands if not command.hidden)
+    return [command.name for command in commands if _last_word(command) == _SYNONYMS.get(word, word)]
 
 
 def _last_word(command: Command) -> str:

@@ -26,7 +26,7 @@ OLD_TOPICS = {
     "upgrade-try-data": "testing-first",
 }
 #: These pages mention everything, so a search only lists them if no other page matches.
-_GENERATED = frozenset({"commands", "output"})
+_SEARCHED_LAST = frozenset({"commands", "measurements", "output"})
 _LINK = re.compile(r"\[([^\]]+)\]\((?!https?:)([^)#]*)(?:#[^)]*)?\)")
 _MOST_RESULTS = 5
 _TITLE_WEIGHT = 100
@@ -78,7 +78,7 @@ def search(query: str) -> list[ManualPage]:
         return in_title * _TITLE_WEIGHT + min(len(pattern.findall(page.markdown)) for pattern in patterns)
 
     matching = [page for page in pages().values() if all(pattern.search(page.markdown) for pattern in patterns)]
-    handwritten = [page for page in matching if page.topic not in _GENERATED]
+    handwritten = [page for page in matching if page.topic not in _SEARCHED_LAST]
     if patterns and matching:
         return sorted(handwritten or matching, key=score, reverse=True)[:_MOST_RESULTS]
     return [pages()[topic] for topic in difflib.get_close_matches(query.lower(), pages())]

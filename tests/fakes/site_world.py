@@ -160,7 +160,7 @@ class SiteWorld(World):
             "reason": "scheduled",
             "cluster": cluster,
             "cluster_id": "1bb1b1d9c4e2e6d0",
-            "authority": self.site.ca_sha256,
+            "ca_sha256": self.site.ca_sha256,
             "node": "cp-1",
             "etcd": "3.6.8",
             "kubernetes": "v1.36.3",

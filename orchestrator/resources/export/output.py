@@ -26,7 +26,8 @@ class ExportResult(Document):
 def export(result: Exported) -> str:
     """Format the result of an export."""
     objects = count(sum(result.counts.values()), "object")
-    target = result.target if result.destinations else result.target.absolute()
+    is_relative = not result.destinations and not result.target.is_absolute()
+    target = f"./{result.target}" if is_relative else str(result.target)
     lines = [f"Exported {objects} of {count(len(result.counts), 'kind')} to {target}"]
     if result.created_again:
         lines.append(f"  skipped    {count(result.created_again, 'object')} that Kubernetes recreates (see --raw)")

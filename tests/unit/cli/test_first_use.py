@@ -204,3 +204,19 @@ def test_an_error_is_red(cli, monkeypatch):
     monkeypatch.setenv("FORCE_COLOR", "1")
 
     assert cli("drain")[2].startswith("\x1b[31merror:\x1b[0m ")
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("backup", "etcd backup"),
+        ("certs", "certificates"),
+        ("etcd snapshot", "etcd backup"),
+        ("restore", "etcd restore"),
+    ],
+)
+def test_unknown_command_suggests_the_one_that_was_meant(cli, typed, meant):
+    code, _, err = cli(*typed.split())
+
+    assert code == 2
+    assert f"`orchestrator {meant}`" in err
