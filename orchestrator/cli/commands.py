@@ -9,7 +9,6 @@ from typing import Any
 from typer.core import TyperCommand, TyperGroup
 from typer.main import get_command
 
-from orchestrator import suggest
 from orchestrator.cli.help_layout import HelpExtras, rows_of, write_description, write_parameters
 from orchestrator.errors import BadUsage
 from orchestrator.features import Command, features, load
@@ -78,8 +77,10 @@ class Group(TyperGroup):
 
     def resolve_command(self, ctx: Any, args: list[str]) -> tuple[str | None, Any, list[str]]:
         """Return the command that is to run, and its arguments."""
-        if args[0] not in self.commands and not ctx.resilient_parsing and (meant := _similar_commands(args[0])):
-            choices = " or ".join(f"`{suggest.orchestrator(name).plain()}`" for name in meant)
+        unknown = args[0] not in self.commands and not ctx.resilient_parsing
+        if unknown and (meant := _similar_commands(self._group, args[0])):
+            # Only the names: a line that could be pasted would lack the user's --context.
+            choices = " or ".join(f'"{name}"' for name in meant)
             raise BadUsage(f'no such command "{args[0]}"', remedy=f"did you mean {choices}?")
         name, _, rest = super().resolve_command(ctx, args)
         return name, self.commands[name] if name else None, rest
@@ -124,10 +125,14 @@ def _below(group: str) -> Iterator[Command]:
     return (command for command in commands if command.name.rpartition(" ")[0] == group)
 
 
-def _similar_commands(word: str) -> list[str]:
-    """Return the commands of any group whose last word is this one or its synonym. Typer finds typos."""
+def _similar_commands(group: str, word: str) -> list[str]:
+    """Return the commands within a group whose last word is this one or its synonym. Typer finds typos.
+
+    Other groups are left out: someone who types `upgrade stop` does not mean `cluster stop`.
+    """
     commands = (command for feature in features() for command in feature.commands if not command.hidden)
-    return [command.name for command in commands if _last_word(command) == _SYNONYMS.get(word, word)]
+    within = (command for command in commands if not group or command.name.startswith(f"{group} "))
+    return [command.name for command in within if _last_word(command) == _SYNONYMS.get(word, word)]
 
 
 def _last_word(command: Command) -> str:

@@ -78,9 +78,9 @@ def search(query: str) -> list[ManualPage]:
         return in_title * _TITLE_WEIGHT + min(len(pattern.findall(page.markdown)) for pattern in patterns)
 
     matching = [page for page in pages().values() if all(pattern.search(page.markdown) for pattern in patterns)]
-    handwritten = [page for page in matching if page.topic not in _SEARCHED_LAST]
+    preferred = [page for page in matching if page.topic not in _SEARCHED_LAST]
     if patterns and matching:
-        return sorted(handwritten or matching, key=score, reverse=True)[:_MOST_RESULTS]
+        return sorted(preferred or matching, key=score, reverse=True)[:_MOST_RESULTS]
     return [pages()[topic] for topic in difflib.get_close_matches(query.lower(), pages())]
 
 

@@ -219,4 +219,12 @@ def test_unknown_command_suggests_the_one_that_was_meant(cli, typed, meant):
     code, _, err = cli(*typed.split())
 
     assert code == 2
-    assert f"`orchestrator {meant}`" in err
+    assert f'"{meant}"' in err
+
+
+@pytest.mark.parametrize(("typed", "other"), [("upgrade stop", "cluster stop"), ("resources backup", "etcd backup")])
+def test_unknown_command_never_suggests_one_of_another_group(cli, typed, other):
+    code, _, err = cli(*typed.split())
+
+    assert code == 2
+    assert other not in err
