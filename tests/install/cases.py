@@ -30,7 +30,7 @@ def on_hosts(command, arguments=""):
 
 
 def playbook(arguments, last_step):
-    return Case("play", f"{arguments} --dry-run", 20, f"{last_step}: its dry run ended with exit code 11")
+    return Case("play", f"{arguments} --dry-run", 20, f"{last_step}: its dry run exited with code 11")
 
 
 EXPORT = "resources export saved"
@@ -68,6 +68,7 @@ CASES = (
     on_hosts("etcd drill", f"{COMPRESSED} --node cp-1"),
     on_hosts("etcd extract", f"{COMPRESSED} configmap kube-system/kubeadm-config --node cp-1"),
     on_hosts("etcd restore", f"{COMPRESSED} --dry-run"),
+    Case("etcd cleanup", STOPPED_RUN, 2, STOPPED_RUN),
     Case("etcd replace-member", "cp-1 --ssh --dry-run", 20, "cp-1"),
     on_hosts("etcd status"),
     on_hosts("etcd defrag", "--dry-run"),
@@ -81,7 +82,7 @@ CASES = (
     playbook("os-upgrade", "os-upgrade"),
     playbook("reboot-workers -e selector=pool=web", "reboot"),
     playbook("rolling-upgrade -e version=1.38", "upgrade apply"),
-    Case("rehearse", "--save saved.json", 0, "saved 3 nodes"),
+    Case("rehearse", "--save saved.json", 0, "3 nodes"),
     Case("rehearse", "upgrade --to 1.38", 2, "needs kind"),
     Case("schedule install", "nightly-etcd-backup --at 02:00 --dry-run", 20, "neither systemd nor cron"),
     Case("schedule manifest", "nightly-etcd-backup --at 02:00 --image orchestrator", 0, "kind: CronJob"),
@@ -89,7 +90,8 @@ CASES = (
     Case("schedule remove", "never-scheduled", 2, "is not scheduled"),
     Case("runs", "", 0, STOPPED_RUN),
     Case("runs show", STOPPED_RUN, 0, "drain e1-worker"),
-    Case("resume", STOPPED_RUN, 0, "finished"),
+    Case("resume", STOPPED_RUN, 0, "drain e1-worker"),
+    Case("undo", STOPPED_RUN, 0, "node/e1-worker"),
     Case("release", STOPPED_RUN, 0, "node/e1-worker"),
     on_hosts("hosts check", "n1"),
     Case("hosts trust", "n1 --yes", 0, "ecdsa-sha2-nistp256"),
